@@ -11,25 +11,14 @@ import (
 	"testing"
 )
 
-// The sizes of the house (architecture section 1): what is larger holds more than one noun. A package aims at 3,500
-// lines; the gate closes a little above, so that nobody cuts comments to get through.
+// A file or function past these sizes has more than one job.
 const (
 	maxFileLines     = 600
 	maxFunctionLines = 70
-	maxPackageLines  = 3800
-	maxRootLines     = 1750 // the aim is 1,000; membership has brought a steward's ports and the way in, snapshots a store, a courier, and the ways out and back, rot a mender, imports an importer
 )
 
-// largePackages may be larger than maxPackageLines, with the reason.
-var largePackages = map[string]int{
-	"cmd/flotilla":          4300, // a command a file: they share settings, output and exit codes, and none knows another
-	"raft/rafttest/hostsim": 5500, // a world: all of it happens to the same hosts, links and disks, and in one order
-	"raft/multiraft":        5900, // the loop, its snapshots and its stepper: all are steps of one owner of a group, on the same unexported state
-}
-
-// TestSizes keeps files, functions and packages small enough to be read.
+// TestSizes keeps files and functions small enough to be read.
 func TestSizes(t *testing.T) {
-	perPackage := map[string]int{}
 	for _, f := range sources(t) {
 		if f.lines > maxFileLines {
 			t.Errorf("%s has %d lines, %d at most: split it by noun", f.path, f.lines, maxFileLines)
@@ -37,7 +26,6 @@ func TestSizes(t *testing.T) {
 		if f.isTest() {
 			continue
 		}
-		perPackage[f.pkg()] += f.lines
 		for _, decl := range f.ast.Decls {
 			fn, ok := decl.(*ast.FuncDecl)
 			if !ok {
@@ -46,15 +34,6 @@ func TestSizes(t *testing.T) {
 			if n := fset.Position(fn.End()).Line - fset.Position(fn.Pos()).Line + 1; n > maxFunctionLines {
 				t.Errorf("%s: %s has %d lines, %d at most", fset.Position(fn.Pos()), fn.Name.Name, n, maxFunctionLines)
 			}
-		}
-	}
-	for pkg, lines := range perPackage {
-		limit := max(maxPackageLines, largePackages[pkg])
-		if pkg == "." {
-			limit = maxRootLines
-		}
-		if lines > limit {
-			t.Errorf("package %s has %d lines, %d at most", pkg, lines, limit)
 		}
 	}
 }

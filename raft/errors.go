@@ -16,6 +16,9 @@ var (
 	// ErrTwoLeaders says that a second node claims to lead the same term: election safety is broken somewhere, or
 	// the sender lies. The message had no effect, and somebody should be told (F8).
 	ErrTwoLeaders = errors.New("two leaders in one term")
+	// ErrDiverged comes with ErrTwoLeaders or ErrMalformed if the message proves that the group's replicas have different
+	// histories: some disk has lost what it acknowledged. The host takes the replica out of service.
+	ErrDiverged = errors.New("replicas have diverged")
 	// ErrInconsistent says that what was restored from disk contradicts itself (D10, D15); the group is to be
 	// quarantined.
 	ErrInconsistent = errors.New("restored state inconsistent")
@@ -28,6 +31,8 @@ type MessageError struct {
 	// Reason is one of the sentinels of this package.
 	Reason error
 	What   string
+
+	diverged bool
 }
 
 // Error names the message and the reason.
@@ -37,6 +42,14 @@ func (e *MessageError) Error() string {
 
 // Unwrap returns the reason.
 func (e *MessageError) Unwrap() error { return e.Reason }
+
+// Is matches ErrDiverged if the message proves it.
+func (e *MessageError) Is(target error) bool { return e.diverged && target == ErrDiverged }
+
+// diverged is refuse for a message that proves ErrDiverged.
+func diverged(m *wire.Message, reason error, what string) error {
+	return &MessageError{Type: m.Type, From: m.From, Reason: reason, What: what, diverged: true}
+}
 
 func refuse(m *wire.Message, reason error, what string) error {
 	return &MessageError{Type: m.Type, From: m.From, Reason: reason, What: what}

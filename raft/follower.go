@@ -12,7 +12,7 @@ func (c *Core) heed(m *wire.Message) error {
 		c.become(c.term, m.From)
 	}
 	if c.leader != m.From {
-		return refuse(m, ErrTwoLeaders, "another node leads this term") // F8
+		return diverged(m, ErrTwoLeaders, "another node leads this term") // F8
 	}
 	c.elapsed = 0
 	c.promise()
@@ -55,23 +55,38 @@ func (c *Core) followAppend(m wire.Message) error {
 	return nil
 }
 
-// skipCommitted cuts off the part of m that is committed here, which needs no comparison: the leader of a later
-// term holds it, too (thesis section 3.6.3).
+// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds it too (thesis section 3.6.3),
+// unless a disk has lost data; comparing the last entry of that part finds out.
 func (c *Core) skipCommitted(m *wire.Message) error {
-	if m.Index >= c.commit {
+	if m.Index > c.commit {
 		return nil
+	}
+	skip := int(min(c.commit-m.Index, wire.Index(len(m.Entries))))
+	at, theirs := m.Index+wire.Index(skip), m.LogTerm
+	if skip > 0 {
+		theirs = m.Entries[skip-1].Term
+	}
+	if c.contradicts(at, theirs) {
+		if m.Commit < at { // a deposed leader may still send entries that were replaced
+			return refuse(m, ErrMalformed, differsFromCommitted)
+		}
+		return diverged(m, ErrMalformed, differsFromCommitted)
 	}
 	term, err := c.log.term(c.commit)
 	if err != nil {
 		c.fail(err)
 		return c.err
 	}
-	skip := int(min(c.commit-m.Index, wire.Index(len(m.Entries))))
-	if at := m.Index + wire.Index(skip); at == c.commit && m.Entries[skip-1].Term != term {
-		return refuse(m, ErrMalformed, "differs from what is committed here")
-	}
 	m.Index, m.LogTerm, m.Entries = c.commit, term, m.Entries[skip:]
 	return nil
+}
+
+const differsFromCommitted = "differs from what is committed here"
+
+// contradicts reports whether the log holds an entry at i whose term is not t.
+func (c *Core) contradicts(i wire.Index, t wire.Term) bool {
+	ours, err := c.log.term(i)
+	return err == nil && ours != t
 }
 
 // takeEntries appends what our log does not hold yet. The first entry that differs takes everything after it away.

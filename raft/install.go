@@ -50,6 +50,9 @@ func (c *Core) followSnapshot(m wire.Message) error {
 	}
 	c.life = m.Context
 	if m.Index <= c.commit {
+		if c.contradicts(m.Index, m.LogTerm) {
+			return diverged(&m, ErrMalformed, differsFromCommitted)
+		}
 		c.acknowledge(m.From, c.commit)
 		return nil
 	}

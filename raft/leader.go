@@ -180,7 +180,7 @@ func (c *Core) notLeader() *wire.Error {
 
 // meetRival: a second node claims to lead our term, which election safety rules out (F8).
 func (c *Core) meetRival(m wire.Message) error {
-	return refuse(&m, ErrTwoLeaders, "this node leads it")
+	return diverged(&m, ErrTwoLeaders, "this node leads it")
 }
 
 // tickLeader is Tick for a leader.

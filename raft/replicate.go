@@ -108,7 +108,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 		return nil // what a replica said that was taken out is no word about the one that was made anew in its place (N8)
 	}
 	if !m.Reject && m.Index > c.log.last() {
-		return refuse(&m, ErrMalformed, "acknowledges what was never sent")
+		return diverged(&m, ErrMalformed, "acknowledges what was never sent")
 	}
 	f.Heard()
 	c.lead.dirty = true

@@ -20,6 +20,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 		case g == nil:
 			s.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
+			g.overhear(m)
 			s.refuse(m, wire.RefuseQuarantined)
 		default:
 			n := g.w.number

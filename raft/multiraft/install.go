@@ -65,11 +65,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	}
 	wanted := false
 	w.visit(g, func(core *raft.Core) {
-		if err := core.Step(m); err != nil {
-			w.e.stats.stepErrors.Add(1)
-			return
-		}
-		wanted = core.WantsSnapshot(m.Index)
+		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
 	if g.snaps.taking != nil { // the sender keeps the log for it (sent)
 		then(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))

@@ -149,9 +149,7 @@ func (w *worker) stepMessage(l *letter) {
 		return
 	}
 	w.activate(g)
-	if err := g.core.Step(l.m); err != nil {
-		w.e.stats.stepErrors.Add(1)
-	}
+	w.stepCore(g, &l.m)
 }
 
 // propose packs what came in for each group into as few entries as the limits allow.

@@ -1,0 +1,59 @@
+package multiraft
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// outvotedElections is for how many election timeouts a leader must go on without a diverged replica. A leader that no majority
+// answers steps down after one.
+const outvotedElections = 3
+
+// divergence is the cause of a quarantine after a message proved that the replicas of a group have different histories.
+type divergence struct {
+	proof    error
+	at       time.Time
+	outvoted atomic.Bool
+}
+
+func (d *divergence) Error() string {
+	return "the replicas have diverged, some disk has lost what it acknowledged: " + d.proof.Error()
+}
+
+func (d *divergence) Unwrap() error { return d.proof }
+
+// Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only then may it be made anew: while
+// no majority agrees, its log may be the one that an operator wants to save.
+func Outvoted(err error) bool {
+	d, diverged := errors.AsType[*divergence](err)
+	return diverged && d.outvoted.Load()
+}
+
+// stepCore gives m to the core of g and reports whether the core took it. A proof of divergence takes the replica out of service.
+func (w *worker) stepCore(g *group, m *wire.Message) bool {
+	err := g.core.Step(*m)
+	if err == nil {
+		return true
+	}
+	w.e.stats.stepErrors.Add(1)
+	if errors.Is(err, raft.ErrDiverged) {
+		g.quarantine(&divergence{proof: err, at: w.e.cfg.Now()})
+		w.evict(g)
+	}
+	return false
+}
+
+// overhear looks at a message for g, which is out of service.
+func (g *group) overhear(m *wire.Message) {
+	if m.Type != wire.MsgHeartbeat {
+		return
+	}
+	d, diverged := errors.AsType[*divergence](g.fault.Load())
+	if diverged && g.e.cfg.Now().Sub(d.at) > outvotedElections*g.e.cfg.ElectionTimeout {
+		d.outvoted.Store(true)
+	}
+}

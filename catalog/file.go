@@ -16,6 +16,7 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 
 	"flotilla/internal/assert"
+	"flotilla/internal/atomicfile"
 	"flotilla/internal/mutant"
 )
 
@@ -52,7 +53,7 @@ func createFile(path string, formats []format) error {
 			return err
 		}
 	}
-	return syncDir(dir)
+	return atomicfile.SyncDir(dir)
 }
 
 // removeLeftovers removes what creations that never ended have left beside path. The caller holds path's lock.
@@ -64,15 +65,6 @@ func removeLeftovers(path string) error {
 		}
 	}
 	return err
-}
-
-// syncDir makes names in dir durable.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // access says what an open file is for.

@@ -271,6 +271,7 @@ func (s *Store) apply(gen *generation) {
 		s.applyRecord(&w.recs[i], gen, share)
 	}
 	gen.data += int64(len(w.buf))
+	s.commits.Store(w.next)
 	w.next++
 }
 

@@ -100,8 +100,10 @@ type Store struct {
 	}
 
 	fence atomic.Pointer[error]
-	stats counters
-	house housekeeper
+	// commits is the sequence of the last durable blob.
+	commits atomic.Uint64
+	stats   counters
+	house   housekeeper
 }
 
 // writer is what only the committing goroutine touches.
@@ -187,6 +189,7 @@ func (s *Store) load() error {
 	s.writer = writer{
 		next: max(r.next, 1), counts: r.counts, order: r.gens, shapes: map[wire.GroupID]Shape{},
 	}
+	s.commits.Store(s.writer.next - 1)
 	if len(nums) > 0 {
 		s.writer.last = nums[len(nums)-1]
 	}
@@ -259,6 +262,9 @@ func scanDir(fs fileSystem, dir string) (nums []uint32, leftovers []string, err 
 	}
 	return nums, leftovers, nil
 }
+
+// Commits returns how many commits are durable, counted since the log was made. It falls only if files are put back or removed.
+func (s *Store) Commits() uint64 { return s.commits.Load() }
 
 // Groups returns the state of every group, by id.
 func (s *Store) Groups() []wire.GroupState {

@@ -1,0 +1,175 @@
+package starts
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"flotilla/internal/atomicfile"
+	"flotilla/raft/wire"
+)
+
+// FileName is the name of the record in a data directory.
+const FileName = "starts"
+
+// saveEvery is how long a count of commits may be in memory alone. A peer's new process is saved at once.
+const saveEvery = time.Second
+
+// Config is what a File is opened with. All fields are required.
+type Config struct {
+	// Dir is the data directory. The caller holds its lock.
+	Dir string
+	// Generation and Incarnation are those of the process that is starting.
+	Generation  wire.Generation
+	Incarnation wire.Incarnation
+	// Commits returns how many commits the log has made durable. It must not block.
+	Commits func() uint64
+	// Trouble is told of a damaged file, and of the first of a series of saves that fail.
+	Trouble func(error)
+}
+
+// File is the Record of a running node. It is safe for concurrent use. Only Save and Run wait for the disk.
+type File struct {
+	cfg      Config
+	path     string
+	urgent   chan struct{}
+	reverted chan struct{}
+	once     sync.Once // closes reverted
+
+	mu     sync.Mutex
+	record Record
+
+	saving sync.Mutex
+	saved  []byte // what the file holds; guarded by saving
+}
+
+// Open reads the record of a directory and adds this start, durably. A missing or damaged file counts as an empty record: if
+// peers remember an earlier start, the directory is taken for reverted, which is the safe side.
+func Open(cfg Config) (*File, error) {
+	f := &File{cfg: cfg, path: filepath.Join(cfg.Dir, FileName), urgent: make(chan struct{}, 1), reverted: make(chan struct{})}
+	b, err := os.ReadFile(f.path)
+	if err == nil {
+		f.record, err = Decode(b)
+	}
+	switch {
+	case errors.Is(err, ErrDamaged):
+		cfg.Trouble(fmt.Errorf("%s: %w", f.path, err))
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return nil, err
+	}
+	f.record.Begin(wire.Start{Generation: cfg.Generation, Incarnation: cfg.Incarnation, Boot: rand.Uint64(), Commits: cfg.Commits()})
+	if f.record.Err() != nil {
+		f.announce()
+	}
+	return f, f.Save()
+}
+
+// Own returns this process, with the commits that are durable now.
+func (f *File) Own() wire.Start {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.record.Reached(f.cfg.Commits())
+	return f.record.Own()
+}
+
+// Seen is Record.Seen.
+func (f *File) Seen(peer wire.NodeID) wire.Start {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.record.Seen(peer)
+}
+
+// Note is Record.Note.
+func (f *File) Note(peer wire.NodeID, s wire.Start) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.record.Note(peer, s) {
+		f.saveSoon()
+	}
+}
+
+// Check is Record.Check.
+func (f *File) Check(peer wire.NodeID, seen wire.Start) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.record.Reached(f.cfg.Commits())
+	err := f.record.Check(peer, seen)
+	if err != nil {
+		f.announce()
+	}
+	return err
+}
+
+// Revert is Record.Revert.
+func (f *File) Revert(evidence string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.record.Revert(evidence)
+	f.announce()
+}
+
+// Reverted is closed once Err is not nil.
+func (f *File) Reverted() <-chan struct{} { return f.reverted }
+
+// Err is Record.Err.
+func (f *File) Err() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.record.Err()
+}
+
+func (f *File) announce() {
+	f.once.Do(func() { close(f.reverted) })
+	f.saveSoon()
+}
+
+func (f *File) saveSoon() {
+	select {
+	case f.urgent <- struct{}{}:
+	default:
+	}
+}
+
+// Save makes the record durable. If nothing has changed, nothing is written.
+func (f *File) Save() error {
+	f.saving.Lock()
+	defer f.saving.Unlock()
+	f.mu.Lock()
+	f.record.Reached(f.cfg.Commits())
+	b := f.record.Encode()
+	f.mu.Unlock()
+	if bytes.Equal(b, f.saved) {
+		return nil
+	}
+	if err := atomicfile.Write(f.path, b); err != nil {
+		return fmt.Errorf("save the record of starts: %w", err)
+	}
+	f.saved = b
+	return nil
+}
+
+// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections go by the record in memory.
+func (f *File) Run(ctx context.Context) {
+	tick := time.NewTicker(saveEvery)
+	defer tick.Stop()
+	for failing := false; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-f.urgent:
+		}
+		err := f.Save()
+		if err != nil && !failing {
+			f.cfg.Trouble(err)
+		}
+		failing = err != nil
+	}
+}

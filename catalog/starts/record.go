@@ -1,0 +1,116 @@
+// Package starts finds out that a data directory went back in time: a restored disk image, a reverted virtual machine, a clone.
+//
+// Such a directory has forgotten votes and entries that other nodes count on, and nothing inside it looks wrong. So every node
+// keeps its own starts, and the latest point at which it has seen each peer. When two nodes connect, each tells the other that
+// point. A directory whose own history lacks the point is reverted, and takes no further part.
+//
+// Record holds the rules and does no I/O. File keeps a Record in a data directory. docs/adr/0009-reverted-directories.md has the
+// reasons and the limits.
+package starts
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// maxOwn bounds the own starts that are kept, to about 6 KiB. Of an earlier start only the count of commits can be checked.
+const maxOwn = 256
+
+// ErrReverted says that a data directory is an older copy of itself, or a clone.
+var ErrReverted = errors.New("the data directory is an older copy or a clone")
+
+// Record is what one data directory remembers of starts. The zero value remembers none. It is not safe for concurrent use.
+type Record struct {
+	// own are this directory's starts, oldest first. Each has the commits that the log had reached when that process ended; the
+	// last one is the running process.
+	own []wire.Start
+	// peers are the latest points at which other nodes were seen.
+	peers map[wire.NodeID]wire.Start
+	// reverted is the evidence that the directory went back in time, empty without any. It outlives the process, because the next
+	// start may meet only peers that have no evidence.
+	reverted string
+}
+
+// Begin adds the start of a new process. If the catalog or the log alone was put back, Err says so afterwards.
+func (r *Record) Begin(now wire.Start) {
+	switch last := r.Own(); {
+	case last.Generation != now.Generation:
+		*r = Record{} // the directory was emptied and has joined anew
+	case now.Incarnation <= last.Incarnation:
+		r.Revert(fmt.Sprintf("its catalog knows of %d starts, but there were %d", now.Incarnation-1, last.Incarnation))
+	case now.Commits < last.Commits:
+		r.Revert(fmt.Sprintf("its log ends at commit %d, but had reached commit %d", now.Commits, last.Commits))
+	default:
+		r.Reached(now.Commits)
+	}
+	r.own = append(r.own[max(0, len(r.own)+1-maxOwn):], now)
+}
+
+// Own returns the latest start of this directory, zero before the first.
+func (r *Record) Own() wire.Start {
+	if len(r.own) == 0 {
+		return wire.Start{}
+	}
+	return r.own[len(r.own)-1]
+}
+
+// Reached notes that the log has made so many commits durable. Begin must have been called.
+func (r *Record) Reached(commits uint64) {
+	own := &r.own[len(r.own)-1]
+	own.Commits = max(own.Commits, commits)
+}
+
+// Check compares this directory's history with the point at which peer has seen it, and returns Err.
+// The caller calls Reached first: the peer may have heard of the very last commit.
+func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
+	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
+		return r.Err() // the peer knows no start of this directory
+	}
+	i := slices.IndexFunc(r.own, func(s wire.Start) bool { return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot })
+	if len(r.own) == maxOwn && seen.Incarnation < r.own[0].Incarnation {
+		i = 0 // that start is forgotten; it cannot have come further than a later one
+	}
+	switch {
+	case i < 0:
+		r.Revert(fmt.Sprintf("node %d has seen a start number %d that was not made from it", peer, seen.Incarnation))
+	case seen.Commits > r.own[i].Commits:
+		r.Revert(fmt.Sprintf("node %d has seen its log at commit %d in start number %d, but here that start ends at commit %d",
+			peer, seen.Commits, seen.Incarnation, r.own[i].Commits))
+	}
+	return r.Err()
+}
+
+// Revert marks the directory as reverted. The first evidence stays.
+func (r *Record) Revert(evidence string) {
+	if r.reverted == "" {
+		r.reverted = evidence
+	}
+}
+
+// Err returns nil, or ErrReverted with the evidence.
+func (r *Record) Err() error {
+	if r.reverted == "" {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrReverted, r.reverted)
+}
+
+// Seen returns the latest point at which peer was seen, zero if there is none.
+func (r *Record) Seen(peer wire.NodeID) wire.Start { return r.peers[peer] }
+
+// Note remembers that peer was seen at s, unless a later point of the same directory is known.
+// It reports whether s is another process than the one seen before.
+func (r *Record) Note(peer wire.NodeID, s wire.Start) (another bool) {
+	was := r.peers[peer]
+	another = s.Generation != was.Generation || s.Incarnation > was.Incarnation
+	if another || s.Incarnation == was.Incarnation && s.Boot == was.Boot && s.Commits > was.Commits {
+		if r.peers == nil {
+			r.peers = map[wire.NodeID]wire.Start{}
+		}
+		r.peers[peer] = s
+	}
+	return another
+}

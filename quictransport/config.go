@@ -41,6 +41,8 @@ type Config struct {
 	// Generations returns the data generation registered for a node, 0 if none is; a peer that comes with another one is
 	// refused (N8). Nil knows none. It must not block.
 	Generations func(wire.NodeID) wire.Generation
+	// Starts finds data directories that went back in time. Nil checks nothing.
+	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start
 	// of a node and secret: derive it from the node's private key. Zero turns this off.
 	ResetKey [32]byte

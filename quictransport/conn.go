@@ -21,6 +21,8 @@ type conn struct {
 	peer wire.NodeID
 	// dialed is true when this side dialled.
 	dialed bool
+	// preface is what this side says on every lane.
+	preface framing.Preface
 	// ctx ends with the QUIC connection.
 	ctx context.Context
 
@@ -41,11 +43,15 @@ type conn struct {
 	hello *framing.Preface
 	// stood is when the connection was put to use; guarded by the transport's mutex.
 	stood time.Time
+	// rival is the last other process that was refused because this connection stands; guarded by the transport's mutex.
+	rival rival
 	// seen are the lanes the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
 
 	// lastHeard is when the last frame arrived, refusedSince when the fence began to refuse this peer (0: it does not).
 	lastHeard, refusedSince atomic.Int64
+	// lastFrame is lastHeard without the allowance that is made after a pause of this process.
+	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
 
@@ -56,6 +62,9 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
 		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
 		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan struct{}), seen: map[[2]uint8]bool{},
+	}
+	if c.preface = t.preface; t.cfg.Starts != nil {
+		c.preface.Seen = t.cfg.Starts.Seen(peer)
 	}
 	c.lastHeard.Store(int64(t.now()))
 	for i := range c.appends.lanes {
@@ -144,7 +153,7 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 		return nil, fmt.Errorf("open lane %d.%d: %w", kind, index, err)
 	}
 	s.SetPriority(urgency, true)
-	p := c.t.preface
+	p := c.preface
 	p.Lane, p.Index = kind, index
 	if _, err := s.Write(p.Append(nil)); err != nil {
 		return nil, fmt.Errorf("write preface of lane %d.%d: %w", kind, index, err)

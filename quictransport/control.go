@@ -3,6 +3,7 @@ package quictransport
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/quic-go/quic-go"
 
@@ -18,6 +19,8 @@ type controlLane struct {
 	box    framing.Outbox   // empty whenever mu is free
 	// lastSent is when something was last written, on the transport's clock; guarded by mu.
 	lastSent clock
+	// toldCommits is the count of commits that the peer was last sent, 0 if that may not have arrived.
+	toldCommits atomic.Uint64
 }
 
 // sendControl writes msgs as one or few frames, all of them or none.
@@ -25,6 +28,7 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	l := &c.control
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	c.tellCommits()
 	for i := range msgs {
 		l.box.AddMessage(&msgs[i])
 	}
@@ -48,6 +52,7 @@ func (c *conn) beacon(since clock) error {
 	if since != never && l.lastSent > since {
 		return nil
 	}
+	c.tellCommits()
 	l.box.AddFrame(0, nil)
 	return c.flushControl(1)
 }
@@ -69,6 +74,7 @@ func (c *conn) flushControl(messages int) error {
 		l.lastSent = c.t.now()
 		return nil
 	case errors.Is(err, quic.ErrWouldBlock):
+		l.toldCommits.Store(0)
 		stats.dropped.Add(uint64(messages))
 		return c.overloaded("control lane")
 	}

@@ -18,7 +18,7 @@ import (
 
 // start starts the dialling goroutine, unless it runs; the transport's mutex is held.
 func (p *peer) start() {
-	if p.cancel != nil || p.addr == "" {
+	if p.cancel != nil || p.addr == "" || p.t.withdrawn != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(p.t.ctx)

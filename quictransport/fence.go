@@ -40,9 +40,12 @@ func (c *conn) takeNotice(n framing.Notice) {
 		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself; forwards are
 		// written again, stamped anew.
 		c.t.counters.refusalsHeard.Add(1)
+		c.control.toldCommits.Store(0)
 		if n.Lane == framing.LaneForward {
 			c.resend(n.Seq)
 		}
+	case framing.NoticeCommits:
+		c.noteStart(n.Seq)
 	case framing.NoticeGoodbye:
 		c.leave()
 		c.fail(ReasonShutdown, "goodbye heard")

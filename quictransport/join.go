@@ -153,12 +153,21 @@ func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr st
 		defer func() { err = errors.Join(err, own.Close()) }()
 		conn = own
 	}
-	to, err := resolve(ctx, conn.LocalAddr(), addr)
+	qt := &quic.Transport{Conn: conn}
+	defer func() { err = errors.Join(err, qt.Close(), conn.SetReadDeadline(time.Time{})) }()
+	return askJoin(ctx, qt, conf, addr, request)
+}
+
+// AskJoin is the function AskJoin for a running node. It dials from the node's socket, also after Withdraw.
+func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([]byte, error) {
+	return askJoin(ctx, t.qt, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
+}
+
+func askJoin(ctx context.Context, qt *quic.Transport, conf *tls.Config, addr string, request []byte) ([]byte, error) {
+	to, err := resolve(ctx, qt.Conn.LocalAddr(), addr)
 	if err != nil {
 		return nil, err
 	}
-	qt := &quic.Transport{Conn: conn}
-	defer func() { err = errors.Join(err, qt.Close(), conn.SetReadDeadline(time.Time{})) }()
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	qc, err := qt.Dial(ctx, to, conf, quicConfig())
@@ -166,7 +175,7 @@ func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr st
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 	defer func() { _ = qc.CloseWithError(quic.ApplicationErrorCode(ReasonShutdown), "done") }()
-	reply, err = askOnce(ctx, qc, request)
+	reply, err := askOnce(ctx, qc, request)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
 		switch {

@@ -43,6 +43,9 @@ const (
 	// perIdentity is how many connections of one node may stand at a time, as a peer and as a joiner: the old one and its
 	// replacement (D73).
 	perIdentity = 2
+	// firstPacket is the UDP payload that a connection begins with. It is the least that QUIC allows, and fits a path that carries
+	// 1,280 bytes in all, as tunnels do. Larger sizes are found by probing.
+	firstPacket = 1200
 	// wantBuffer is the UDP buffer QUIC wants, in bytes; less drops datagrams before the wire (D71).
 	wantBuffer = 7 << 20
 )

@@ -129,6 +129,11 @@ func (t *Transport) begin(c *conn) error {
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
+	case t.withdrawn != nil:
+		if !c.dialed {
+			signal(t.dialed)
+		}
+		return t.withdrawn
 	case t.peers[c.peer] == nil && len(t.peers) >= t.limits.Peers:
 		return &CloseError{Reason: ReasonOverload, Text: "too many peers"}
 	}
@@ -151,6 +156,7 @@ func (t *Transport) adopt(c *conn) error {
 	if err := t.choose(c); err != nil {
 		return err
 	}
+	c.noteStart(0)
 	t.emit(Event{Kind: EventConnected, Peer: c.peer, Addr: c.qc.RemoteAddr().String()})
 	return nil
 }
@@ -197,6 +203,9 @@ func (t *Transport) vetLocked(c *conn) error {
 		return &CloseError{Reason: ReasonRemoved, Text: fmt.Sprintf("node %d was removed from the cluster", c.peer)}
 	}
 	if old := t.peers[c.peer].conn; old != nil {
+		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
+			return t.refuseRival(old, c)
+		}
 		if why := t.refuseSecond(old, c); why != "" {
 			return &CloseError{Reason: ReasonDuplicate, Text: why}
 		}
@@ -204,8 +213,8 @@ func (t *Transport) vetLocked(c *conn) error {
 	return nil
 }
 
-// refuseSecond says why the second connection of a pair is not the one to keep, or nothing. A newer incarnation wins,
-// whatever this node remembers from before (F36: only a connection that stands counts). Between the same two processes
+// refuseSecond says why the second connection of a pair is not the one to keep, or nothing. A newer incarnation at the
+// same address wins: the old process has let go of the socket. Between the same two processes
 // the one dialled by the lower id wins; of two dialled by the same side, the newer: the dialler has given the older up.
 func (t *Transport) refuseSecond(old, c *conn) string {
 	was, is := old.hello, c.hello

@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Reason is why a connection ended (P34). Reasons up to ReasonRefused travel as QUIC application error codes and
+// Reason is why a connection ended (P34). Most reasons travel as QUIC application error codes and
 // never change; the others are this side's view of what happened.
 type Reason uint8
 
@@ -41,6 +41,10 @@ const (
 	ReasonSilence Reason = 11
 	// ReasonRefused: this node does not serve the protocol asked for.
 	ReasonRefused Reason = 12
+	// ReasonReverted: the data directory of the node that closed is an older copy or a clone.
+	ReasonReverted Reason = 17
+	// ReasonClone: another process of the other side's node is connected, and has proved to be alive.
+	ReasonClone Reason = 18
 )
 
 // The reasons that do not travel.
@@ -54,7 +58,7 @@ const (
 	// ReasonOther: anything else, network errors above all.
 	ReasonOther Reason = 16
 
-	numReasons = 17
+	numReasons = 19
 )
 
 var reasonText = [numReasons]string{
@@ -63,6 +67,7 @@ var reasonText = [numReasons]string{
 	ReasonDuplicate: "duplicate", ReasonBadFrame: "bad frame", ReasonOverload: "overload", ReasonRemoved: "removed",
 	ReasonVersion: "version", ReasonGeneration: "generation", ReasonIdentity: "identity", ReasonSilence: "silence",
 	ReasonRefused: "refused", ReasonIdle: "idle", ReasonReset: "reset", ReasonKilled: "killed", ReasonOther: "other",
+	ReasonReverted: "reverted", ReasonClone: "clone",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -74,7 +79,9 @@ func (r Reason) String() string {
 }
 
 // travels reports whether r may stand in a close frame.
-func (r Reason) travels() bool { return r >= ReasonShutdown && r <= ReasonRefused }
+func (r Reason) travels() bool {
+	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone
+}
 
 // CloseError says how a connection ended.
 type CloseError struct {

@@ -123,6 +123,11 @@ func (c *conn) identify(p *framing.Preface) error {
 				p.Node, p.Generation, want)}
 		}
 	}
+	if t.cfg.Starts != nil {
+		if err := t.cfg.Starts.Check(c.peer, p.Seen); err != nil {
+			return &CloseError{Reason: ReasonReverted, Text: err.Error()}
+		}
+	}
 	return nil
 }
 
@@ -168,6 +173,7 @@ func (l *laneReader) serve() error {
 			close(l.c.ready)
 		}
 		l.c.heard()
+		l.c.lastFrame.Store(int64(l.c.t.now()))
 		l.c.t.counters.lanes[l.kind].received(framing.LengthBytes + len(frame))
 		if err := l.take(frame); err != nil {
 			return err

@@ -76,7 +76,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 		return nil, c.unreachable()
 	}
 	qs.SetPriority(snapshotUrgency, true)
-	p := t.preface
+	p := c.preface
 	p.Lane = framing.LaneSnapshot
 	if _, err := qs.Write(p.Append(nil)); err != nil { // a new stream has credit for it: this does not wait
 		s.Reset(ReasonNone)

@@ -46,6 +46,7 @@ type Transport struct {
 	wg     sync.WaitGroup
 	done   chan struct{} // closed when Close or Kill has finished
 	notify chan struct{} // wakes the goroutine that tells the handler about peers
+	dialed chan struct{} // see Withdraw
 
 	mu       sync.Mutex // guards what follows
 	listener *quic.Listener
@@ -58,6 +59,8 @@ type Transport struct {
 	streams  map[*Stream]struct{} // of snapshots
 	news     []peerNews
 	closeErr error
+	// withdrawn is the answer to every peer after Withdraw, nil before.
+	withdrawn *CloseError
 }
 
 // New makes a Transport. Nothing is sent or received before Start.
@@ -78,9 +81,12 @@ func New(cfg Config) (*Transport, error) {
 			Cluster: cfg.Cluster, Node: cfg.Self, Incarnation: cfg.Incarnation, Generation: cfg.Generation,
 			Boot: binary.BigEndian.Uint64(boot[:]), Versions: cfg.versions,
 		},
-		done: make(chan struct{}), notify: make(chan struct{}, 1),
+		done: make(chan struct{}), notify: make(chan struct{}, 1), dialed: make(chan struct{}, 1),
 		peers: map[wire.NodeID]*peer{}, removed: map[wire.NodeID]bool{}, clients: map[*quic.Conn]struct{}{},
 		joiners: map[*quic.Conn]Joiner{}, hushes: map[wire.NodeID]*hush{}, streams: map[*Stream]struct{}{},
+	}
+	if cfg.Starts != nil {
+		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
 	}
 	t.coarse.Store(1)
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
@@ -131,6 +137,7 @@ func (t *Transport) listen(h Handler) error {
 // quicConfig is the same for every connection, dialled or accepted.
 func quicConfig() *quic.Config {
 	return &quic.Config{
+		InitialPacketSize:              firstPacket,
 		HandshakeIdleTimeout:           handshakeIdle,
 		MaxIdleTimeout:                 idleTimeout,
 		KeepAlivePeriod:                keepAlive,

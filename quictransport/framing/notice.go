@@ -11,6 +11,8 @@ const (
 	NoticeRefused NoticeKind = 1
 	// NoticeGoodbye: the sender is closing down on purpose and waits for this side to close the connection.
 	NoticeGoodbye NoticeKind = 2
+	// NoticeCommits: the sender's log has made Seq commits durable.
+	NoticeCommits NoticeKind = 3
 )
 
 // Notice is what a node says to a node, apart from any group.

@@ -27,6 +27,9 @@ type Preface struct {
 	Index uint8
 	// Versions is the range of wire versions spoken.
 	Versions Versions
+	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at which it has seen the receiver.
+	KeepsStarts bool
+	Seen        wire.Start
 }
 
 // Versions is an inclusive range of wire versions.
@@ -53,7 +56,11 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(p.Index))
 	dst = wire.AppendUint(dst, p.Versions.Min)
 	dst = wire.AppendUint(dst, p.Versions.Max)
-	dst = wire.AppendNil(dst) // reserved
+	if p.KeepsStarts {
+		dst = wire.AppendStart(dst, p.Seen)
+	} else {
+		dst = wire.AppendNil(dst)
+	}
 	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
 	return dst
 }
@@ -103,6 +110,9 @@ func parsePreface(body []byte) (Preface, error) {
 		Lane:        Lane(r.UintMax(0xff)),
 		Index:       uint8(r.UintMax(0xff)),
 		Versions:    Versions{Min: r.Uint(), Max: r.Uint()},
+	}
+	if p.KeepsStarts = !r.Nil(); p.KeepsStarts {
+		p.Seen = wire.ReadStart(r)
 	}
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)

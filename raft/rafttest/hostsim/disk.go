@@ -19,9 +19,18 @@ type disk struct {
 	full, tight bool
 	// failing says that a commit of this life is to fail.
 	failing bool
+	// commits counts the commits that are known to be durable, as logstore.Store.Commits does.
+	commits uint64
+	// starts is the record of starts as it was last saved.
+	starts []byte
 }
 
 func newDisk(h *host, m *logstoretest.Memory) *disk { return &disk{Memory: m, h: h} }
+
+// crash returns the disk as the next process finds it.
+func (d *disk) crash() *disk {
+	return &disk{Memory: d.Crash(), h: d.h, commits: d.commits, starts: d.starts}
+}
 
 // Commit implements multiraft.LogStore.
 func (d *disk) Commit(batch []wire.LogUpdate) error {
@@ -40,6 +49,7 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 	if err := d.Memory.Commit(batch); err != nil {
 		return err
 	}
+	d.commits++
 	d.h.s.stored(d.h, batch)
 	return nil
 }

@@ -46,13 +46,15 @@ type frame struct {
 	conn     int // the connection's life
 	// generation is that of the data directory it comes from.
 	generation wire.Generation
-	stamp      epoch.Stamp
-	msgs       []wire.Message
-	refused    *frame   // what a notice refuses
-	forward    *forward // of requests, replies and cancels
-	packet     *packet  // of a transfer
-	body       []byte
-	err        *wire.Error
+	// start is the sender's process, with its commits when the frame was made.
+	start   wire.Start
+	stamp   epoch.Stamp
+	msgs    []wire.Message
+	refused *frame   // what a notice refuses
+	forward *forward // of requests, replies and cancels
+	packet  *packet  // of a transfer
+	body    []byte
+	err     *wire.Error
 }
 
 // hostRef is a host that prints as its id.
@@ -114,6 +116,7 @@ func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *fr
 	l := s.link(from.id, to)
 	f.from, f.to, f.kind, f.lane, f.link, f.conn = (*hostRef)(from), (*hostRef)(l.other(from)), kind, lane, l, l.life
 	f.generation = from.catalog.Identity.Generation
+	f.start = from.ownStart()
 	return f
 }
 
@@ -207,6 +210,9 @@ func (s *Sim) arrive(h *host, f *frame) {
 	case frameMessages:
 		s.broken("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
 		s.reached(h, f)
+		if f.conn == l.life {
+			h.starts.Note(f.from.id, f.start)
+		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
 		s.rewrite(h, f)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/starts"
 	"flotilla/epoch"
 	"flotilla/raft"
 	"flotilla/raft/logstore/logstoretest"
@@ -35,12 +36,15 @@ type host struct {
 	// ghost is a data directory that was lost, haunted that it runs instead of the present one.
 	ghost   *directory
 	haunted bool
+	// reverted says that the directory is an older image of itself.
+	reverted bool
 
 	// The process. life counts starts; tasks of an earlier life are stale.
 	up       bool
 	life     int
 	stepper  *multiraft.Stepper
 	fence    *epoch.Holder
+	starts   starts.Record
 	machines []*machine // by group, nil where there is none
 	watchers []*multiraft.Watcher
 	tries    []*try // that its engine works on
@@ -140,6 +144,7 @@ func (s *Sim) start(h *host) {
 		return
 	}
 	h.catalog.Incarnation++
+	s.openStarts(h)
 	h.known = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
 	port := &port{h: h, life: h.life}
@@ -257,7 +262,7 @@ func (s *Sim) bury(h *host) {
 	h.hung = 0
 	s.endDepot(h)
 	s.forgetTransfers(h)
-	h.disk = newDisk(h, h.disk.Crash())
+	h.disk = h.disk.crash()
 	if h.lying() {
 		h.disk.HoldSyncs()
 	}

@@ -33,7 +33,7 @@ const (
 
 // newcomer adds a node that nobody knows, unless there are enough.
 func (s *Sim) newcomer() {
-	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 {
+	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 || s.reverting() {
 		return
 	}
 	h := &host{s: s, id: wire.NodeID(len(s.hosts) + 1), tick: s.plan.Heartbeat}
@@ -73,7 +73,7 @@ func (s *Sim) reached(h *host, f *frame) {
 
 // speaks holds a message that leaves against the tombstones.
 func (s *Sim) speaks(h *host, m *wire.Message) error {
-	if m.Type == wire.MsgGroupRefused || h.haunted {
+	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
 	}
 	return s.checks.tombstones.Served(h.id, m.Group)

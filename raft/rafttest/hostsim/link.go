@@ -81,7 +81,7 @@ func (s *Sim) review(l *link) {
 func (s *Sim) connect(l *link) {
 	whole := l.whole(s.plan.HalfOpen)
 	switch {
-	case whole && !l.up:
+	case whole && !l.up && s.introduce(l):
 		l.up = true
 		l.life++
 		s.stats.Connections++

@@ -23,6 +23,8 @@ type care struct {
 	until  time.Duration
 	victim *host // nil before
 	forced bool  // removed by force, not replaced
+	// image is a copy of the victim's directory that is going to be put back.
+	image *directory
 	// intent is when somebody last asked for a group or the cluster to be smaller.
 	intent time.Duration
 }
@@ -48,6 +50,8 @@ func (s *Sim) planLoss() {
 func (s *Sim) tendCare() {
 	c := &s.care
 	switch v := c.victim; {
+	case c.image != nil:
+		s.revertWhenMissed(v)
 	case v == nil && (s.heal.begun || s.now > c.until), v != nil && s.repaired():
 		s.tell("the operator's care has ended")
 		s.care = care{intent: c.intent}
@@ -116,6 +120,9 @@ func (s *Sim) lose() {
 		s.removeByForce(h)
 		return
 	}
+	if chance(s.rng, s.plan.Reverts) && s.takeImage(h) {
+		return
+	}
 	if chance(s.rng, 400) && s.breakReplica(h) {
 		return
 	}
@@ -159,7 +166,7 @@ func (s *Sim) repaired() bool {
 	v, h := s.newest(), s.care.victim
 	n, _ := v.Topology.Find(h.id)
 	switch {
-	case s.care.forced && n.State != catalog.NodeRemoved, h.haunted, h.broken != wire.MetadataGroup, !s.settled(v):
+	case s.care.forced && n.State != catalog.NodeRemoved, h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
 		return false
 	case n.State == catalog.NodeRemoved:
 		return true
@@ -194,6 +201,11 @@ func (s *Sim) exchange(h *host) {
 	s.crash(h)
 	other := h.ghost
 	h.ghost = &directory{h.disk, h.depot, h.catalog, h.kept, h.metaCount}
+	s.startFrom(h, other)
+}
+
+// startFrom starts a stopped node from another directory.
+func (s *Sim) startFrom(h *host, other *directory) {
 	h.disk, h.depot, h.catalog, h.kept, h.metaCount = other.disk, other.depot, other.catalog, other.kept, other.metaCount
 	h.life++
 	s.inspect(h)

@@ -28,7 +28,7 @@ var errMachine = errors.New("state machine out of order")
 func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s := m.h.s
 	s.watch(m.h, m.group, batch[0].Index)
-	if !m.h.haunted {
+	if !m.h.obsolete() {
 		s.broken("tombstones", s.checks.tombstones.Served(m.h.id, m.group))
 	}
 	if m.fails {

@@ -20,6 +20,8 @@ type Membership struct {
 	JoinEvery, LeaveEvery, LossEvery, GroupEvery time.Duration
 	// Ghosts is the rate of lost data directories that run once more after their node was admitted with another one.
 	Ghosts int
+	// Reverts is the rate of losses in which the disk goes back in time instead.
+	Reverts int
 }
 
 // drawMembership draws from a source of its own, so that the rest of a seed's plan is what it was before there was this part.
@@ -38,6 +40,7 @@ func (p *Plan) drawMembership() {
 		p.Spare = 1 + r.IntN(4)
 	}
 	p.Ghosts = pick(r, 0, 300, 700)
+	p.Reverts = pick(r, 0, 300, 700)
 }
 
 // String tells it in a line.
@@ -45,7 +48,8 @@ func (m *Membership) String() string {
 	if !m.Managed {
 		return "unmanaged"
 	}
-	return fmt.Sprintf("managed; every: join %v leave %v loss %v (ghosts %d) group %v (%d spare)", m.JoinEvery, m.LeaveEvery, m.LossEvery, m.Ghosts, m.GroupEvery, m.Spare)
+	return fmt.Sprintf("managed; every: join %v leave %v loss %v (ghosts %d, reverts %d) group %v (%d spare)",
+		m.JoinEvery, m.LeaveEvery, m.LossEvery, m.Ghosts, m.Reverts, m.GroupEvery, m.Spare)
 }
 
 // groups is one more than the highest id of a group in this run.

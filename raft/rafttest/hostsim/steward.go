@@ -196,10 +196,10 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 				h.broken = wire.MetadataGroup
 			}
 			s.checks.watchers.Ended(h.id, g)
-			if !h.haunted {
+			if !h.obsolete() {
 				s.checks.rebirths.Lost(h.id, g)
 			}
-			if found, _ := h.catalog.FindGroup(g); found.Deleted && !h.haunted {
+			if found, _ := h.catalog.FindGroup(g); found.Deleted && !h.obsolete() {
 				s.checks.tombstones.Ended(h.id, g)
 			}
 		}
@@ -221,7 +221,7 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 			s.tell("node %d has made a replica of group %d", h.id, g)
 			s.watchGroup(h, g)
 		}
-		if err == nil && !h.haunted {
+		if err == nil && !h.obsolete() {
 			s.broken("rebirths", s.checks.rebirths.Made(h.id, g))
 			s.broken("tombstones", s.checks.tombstones.Served(h.id, g))
 		}

@@ -57,6 +57,13 @@ func (d *Depot) Crash(survives snapshottest.Survival) {
 	d.disk, d.store, d.shelf = d.disk.Restart(survives), nil, nil
 }
 
+// Image returns a copy of a depot that is not open.
+func (d *Depot) Image() *Depot {
+	was := d.disk
+	d.disk = was.Kill()
+	return &Depot{disk: was.Kill()}
+}
+
 // CutAfter has the power cut in front of the change after the next n.
 func (d *Depot) CutAfter(n int) { d.disk.CutAfter(n) }
 

@@ -1,0 +1,128 @@
+package hostsim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog/starts"
+	"flotilla/raft/wire"
+)
+
+// A disk goes back in time in three steps: an image is taken, the node runs on until every peer has seen it get further, and the image
+// is put back. The product's starts.Record decides at each new connection. The simulator knows which directory is reverted, and
+// fails the run if the record says otherwise, either way.
+
+// obsolete reports whether h runs from a directory that the cluster has left behind.
+func (h *host) obsolete() bool { return h.haunted || h.reverted }
+
+// reverting reports whether an image is about to be put back, or runs. No node joins meanwhile: it would have no evidence.
+func (s *Sim) reverting() bool {
+	return s.care.image != nil || s.care.victim != nil && s.care.victim.reverted
+}
+
+// savedStarts returns the record of starts on d.
+func (s *Sim) savedStarts(d *disk) starts.Record {
+	if d.starts == nil {
+		return starts.Record{}
+	}
+	r, err := starts.Decode(d.starts)
+	s.broken("starts", err)
+	return r
+}
+
+// openStarts adds the start of h to its record.
+func (s *Sim) openStarts(h *host) {
+	h.starts = s.savedStarts(h.disk)
+	h.starts.Begin(wire.Start{
+		Generation: h.catalog.Identity.Generation, Incarnation: h.catalog.Incarnation, Boot: uint64(h.life), Commits: h.disk.commits,
+	})
+	h.disk.starts = h.starts.Encode()
+}
+
+func (h *host) ownStart() wire.Start {
+	h.starts.Reached(h.disk.commits)
+	return h.starts.Own()
+}
+
+// introduce is the handshake of l. It reports whether both ends have passed their checks.
+func (s *Sim) introduce(l *link) bool {
+	ends := [...]*host{l.a, l.b}
+	for _, h := range ends {
+		peer := l.other(h)
+		h.starts.Reached(h.disk.commits)
+		switch err := h.starts.Check(peer.id, peer.starts.Seen(h.id)); {
+		case err != nil && h.reverted:
+			s.tell("node %d joins anew: %v", h.id, err)
+			s.rejoin(h)
+			return false
+		case err != nil:
+			s.broken("starts", fmt.Errorf("node %d has a sound directory: %w", h.id, err))
+		case h.reverted:
+			s.broken("starts", fmt.Errorf("node %d went back in time, and node %d hears it", h.id, peer.id))
+		}
+	}
+	for _, h := range ends {
+		if peer := l.other(h); h.starts.Note(peer.id, peer.ownStart()) {
+			h.disk.starts = h.starts.Encode()
+		}
+	}
+	return true
+}
+
+// takeImage restarts h and keeps a copy of its directory: from before the start, or from just after it. Only the count of commits
+// tells the second kind from the running node.
+func (s *Sim) takeImage(h *host) bool {
+	if h.lying() {
+		return false
+	}
+	s.tell("an image is taken of the disk of node %d", h.id)
+	s.crash(h)
+	was := h.disk
+	h.disk = was.crash()
+	image := &directory{was.crash(), h.depot.Image(), h.catalog, slices.Clone(h.kept), h.metaCount}
+	s.start(h)
+	if chance(s.rng, 500) {
+		image.catalog.Incarnation, image.disk.starts = h.catalog.Incarnation, h.disk.starts
+	}
+	s.care.image, s.care.until = image, s.now+careFor
+	return true
+}
+
+// revertWhenMissed puts the image of h back once every other node has saved a point of h that the image lacks.
+func (s *Sim) revertWhenMissed(h *host) {
+	image := s.care.image
+	if s.heal.begun || s.now > s.care.until {
+		s.care.image = nil
+		return
+	}
+	for _, peer := range s.living() {
+		if peer.up {
+			peer.disk.starts = peer.starts.Encode() // a node does so every second
+		}
+		saved := s.savedStarts(peer.disk)
+		seen := saved.Seen(h.id)
+		further := seen.Incarnation > image.catalog.Incarnation || seen.Commits > image.disk.commits
+		if peer != h && (seen.Generation != h.catalog.Identity.Generation || !further) {
+			return
+		}
+	}
+	if !s.bearable() || s.announcing(h) {
+		return
+	}
+	s.tell("the disk of node %d goes back in time", h.id)
+	s.crash(h)
+	for g := range s.plan.groups() {
+		s.checks.rebirths.Lost(h.id, g)
+	}
+	s.care.image, h.reverted = nil, true
+	s.startFrom(h, image)
+}
+
+// rejoin ends a reverted directory that was found out. Its node comes back as after a lost disk.
+func (s *Sim) rejoin(h *host) {
+	s.stats.Reverted++
+	s.crash(h)
+	h.reverted, h.ghost = false, nil
+	s.empty(h, between(s.rng, time.Millisecond, s.plan.DownMax))
+}

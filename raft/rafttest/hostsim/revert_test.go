@@ -1,0 +1,25 @@
+package hostsim
+
+import (
+	"testing"
+	"time"
+)
+
+// TestRevertedDisks: a disk that goes back in time is heard by no peer, and its node joins anew.
+func TestRevertedDisks(t *testing.T) {
+	reverted := 0
+	for seed := uint64(1); reverted < 8; seed++ {
+		if seed > 20 {
+			t.Fatalf("only %d disks went back in time in 20 seeds", reverted)
+		}
+		p := Draw(seed)
+		p.Peaceful, p.Nodes, p.Replicas, p.Rounds, p.Length, p.Clients = false, 3, 3, 1, 90*time.Second, 1
+		p.ChangeEvery, p.Imports = 0, Imports{}
+		p.Membership = Membership{Managed: true, LossEvery: 2 * time.Second, Reverts: 1000}
+		r := Run(p, nil)
+		if r.Err != nil {
+			t.Fatalf("seed %d: %v", seed, r.Err)
+		}
+		reverted += r.Stats.Reverted
+	}
+}

@@ -17,7 +17,7 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 		c.lead(1, 1, 2, 3)
 		c.close(3)
 		for n := range flotilla.NodeID(100) {
-			admin, host := c.hosts[1].Admin(), fmt.Sprintf("10.0.1.%d", n)
+			admin, host := c.hosts[1].Admin(), fmt.Sprintf("127.0.11.%d", n)
 			check(t, admin.AddNode(t.Context(), 100+n, host+":7000"))
 			check(t, admin.MoveNode(t.Context(), 100+n, host+":8000"))
 		}

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/fanout"
@@ -35,6 +36,7 @@ type Host struct {
 	tls      *pki.Source
 
 	catalog   *catalog.Catalog
+	starts    *starts.File
 	meta      *metadata
 	fence     *epoch.Holder
 	store     *logstore.Store
@@ -58,6 +60,8 @@ type Host struct {
 	givenUp sync.Once
 	ready   chan struct{}
 	closing atomic.Bool
+	// founding is set while a newborn node waits for the other listed nodes.
+	founding atomic.Bool
 	// proposals made here, by outcome (N7).
 	applied, notApplied, unknown atomic.Uint64
 
@@ -87,7 +91,7 @@ func (h *Host) Ready() <-chan struct{} { return h.ready }
 func (h *Host) Serving() bool {
 	select {
 	case <-h.ready:
-		return h.Err() == nil && !h.closing.Load()
+		return h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
 	default:
 		return false
 	}

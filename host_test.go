@@ -78,7 +78,7 @@ func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 		defer c.sim.Close()
 		defer c.closeAll()
 		for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-			c.addrs[id] = fmt.Sprintf("10.0.0.%d:7400", id)
+			c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
 		}
 		f(t, c)
 	})

@@ -18,7 +18,7 @@ func TestOneLiarStopsNobody(t *testing.T) {
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)
 		c.close(3)
-		conn := c.sim.Listen(t, "10.0.0.99:7400")
+		conn := c.sim.Listen(t, "127.0.10.99:7400")
 		liar := &quic.Transport{Conn: conn}
 		for id, h := range c.hosts {
 			for _, reason := range []quictransport.Reason{quictransport.ReasonRemoved, quictransport.ReasonGeneration} {

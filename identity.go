@@ -19,6 +19,9 @@ func (h *Host) rehearse(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
 	}
+	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
+		return nil // it joins anew
+	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // no first start, or something that the next steps name
 	}

@@ -29,6 +29,9 @@ func (h *Host) giveUp(why error) {
 
 // startOver empties a directory that is marked to be started over. What it held was never known to the cluster.
 func (h *Host) startOver(context.Context) error {
+	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode { // a restart need not name them, and the catalog is about to go
+		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
+	}
 	self, members, err := birth.StartOver(h.cfg.Dir, h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
 	if len(members) > 0 {
 		h.cfg.Join, h.cfg.InitialCluster, h.cfg.Bootstrap = append(h.cfg.Join, members...), nil, false

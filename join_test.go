@@ -28,7 +28,7 @@ func founded(t *testing.T, f func(t *testing.T, c *testCluster)) {
 				return
 			}
 			for _, id := range []flotilla.NodeID{1, 2, 3} { // members, or not yet, or not any more
-				cfg.Join = append(cfg.Join, fmt.Sprintf("10.0.0.%d:7400", id))
+				cfg.Join = append(cfg.Join, fmt.Sprintf("127.0.10.%d:7400", id))
 			}
 		}
 		c.openAll()
@@ -40,7 +40,7 @@ func founded(t *testing.T, f func(t *testing.T, c *testCluster)) {
 func (c *testCluster) join(ids ...flotilla.NodeID) {
 	c.t.Helper()
 	for _, id := range ids {
-		c.addrs[id] = fmt.Sprintf("10.0.0.%d:7400", id)
+		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
 		c.open(id)
 		c.await(id)
 	}

@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/scrub"
 	"flotilla/raft"
 	"flotilla/raft/logstore"
+	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )
 
@@ -21,7 +22,8 @@ const replaceWait = time.Minute
 func damaged(err error) bool {
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
-	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent)
+	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
+		multiraft.Outvoted(err)
 }
 
 func (h *Host) newScrubber() *scrub.Scrubber {
@@ -43,6 +45,9 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 // it and joins. Nothing is changed before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	e := h.entrance()
+	if h.transport != nil {
+		e.Ask = h.transport.AskJoin
+	}
 	if err := e.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
 		return err
 	}

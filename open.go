@@ -39,6 +39,7 @@ func steps() []step {
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "birth", open: (*Host).bear},
 		{name: "incarnation", open: (*Host).incarnate},
+		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
 		{
 			name: "transport", open: (*Host).openTransport,
 			close: func(h *Host, c ctx) error { return h.transport.Close(c) },
@@ -123,7 +124,8 @@ func (h *Host) openTransport(context.Context) (err error) {
 	h.transport, err = quictransport.New(quictransport.Config{
 		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
 		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
-		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.meta.generation, ResetKey: resetKey, Events: h.transportEvent,
+		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
+		ResetKey: resetKey, Events: h.transportEvent,
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next (F39).
 		Limits: quictransport.Limits{Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10},
@@ -173,13 +175,23 @@ func (h *Host) startUp(context.Context) error {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
 			"next", "listen there; if the network leads from there to here, advertise the registered address")
 	}
+	h.founding.Store(h.newborn())
 	h.meta.dialPeers()
 	h.engine.Start()
-	if err := h.transport.Start(h.engine); err != nil {
+	if err := h.transport.Start(foundingGate{h.engine, h}); err != nil {
 		return err
 	}
 	h.tasks.Go(h.watch)
-	h.tasks.Go(func() { h.steward.Run(h.life) })
+	stewardship, stopSteward := context.WithCancel(h.life)
+	if h.starts.Err() != nil {
+		stopSteward()
+	}
+	h.tasks.Go(func() { h.steward.Run(stewardship) })
+	h.tasks.Go(func() { h.starts.Run(h.life) })
+	h.tasks.Go(func() { h.watchStarts(stopSteward) })
+	if h.founding.Load() {
+		h.tasks.Go(h.awaitFounders)
+	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
 	h.tasks.Go(h.settle)
 	return nil

@@ -67,7 +67,7 @@ func TestRestartContradictions(t *testing.T) {
 
 // silent is what an operator who gives no flags asks for.
 func silent(cfg flotilla.Config) flotilla.Config {
-	return flotilla.Config{Dir: cfg.Dir, Listen: cfg.Listen, TLS: cfg.TLS, NewMachine: cfg.NewMachine}
+	return flotilla.Config{Dir: cfg.Dir, Listen: cfg.Listen, Conn: cfg.Conn, TLS: cfg.TLS, NewMachine: cfg.NewMachine}
 }
 
 func without(addrs map[flotilla.NodeID]string, id flotilla.NodeID) map[flotilla.NodeID]string {

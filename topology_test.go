@@ -14,9 +14,9 @@ func TestTopologyOnlyRises(t *testing.T) {
 		c.openAll()
 		c.await(1)
 		sequence := c.hosts[1].Topology(t.Context())
-		check(t, c.hosts[1].Admin().AddNode(t.Context(), 8, "10.0.0.8:1"))
+		check(t, c.hosts[1].Admin().AddNode(t.Context(), 8, "127.0.10.8:1"))
 		time.AfterFunc(time.Second, func() { // when the loop below waits
-			if err := c.hosts[1].Admin().AddNode(t.Context(), 9, "10.0.0.9:1"); err != nil {
+			if err := c.hosts[1].Admin().AddNode(t.Context(), 9, "127.0.10.9:1"); err != nil {
 				t.Error(err)
 			}
 		})

@@ -54,8 +54,8 @@ func touched(g wire.GroupState) bool {
 // It asks for group 0's log and for no other: replicas of data groups come and go at run time, and the catalog may know
 // of one whose log a crash kept from being made. That the whole directory is there is told by group 0 alone: every node holds it, its
 // log is durable before the catalog is born or joins, and nothing ever drops it. That a single log is there, of those that
-// were made, is up to the store, which quarantines what it cannot read rather than forget it; what it would not notice is
-// listed in its DESIGN.md (a newest file removed as a whole, an older copy of the directory, a rotten first record).
+// were made, is up to the store, which quarantines what it cannot read rather than forget it; a newest file that was
+// removed or put back is found by package starts.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

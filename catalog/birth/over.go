@@ -10,13 +10,17 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/atomicfile"
 	"flotilla/raft/wire"
 )
 
 // markFile in a data directory says that the cluster knows its node by another directory, which is lost. This one holds
 // nothing that the cluster ever knew of, and is to be emptied and to join: the file has the node's own address, then those of the
-// other members, a line each.
-const markFile = "superseded"
+// other members, a line each, then a line in the form of markedNode.
+const (
+	markFile   = "superseded"
+	markedNode = "node=%d@%s"
+)
 
 // maxMark bounds the file: an address for each of 64 nodes, several times over.
 const maxMark = 64 << 10
@@ -30,45 +34,51 @@ func MarkSuperseded(dir string, view *catalog.Snapshot) error {
 			lines = append(lines, n.Addr)
 		}
 	}
-	path := filepath.Join(dir, markFile)
-	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return fmt.Errorf("mark %s superseded: %w", dir, err)
-	}
-	_, err = f.WriteString(strings.Join(lines, "\n") + "\n")
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err == nil {
-		err = syncDir(dir)
-	}
-	if err != nil {
+	lines = append(lines, fmt.Sprintf(markedNode, view.Identity.NodeID, view.Identity.ClusterName))
+	if err := atomicfile.Write(filepath.Join(dir, markFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
 		return fmt.Errorf("mark %s superseded: %w", dir, err)
 	}
 	return nil
 }
 
+// mark is the content of markFile.
+type mark struct {
+	addrs   []string
+	node    wire.NodeID
+	cluster string
+}
+
+func readMark(dir string) (m mark, err error) {
+	path := filepath.Join(dir, markFile)
+	if info, err := os.Stat(path); err == nil && info.Size() > maxMark {
+		return m, fmt.Errorf("it has %d bytes", info.Size())
+	}
+	text, err := os.ReadFile(path)
+	for line := range strings.FieldsSeq(string(bytes.ToValidUTF8(text, nil))) {
+		if n, _ := fmt.Sscanf(line, markedNode, &m.node, &m.cluster); n == 0 {
+			m.addrs = append(m.addrs, line)
+		}
+	}
+	return m, err
+}
+
+// MarkedNode returns the node and the cluster that the mark in dir names, NoNode if there is no such mark.
+func MarkedNode(dir string) (wire.NodeID, string) {
+	m, _ := readMark(dir) // StartOver reports a mark that cannot be read
+	return m.node, m.cluster
+}
+
 // StartOver empties a marked directory of what it began with, paths, and returns the node's own address and the members that the
 // mark names; nothing when dir is not marked. The mark stays until Unmark, so that a crash in between costs nothing.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
-	path := filepath.Join(dir, markFile)
-	info, err := os.Stat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	m, err := readMark(dir)
+	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil, nil
-	case err == nil && info.Size() > maxMark:
-		err = fmt.Errorf("it has %d bytes", info.Size())
-	}
-	var mark []byte
-	if err == nil {
-		mark, err = os.ReadFile(path)
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 	}
-	lines := strings.Fields(string(bytes.ToValidUTF8(mark, nil)))
-	if len(lines) < 2 {
+	if len(m.addrs) < 2 {
 		return "", nil, fmt.Errorf("start over in %s: the file %s names nobody to join: correct it, the node's own address and one member at least, a line each", dir, markFile)
 	}
 	for _, p := range paths {
@@ -76,7 +86,7 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 		}
 	}
-	return lines[0], lines[1:], syncDir(dir)
+	return m.addrs[0], m.addrs[1:], atomicfile.SyncDir(dir)
 }
 
 // Unmark takes the mark away, if there is one.
@@ -85,15 +95,7 @@ func Unmark(dir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(err, syncDir(dir))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(err, atomicfile.SyncDir(dir))
 }
 
 // CreateBase makes the log of a joiner's group 0: it begins after index, an entry of term, with members in effect. Whatever

@@ -51,6 +51,13 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 func tryRegister(ctx context.Context, meta Meta, c catalog.RegisterNode) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
+	// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
+	// but once that is applied here, the view has the present address.
+	if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
+		return false, nil
+	}
+	self, _ := meta.View().Topology.Find(c.ID)
+	c.Addr = self.Addr
 	reply, err := meta.ProposeMeta(ctx, c.Append(nil))
 	if err != nil {
 		return false, nil

@@ -52,9 +52,7 @@ func (e *Entrance) Certify(ctx context.Context, tlsDir, token string) error {
 // Enter has a member of the cluster take the node in, and writes what it begins with: the log of group 0, then the catalog's
 // one transaction (P31, F47). Whatever an earlier attempt or life left in the log is let go of: the cluster counts it as lost.
 func (e *Entrance) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c *catalog.Catalog, dir string) (catalog.Identity, error) {
-	e.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
-		return quictransport.AskJoin(ctx, e.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
-	}
+	e.askAs(tls)
 	id, view, base, err := e.join(ctx)
 	if err == nil {
 		err = birth.CreateBase(store, base.Index, base.Term, base.Members)
@@ -63,4 +61,11 @@ func (e *Entrance) Enter(ctx context.Context, tls *pki.Source, store birth.Logs,
 		return id, err
 	}
 	return id, errors.Join(c.Join(id, view), birth.Unmark(dir))
+}
+
+// askAs has requests leave from e.Conn with the node's certificate.
+func (e *Entrance) askAs(tls *pki.Source) {
+	e.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
+		return quictransport.AskJoin(ctx, e.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
+	}
 }

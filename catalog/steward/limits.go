@@ -31,6 +31,8 @@ const (
 
 	// admitTimeout bounds how long a member works on one node's join: several elections.
 	admitTimeout = 20 * time.Second
+	// aliveSilences is how many times Config.Silence a connection must last to show that its process lives.
+	aliveSilences = 3
 	// attempts bounds how often a command is decided anew because the topology changed meanwhile.
 	attempts = 16
 

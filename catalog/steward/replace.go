@@ -3,11 +3,11 @@ package steward
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
-	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -21,9 +21,14 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 || !known || n.Generation == 0 {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, q.Node)}
 	}
-	done := wire.AppendUint(wire.AppendArray(nil, 1), joinVersion)
+	done := wire.AppendString(wire.AppendUint(wire.AppendArray(nil, 2), joinVersion), n.Addr)
 	if n.Generation == q.Generation {
 		return done, nil
+	}
+	if q.Addr != n.Addr { // the node has moved, and this may be the directory that it left behind
+		if err := s.awaitGone(ctx, &n); err != nil {
+			return nil, err
+		}
 	}
 	if err := placement.CanReplace(view, q.Node, s.alive()); err != nil {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
@@ -44,10 +49,13 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 
 // Replace has a member of the cluster, as the node's last view of it has them, admit e's Generation in place of the disk that dir is
 // on, which has lost what it needs, and then marks dir: the next start empties it and joins. Nothing is changed before the
-// cluster has agreed; if the mark fails, asking again does no harm.
+// cluster has agreed; if the mark fails, asking again does no harm. A running node sets e.Ask, because its transport owns the socket.
 func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.Snapshot, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
-	e.Conn, e.Addr, e.Members = nil, self.Addr, nil
+	e.Addr, e.Members = self.Addr, nil
+	if e.Ask == nil {
+		e.askAs(tls)
+	}
 	for _, n := range view.Topology.Nodes {
 		if n.ID != self.ID && n.State != catalog.NodeRemoved && n.State != catalog.NodeListed {
 			e.Members = append(e.Members, n.Addr)
@@ -58,7 +66,8 @@ func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.S
 	}
 	q := replace{Node: self.ID, Generation: e.Generation, Addr: e.Addr, Version: e.Version}
 	err := e.try(ctx, func(addr string) error {
-		_, err := quictransport.AskJoin(ctx, e.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, q.append(nil))
+		reply, err := e.Ask(ctx, addr, q.append(nil))
+		view = withAddressOf(reply, view)
 		return err
 	})
 	if err == nil {
@@ -68,4 +77,24 @@ func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.S
 		return fmt.Errorf("replace the disk of node %d: %w", self.ID, err)
 	}
 	return nil
+}
+
+// withAddressOf returns view with the node's registered address from the reply to a replace, if the reply has one. A view from
+// before a move would have the node join under its old address.
+func withAddressOf(reply []byte, view *catalog.Snapshot) *catalog.Snapshot {
+	r := wire.NewReader(reply)
+	r.Array(2)
+	r.Uint()
+	addr := r.String(maxText)
+	if dialable(addr) != nil {
+		return view
+	}
+	moved := *view
+	moved.Topology.Nodes = slices.Clone(view.Topology.Nodes)
+	for i := range moved.Topology.Nodes {
+		if n := &moved.Topology.Nodes[i]; n.ID == view.Identity.NodeID {
+			n.Addr = addr
+		}
+	}
+	return &moved
 }

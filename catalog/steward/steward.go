@@ -20,6 +20,8 @@ type Config struct {
 	Meta   Meta
 	// Peers returns the nodes that are connected right now, each with the generation that it came with.
 	Peers func() map[wire.NodeID]wire.Generation
+	// Silence is how long the connection of a dead peer may still stand.
+	Silence time.Duration
 	// Administrable says why this node must not act for the cluster, nil when it may (P26).
 	Administrable func() error
 	// Base returns where a log of group 0 would begin that starts from view, or an error when that cannot be told
@@ -101,7 +103,7 @@ func (s *Steward) Run(ctx context.Context) {
 	defer close(s.ended)
 	every := time.NewTicker(lookEvery)
 	defer every.Stop()
-	for idle := 0; ; {
+	for idle := 0; ctx.Err() == nil; {
 		if idle == 0 || idle > idleLooks {
 			s.look(ctx)
 			idle = 0

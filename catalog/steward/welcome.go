@@ -74,8 +74,10 @@ func (s *Steward) admit(ctx context.Context, q *admit) error {
 			return err
 		}
 		n, _ := view.Topology.Find(q.Node)
-		if g, connected := s.cfg.Peers()[q.Node]; connected && g != q.Generation && n.Generation == g {
-			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", q.Node)}
+		if n.Generation != q.Generation {
+			if err := s.awaitGone(ctx, &n); err != nil {
+				return err
+			}
 		}
 		r, err := s.propose(ctx, catalog.AdmitNode{ID: q.Node, Generation: q.Generation, Old: n.Generation, Addr: q.Addr, HTTP: n.HTTP, Version: q.Version})
 		switch {
@@ -91,6 +93,28 @@ func (s *Steward) admit(ctx context.Context, q *admit) error {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("several data directories join as node %d", q.Node)}
+}
+
+// awaitGone waits until the registered data directory of n is not connected. The connection of a killed process stands until its
+// silence is noticed, so only one that outlasts that several times shows a running node.
+func (s *Steward) awaitGone(ctx context.Context, n *catalog.Node) error {
+	const every = lookEvery / 10
+	poll := time.NewTicker(every)
+	defer poll.Stop()
+	// Looks are counted instead of time: while this process stands still, no silence is noticed.
+	for left := aliveSilences * s.cfg.Silence; ; left -= every {
+		if g, connected := s.cfg.Peers()[n.ID]; !connected || g != n.Generation {
+			return nil
+		}
+		if left <= 0 {
+			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", n.ID)}
+		}
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d is still connected from another data directory", n.ID)}
+		}
+	}
 }
 
 // roomFor refuses a node too many.

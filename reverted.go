@@ -1,0 +1,81 @@
+package flotilla
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/starts"
+)
+
+// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
+// seen it store. It comes with an *UnsafeError if the node cannot join anew by itself.
+var ErrReverted = starts.ErrReverted
+
+// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer that misses a node dials it
+// about once a second.
+const (
+	dialWait      = 10 * time.Second
+	dialElections = 5
+)
+
+// openStarts adds this start to the directory's record, before any peer can hear of it.
+func (h *Host) openStarts(context.Context) (err error) {
+	h.starts, err = starts.Open(starts.Config{
+		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.startsTrouble,
+	})
+	if err != nil {
+		return err
+	}
+	isPeer := func(n catalog.Node) bool { return n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved }
+	if why := h.starts.Err(); why != nil && !slices.ContainsFunc(h.catalog.View().Topology.Nodes, isPeer) {
+		return errors.Join(why, &UnsafeError{
+			What: "no other node has what is missing",
+			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there", starts.FileName),
+		})
+	}
+	return nil
+}
+
+// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so Close succeeds all the same.
+func (h *Host) closeStarts(context.Context) error {
+	if err := h.starts.Save(); err != nil {
+		h.startsTrouble(err)
+	}
+	return nil
+}
+
+func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error", err) }
+
+// watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
+// node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+func (h *Host) watchStarts(stopSteward context.CancelFunc) {
+	defer stopSteward()
+	select {
+	case <-h.starts.Reverted():
+	case <-h.life.Done():
+		return
+	}
+	stopSteward() // it would make and destroy replicas by a catalog that is out of date
+	why := h.starts.Err()
+	dialed := h.transport.Withdraw(why.Error())
+	h.log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
+	for _, g := range h.store.Groups() {
+		h.engine.Quarantine(g.Group, why)
+	}
+	select {
+	case <-dialed:
+		if err := h.replaceDisk(h.life); err != nil && h.life.Err() == nil {
+			h.fail(errors.Join(why, &UnsafeError{What: err.Error(), Next: "start the node with an empty directory to join anew"}))
+		}
+	case <-time.After(dialWait + dialElections*h.cfg.ElectionTimeout):
+		h.fail(errors.Join(why, &UnsafeError{
+			What: fmt.Sprintf("no peer looks for node %d at %s", h.identity.NodeID, h.cfg.Listen),
+			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
+		}))
+	case <-h.life.Done():
+	}
+}

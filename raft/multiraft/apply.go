@@ -1,10 +1,9 @@
 package multiraft
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"runtime/debug"
-	"slices"
 
 	"flotilla/internal/assert"
 	"flotilla/raft"
@@ -200,8 +199,11 @@ func (a *applier) flush(g *group) error {
 	assert.That(uint64(a.spans[0].index) == g.applied.Load()+1, "group %d: applying %d after %d", g.id, a.spans[0].index, g.applied.Load())
 	var results [][]byte
 	if len(a.commands) > 0 {
-		var err error
-		if results, err = applyTo(g.machine, a.commands); err != nil {
+		err := a.e.foreign(g.id, "Apply", func(*foreignCall) (err error) {
+			results, err = g.machine.Apply(a.commands)
+			return err
+		})
+		if err != nil {
 			return fmt.Errorf("apply entries %d to %d of group %d: %w", a.spans[0].index, last.index, g.id, err)
 		}
 		if results != nil && len(results) != len(a.commands) {
@@ -226,7 +228,7 @@ func (a *applier) settle(results [][]byte) {
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
-				value = results[at+n]
+				value = bytes.Clone(results[at+n]) // it may be part of the state, or of the log
 			}
 			p.settle(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}
@@ -252,63 +254,4 @@ func (a *applier) clear() {
 	clear(a.commands)
 	clear(a.spans)
 	a.commands, a.spans, a.bytes = a.commands[:0], a.spans[:0], 0
-}
-
-// serveReads answers the parked reads that the applied index has reached.
-func (a *applier) serveReads(g *group) {
-	n := g.run.reached(wire.Index(g.applied.Load()))
-	for _, r := range g.run.parked[:n] {
-		a.serve(g, r)
-	}
-	g.run.parked = slices.Delete(g.run.parked, 0, n)
-	if fault := g.fault.Load(); fault != nil {
-		g.run.drop(fault)
-	}
-}
-
-func (a *applier) serve(g *group, r *read) {
-	fault := g.fault.Load()
-	switch {
-	case fault != nil:
-		r.finish(nil, fault)
-	case r.kind == readWait || r.gone():
-		r.finish(nil, nil)
-	default:
-		value, err := queryOf(g.machine, r.request)
-		if _, panicked := errors.AsType[*machinePanic](err); panicked {
-			g.quarantine(fmt.Errorf("query of group %d: %w", g.id, err))
-			err = g.fault.Load()
-		}
-		r.finish(value, err)
-	}
-}
-
-// machinePanic is what a state machine panicked with.
-type machinePanic struct {
-	value any
-	stack []byte
-}
-
-// Error returns the value and where it came from.
-func (p *machinePanic) Error() string {
-	return fmt.Sprintf("state machine panicked: %v\n%s", p.value, p.stack)
-}
-
-// caught, when deferred, turns a panic of a machine into an error (P4).
-func caught(err *error) {
-	if r := recover(); r != nil {
-		*err = &machinePanic{value: r, stack: debug.Stack()}
-	}
-}
-
-// applyTo calls Apply and turns a panic into an error (P4).
-func applyTo(m StateMachine, batch []Command) (results [][]byte, err error) {
-	defer caught(&err)
-	return m.Apply(batch)
-}
-
-// queryOf calls Query and turns a panic into an error (P4).
-func queryOf(m StateMachine, request []byte) (value []byte, err error) {
-	defer caught(&err)
-	return m.Query(request)
 }

@@ -10,16 +10,16 @@ import (
 
 // applyPool is the queue between the workers and the appliers. A group with something to do is in it once, and
 // is run by one applier at a time; any applier may be next. So a machine that takes its time
-// keeps one applier busy and delays no other group while there is another applier.
+// keeps one applier busy, and the pool adds another one for the other groups.
 type applyPool struct {
-	e    *Engine
-	cond *sync.Cond // of mu: somebody is runnable, or closed
+	e       *Engine
+	crowded chan struct{} // capacity 1: wakes grow
 
 	mu struct {
 		sync.Mutex
-		runnable []*group
-		head     int
-		closed   bool
+		// In a started engine group 0 has a lane of its own, so that no machine of the embedder can delay it.
+		data, metadata applyLane
+		closed         bool
 	}
 }
 
@@ -37,8 +37,8 @@ type applyState struct {
 }
 
 func newApplyPool(e *Engine) *applyPool {
-	p := &applyPool{e: e}
-	p.cond = sync.NewCond(&p.mu)
+	p := &applyPool{e: e, crowded: make(chan struct{}, 1)}
+	p.mu.data.cond, p.mu.metadata.cond = sync.NewCond(&p.mu), sync.NewCond(&p.mu)
 	return p
 }
 
@@ -52,8 +52,14 @@ func (p *applyPool) submit(job applyJob) {
 // last has do called when nothing of g is run any more, by the applier that ran it last; false after close.
 func (p *applyPool) last(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
 
-// read queues r; false after close.
-func (p *applyPool) read(r *read) bool { return p.put(r.g, &applyJob{g: r.g, read: r}) }
+// read queues r, unless it needs no applier; false after close.
+func (p *applyPool) read(r *read) bool {
+	if r.beside && uint64(r.index) <= r.g.applied.Load() {
+		r.finish(nil, nil)
+		return true
+	}
+	return p.put(r.g, &applyJob{g: r.g, read: r})
+}
 
 // put queues job, or without one has g run once more to look at its fault or at what it holds; false after close.
 func (p *applyPool) put(g *group, job *applyJob) bool {
@@ -72,22 +78,14 @@ func (p *applyPool) put(g *group, job *applyJob) bool {
 	return true
 }
 
-// push appends to runnable; the caller holds the lock.
+// push makes g runnable; the caller holds the lock.
 func (p *applyPool) push(g *group) {
-	if p.mu.head > 0 && len(p.mu.runnable) == cap(p.mu.runnable) {
-		n := copy(p.mu.runnable, p.mu.runnable[p.mu.head:])
-		clear(p.mu.runnable[n:])
-		p.mu.runnable, p.mu.head = p.mu.runnable[:n], 0
+	if g.id == wire.MetadataGroup && p.e.started.Load() {
+		p.mu.metadata.push(g)
+		return
 	}
-	p.mu.runnable = append(p.mu.runnable, g)
-	p.cond.Signal()
-}
-
-// loop runs groups until close.
-func (p *applyPool) loop() {
-	a := &applier{e: p.e}
-	for p.runNext(a, waitForWork) {
-	}
+	p.mu.data.push(g)
+	p.wakeGrower()
 }
 
 // patience says what runNext does when nothing is runnable.
@@ -98,21 +96,26 @@ const (
 	returnWhenIdle
 )
 
-// runNext runs the next group; false when there is none, or after close.
-func (p *applyPool) runNext(a *applier, idle patience) bool {
+// runNext runs the next group of an engine that was not started; false when there is none, or after close.
+func (p *applyPool) runNext(a *applier, idle patience) bool { return p.runNextOf(&p.mu.data, a, idle) }
+
+// runNextOf runs the next group of l. It returns false after close, and when there is none and a is not to wait for one.
+func (p *applyPool) runNextOf(l *applyLane, a *applier, idle patience) bool {
 	p.mu.Lock()
-	for p.mu.head == len(p.mu.runnable) && !p.mu.closed && idle == waitForWork {
-		p.cond.Wait()
+	for l.len() == 0 && !p.mu.closed && idle == waitForWork {
+		if l.idle >= p.e.cfg.ApplyWorkers { // enough others wait
+			l.appliers--
+			break
+		}
+		l.idle++
+		l.cond.Wait()
+		l.idle--
 	}
-	if p.mu.closed || p.mu.head == len(p.mu.runnable) {
+	if p.mu.closed || l.len() == 0 {
 		p.mu.Unlock()
 		return false
 	}
-	g := p.mu.runnable[p.mu.head]
-	p.mu.runnable[p.mu.head] = nil
-	if p.mu.head++; p.mu.head == len(p.mu.runnable) {
-		p.mu.runnable, p.mu.head = p.mu.runnable[:0], 0
-	}
+	g := l.pop()
 	a.jobs, g.run.queue = g.run.queue, a.jobs[:0]
 	g.run.running = true
 	p.mu.Unlock()
@@ -135,7 +138,7 @@ func (p *applyPool) runNext(a *applier, idle patience) bool {
 func (p *applyPool) runnable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.head < len(p.mu.runnable) && !p.mu.closed
+	return p.mu.data.len() > 0 && !p.mu.closed
 }
 
 // close refuses everything from now on and lets the appliers return.
@@ -143,7 +146,8 @@ func (p *applyPool) close() {
 	p.mu.Lock()
 	p.mu.closed = true
 	p.mu.Unlock()
-	p.cond.Broadcast()
+	p.mu.data.cond.Broadcast()
+	p.mu.metadata.cond.Broadcast()
 }
 
 // abandon answers all who still wait in g, after close. Those in a machine that does not return are left to it.

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"context"
+	"slices"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -10,7 +11,7 @@ import (
 // Change has a set of changes of group id's membership committed and applied here, or on the leader. One set
 // at a time (F13); learners are promoted by the loop when they have caught up (P14). A set that moves more than one
 // voter has brought about a joint configuration when this returns, which the leader leaves by itself (GroupStatus
-// tells when). CodeConflict: the membership is not the one that set was meant for. set must not change afterwards.
+// tells when). CodeConflict: the membership is not the one that set was meant for. set is copied.
 func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	g, err := e.group(id)
 	if err != nil {
@@ -18,6 +19,7 @@ func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet
 	}
 	to := g.leaderElsewhere()
 	if to == wire.NoNode {
+		set.Changes = slices.Clone(set.Changes)
 		_, err = e.proposeHere(ctx, g, nil, &set)
 		to = e.hint(err)
 	}

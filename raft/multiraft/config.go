@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -16,6 +17,9 @@ type Config struct {
 	// Workers own the groups' cores, ApplyWorkers run the state machines. Default GOMAXPROCS, 8 at most.
 	Workers      int
 	ApplyWorkers int
+	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait for one, more than
+	// ApplyWorkers are started. It bounds those that write their snapshots likewise. Default 256, or ApplyWorkers if that is more.
+	MaxApplyWorkers int
 	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them, default 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
@@ -64,6 +68,7 @@ func (c Config) Validate() error {
 	fault(c.Transport == nil, "transport is missing")
 	fault(c.Workers < 1 || c.Workers > maxWorkers, "%d workers: 1 to %d", c.Workers, maxWorkers)
 	fault(c.ApplyWorkers < 1, "%d apply workers: 1 at least", c.ApplyWorkers)
+	fault(c.MaxApplyWorkers < c.ApplyWorkers, "%d apply workers, but %d at most", c.ApplyWorkers, c.MaxApplyWorkers)
 	fault(c.Heartbeat < time.Millisecond, "heartbeat %v: 1ms at least", c.Heartbeat)
 	fault(c.ElectionTimeout < 3*c.Heartbeat, "election timeout %v: three heartbeats of %v at least", c.ElectionTimeout, c.Heartbeat)
 	fault(c.SnapshotBytes < 0 || c.TailBytes < 0 || c.SnapshotSends < 0, "negative limit of snapshots")
@@ -77,8 +82,9 @@ func (c Config) populated() Config {
 	if c.Workers == 0 {
 		c.Workers = procs
 	}
+	c.MaxApplyWorkers = cmp.Or(c.MaxApplyWorkers, max(defaultMaxApplyWorkers, c.ApplyWorkers))
 	if c.ApplyWorkers == 0 {
-		c.ApplyWorkers = max(procs, minApplyWorkers)
+		c.ApplyWorkers = min(max(procs, minApplyWorkers), c.MaxApplyWorkers)
 	}
 	if c.Heartbeat == 0 {
 		c.Heartbeat = 100 * time.Millisecond

@@ -17,6 +17,9 @@ type Engine struct {
 	workers        []*worker
 	log            *logWriter
 	saver, remover *saver // of snapshots
+	metadataSaver  *saver // of group 0, once the engine is started
+	calls          callWatch
+	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool
 	groups         sync.Map // wire.GroupID -> *group
 	moving         sync.Map // wire.GroupID of replicas that are being made or ended
@@ -25,6 +28,7 @@ type Engine struct {
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
 	sends     atomic.Int64 // transfers under way
+	ticks     atomic.Int64
 	stats     counters
 
 	ready    chan struct{} // closed by the worker of group 0
@@ -60,7 +64,7 @@ func New(cfg Config) (*Engine, error) {
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	e.log = newLogWriter(e)
-	e.saver, e.remover = newSaver(), newSaver()
+	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
 	for n := range e.cfg.Workers {
 		e.workers = append(e.workers, newWorker(e, n))
@@ -71,7 +75,7 @@ func New(cfg Config) (*Engine, error) {
 // AddGroup takes up a group that the log store holds, before or after Start. A group whose records or state cannot be
 // trusted is taken up quarantined: that is no error, its status and an event tell it (P4).
 func (e *Engine) AddGroup(cfg GroupConfig) error {
-	if cfg.Machine == nil {
+	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)
 	}
 	if e.closing.Load() {
@@ -97,11 +101,10 @@ func (e *Engine) Start() {
 		for _, w := range e.workers {
 			e.turning.Go(func() { w.loop(e.done) })
 		}
-		for range e.cfg.ApplyWorkers {
-			e.running.Go(e.appliers.loop)
-		}
+		e.appliers.start()
 		e.running.Go(func() { e.log.loop(e.done) })
 		e.running.Go(func() { e.saver.loop(e.done) })
+		e.running.Go(func() { e.metadataSaver.loop(e.done) })
 		e.running.Go(func() { e.remover.loop(e.done) })
 		e.turning.Go(e.keepTime)
 	})
@@ -117,12 +120,14 @@ func (e *Engine) keepTime() {
 			return
 		case <-ticker.C:
 			e.tick()
+			e.watchMachines()
 		}
 	}
 }
 
 // tick lets one tick pass for everybody.
 func (e *Engine) tick() {
+	e.ticks.Add(1)
 	for _, w := range e.workers {
 		w.inbox.tick()
 	}

@@ -1,6 +1,10 @@
 package multiraft
 
-import "flotilla/raft/wire"
+import (
+	"time"
+
+	"flotilla/raft/wire"
+)
 
 // Event is something that happened in the engine, one of the types below.
 type Event any
@@ -64,6 +68,24 @@ type ApplyWaits struct {
 
 // ApplyGoesOn says that Group's machine has taken the entries it had no space for.
 type ApplyGoesOn struct{ Group wire.GroupID }
+
+// MachineStuck says that Method of Group's machine has made no progress for two election timeouts. MachineGoesOn ends it.
+type MachineStuck struct {
+	Group  wire.GroupID
+	Method string
+	For    time.Duration
+}
+
+// MachineGoesOn says that no call of Group's machine is stuck any more.
+type MachineGoesOn struct{ Group wire.GroupID }
+
+// RequestPanicked says that Method, a query or Vet, panicked or called runtime.Goexit. Only that request failed.
+// Err holds the stack. It is emitted at most once per election timeout and group.
+type RequestPanicked struct {
+	Group  wire.GroupID
+	Method string
+	Err    error
+}
 
 // SnapshotMade says that this node has a new snapshot of Group's state, of Bytes bytes.
 type SnapshotMade struct {

@@ -84,6 +84,12 @@ func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.Group
 	return res.Value, readOnly(err)
 }
 
+// LeadsAt returns nil if node at takes itself for the leader of group id. If it knows another leader, the error names that one.
+func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
+	// A transfer to itself changes nothing at a leader, and any other node refuses it.
+	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
+}
+
 // readOnly corrects what a lost reply says: a request that changes nothing has no unknown outcome.
 func readOnly(err error) error {
 	var w *wire.Error
@@ -117,7 +123,7 @@ func (e *Engine) beginForward(req *forwardRequest) error {
 	if e.closing.Load() {
 		return &wire.Error{Code: wire.CodeStopped, Group: req.group}
 	}
-	if e.bytes.Add(req.cost()) > int64(e.cfg.NodeBytes) {
+	if e.bytes.Add(req.cost()) > e.nodeRoom() {
 		e.bytes.Add(-req.cost())
 		return &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
 	}
@@ -172,6 +178,9 @@ func (e *Engine) forwarded(from wire.NodeID, request []byte) (forwardRequest, *g
 		return req, nil, e.failed(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
 	}
 	g, err := e.group(req.group)
+	if err == nil && req.op != opTransfer && req.op != opChange && g.clogged() {
+		err = e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+	}
 	return req, g, err
 }
 

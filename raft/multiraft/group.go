@@ -1,9 +1,11 @@
 package multiraft
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 
+	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -15,6 +17,7 @@ type group struct {
 	w       *worker
 	machine StateMachine               // called by the applier that runs the group
 	vet     func(command []byte) error // nil takes all
+	readers chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
 
 	// Owned by the worker.
 	core        *raft.Core
@@ -47,6 +50,8 @@ type group struct {
 	// refusing are the keys of refused; by the worker, nil before the first.
 	refusing atomic.Pointer[[]wire.NodeID]
 	bytes    atomic.Int64 // waiting commands and requests
+	// nextAbort is the tick from which RequestPanicked is emitted again.
+	nextAbort atomic.Int64
 
 	// Owned by the applier that runs the group; the queue by the pool.
 	run applyState
@@ -84,9 +89,12 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
 	}
+	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
+		g.readers = make(chan struct{}, maxConcurrentQueries)
+	}
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
 	g.reads.next = seed
-	err := state.Err
+	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either
 	if err == nil {
 		var r restored
 		r, err = e.restore(&cfg, state)
@@ -145,7 +153,7 @@ func (g *group) take(n int) error {
 		g.bytes.Add(int64(-n))
 		return g.errorf(wire.CodeOverloaded, "%d bytes wait in the group: try later", g.e.cfg.GroupBytes)
 	}
-	if g.e.bytes.Add(int64(n)) > int64(g.e.cfg.NodeBytes) {
+	if g.e.bytes.Add(int64(n)) > g.e.nodeRoom() {
 		g.release(n)
 		return g.errorf(wire.CodeOverloaded, "%d bytes wait in the node: try later", g.e.cfg.NodeBytes)
 	}
@@ -183,7 +191,11 @@ func (g *group) vetted(data []byte, set *wire.ChangeSet) error {
 	if g.vet == nil || set != nil {
 		return nil
 	}
-	if err := g.vet(data); err != nil {
+	err := g.e.foreign(g.id, "Vet", func(*foreignCall) error { return g.vet(data) })
+	if abort, ok := err.(*guard.Abort); ok {
+		return g.requestAborted(wire.CodeBadRequest, "Vet", abort)
+	}
+	if err != nil {
 		return g.errorf(wire.CodeBadRequest, "the state machine cannot read this command: %v", err)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"flotilla/internal/crashpoint"
+	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -43,7 +44,7 @@ func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
 	}
 }
 
-// receiver returns group id if a snapshot can be taken in for it.
+// receiver returns group id if it is in service.
 func (e *Engine) receiver(id wire.GroupID) (*group, error) {
 	g, err := e.group(id)
 	if err != nil {
@@ -52,10 +53,11 @@ func (e *Engine) receiver(id wire.GroupID) (*group, error) {
 	if fault := g.fault.Load(); fault != nil {
 		return nil, fault
 	}
-	if g.snaps.machine == nil { // never written after the group was made
-		return nil, g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
-	}
 	return g, nil
+}
+
+func (g *group) takesNoSnapshots() *wire.Error {
+	return g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
 }
 
 func (w *worker) offered(g *group, m wire.Message, then func(error)) {
@@ -67,6 +69,13 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	w.visit(g, func(core *raft.Core) {
 		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
+	if g.snaps.machine == nil {
+		if wanted { // it can never catch up
+			g.quarantine(errNoRestore)
+		}
+		then(g.takesNoSnapshots())
+		return
+	}
 	if g.snaps.taking != nil { // the sender keeps the log for it (sent)
 		then(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
@@ -97,6 +106,9 @@ func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Sn
 // installSnapshot is InstallSnapshot whose end then is told, by a worker or at once.
 func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	g, err := e.receiver(id)
+	if err == nil && g.snaps.machine == nil { // never written after the group was made
+		err = g.takesNoSnapshots()
+	}
 	if err != nil {
 		then(err)
 		return
@@ -129,8 +141,11 @@ func (w *worker) beginInstall(g *group, t *taking) {
 // install is the applier's part: data first, then the applied index, which watchers see jump (P12, F30).
 func (a *applier) install(g *group, t *taking) error {
 	crashpoint.Here(crashpoint.InstallBegun)
+	admit := g.excludeReaders()
+	defer admit()
 	err := a.e.load(g.snaps.machine, g, g.id, t.state.Index)
 	if _, broken := errors.AsType[*restoreError](err); broken {
+		g.quarantine(err) // before readers are admitted to what is left of the state
 		return err
 	}
 	if err == nil {
@@ -228,16 +243,20 @@ func (e *restoreError) Unwrap() error { return e.cause }
 // anything by then; the store's, wire.ErrNoSpace and that of an end meanwhile leave the machine as it was.
 func (e *Engine) load(m Snapshotter, g *group, id wire.GroupID, at wire.Index) error {
 	var broken error
-	var panicked *machinePanic // in the middle of what: also when the state ended early
+	panicked := false // in the middle of what: also when the state ended early
 	err := e.cfg.Snapshots.Load(id, at, func(r io.Reader) error {
 		from := &witness{Reader: r, e: e, g: g}
-		err := restoreTo(m, at, from)
-		if err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) || errors.As(err, &panicked) {
+		err := e.foreign(id, "Restore", func(c *foreignCall) error {
+			from.call = c
+			return m.Restore(at, from)
+		})
+		panicked = guard.Aborted(err)
+		if err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) || panicked {
 			broken = &restoreError{cause: err}
 		}
 		return err
 	})
-	if broken != nil && (panicked != nil || !errors.Is(err, snapshotstream.ErrCorrupt)) {
+	if broken != nil && (panicked || !errors.Is(err, snapshotstream.ErrCorrupt)) {
 		return broken
 	}
 	return err
@@ -246,13 +265,16 @@ func (e *Engine) load(m Snapshotter, g *group, id wire.GroupID, at wire.Index) e
 // witness is a reader that fails when the engine stops or the group ends, and remembers why it ended early.
 type witness struct {
 	io.Reader
-	e   *Engine
-	g   *group
-	err error
+	e    *Engine
+	g    *group
+	call *foreignCall
+	err  error
 }
 
 // Read implements io.Reader.
 func (w *witness) Read(p []byte) (n int, err error) {
+	w.call.pause()
+	defer w.call.resume()
 	if err = w.e.ended(w.g); err == nil {
 		n, err = w.Reader.Read(p)
 	}
@@ -260,10 +282,4 @@ func (w *witness) Read(p []byte) (n int, err error) {
 		w.err = err
 	}
 	return n, err
-}
-
-// restoreTo calls Restore and turns a panic into an error (P4).
-func restoreTo(m Snapshotter, at wire.Index, r io.Reader) (err error) {
-	defer caught(&err)
-	return m.Restore(at, r)
 }

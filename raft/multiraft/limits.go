@@ -8,6 +8,18 @@ const (
 	maxWorkers = 8
 	// minApplyWorkers: with two, one slow state machine leaves somebody to serve the others.
 	minApplyWorkers = 2
+	// defaultMaxApplyWorkers: a machine that blocks in a system call holds a thread, and this many threads are harmless.
+	defaultMaxApplyWorkers = 256
+	// applierPatience is how long a group waits before another applier is started: about one disk commit.
+	// If that timer takes lateTimer, it had to wait for a processor.
+	applierPatience = time.Millisecond
+	lateTimer       = 5 * time.Millisecond
+	// stuckElections is after how many election timeouts without progress a call of a machine counts as stuck.
+	stuckElections = 2
+	// cloggedBytes may wait for a stuck machine before forwarded requests are refused: 128 small ones, of the thousands that a peer may send.
+	cloggedBytes = 16 << 10
+	// maxConcurrentQueries bounds the calls of one machine's QueryConcurrent at a time.
+	maxConcurrentQueries = 32
 
 	// maxPackedCommands and maxPackedBytes bound one entry of packed commands: large enough that the cost of an
 	// entry vanishes, small enough that an entry never delays the next append by more than a millisecond.

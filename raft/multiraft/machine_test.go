@@ -74,7 +74,8 @@ func TestQuarantineOnOneNode(t *testing.T) {
 		leader := c.leader(1)
 		c.leader(2)
 		broken := c.other(leader)
-		broken.machines[1].onQuery = func([]byte) { panic("boom") }
+		broken.machines[1].onApply = func([]Command) error { panic("boom") }
+		mustPropose(t, leader.engine, 1, "fatal")
 		_, err := broken.engine.Query(within(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
 		for i := range 5 {
@@ -350,8 +351,8 @@ func TestWatcher(t *testing.T) {
 		if err := w.Wait(within(0), index); err != nil {
 			t.Errorf("already there: %v", err)
 		}
-		n.machines[1].onQuery = func([]byte) { panic("boom") }
-		_, _ = n.engine.QueryStale(within(time.Second), 1, nil)
+		n.machines[1].onApply = func([]Command) error { panic("boom") }
+		_, _ = n.engine.Propose(within(time.Second), 1, nil)
 		wantCode(t, <-gone, wire.CodeQuarantined)
 	})
 }

@@ -45,17 +45,27 @@ type Command struct {
 
 // StateMachine is what a group replicates. The engine calls it from one goroutine at a time, so it
 // needs no lock of its own. Apply must be deterministic: no clock, no randomness, no I/O outside.
-// An error of Apply, but wire.ErrNoSpace, or a panic of any method quarantines the group on this node (P4). A machine that
+// An error of Apply, but wire.ErrNoSpace, quarantines the group on this node.
+// So does a panic or a runtime.Goexit in any method but a query. A machine that
 // is an io.Closer is closed when its replica was ended by RemoveGroup, not when the node stops.
 type StateMachine interface {
 	// Apply applies commands in log order (P10) and returns one result for each; results may be nil. It runs once
 	// per command and process life, and again after a restart from the applied index given at AddGroup. The batch is
-	// valid during the call, its commands' data for ever; the results are the callers' from then on. wire.ErrNoSpace
+	// valid during the call, its commands' data for ever; callers get copies of the results. wire.ErrNoSpace
 	// says that nothing of the batch was applied or attempted: the same batch comes again.
 	Apply(batch []Command) (results [][]byte, err error)
 	// Query answers a read-only request from the present state. An error is the caller's, not the group's;
-	// only a panic quarantines.
+	// so is a panic. The request is a copy, and the caller gets a copy of the answer.
 	Query(request []byte) ([]byte, error)
+}
+
+// ConcurrentQuerier is a state machine that answers reads while it applies commands.
+type ConcurrentQuerier interface {
+	StateMachine
+	// QueryConcurrent is called instead of Query, by several goroutines at once and beside every method but Restore and Close.
+	// It must see all of each Apply that has returned, and of one under way whole commands in their order or nothing.
+	// The answer must not change after the call. A Stepper calls Query.
+	QueryConcurrent(request []byte) ([]byte, error)
 }
 
 // Snapshotter is a state machine whose state can leave it and come back. The log of a group whose machine is none is kept as a whole.
@@ -107,6 +117,9 @@ type GroupConfig struct {
 	ID wire.GroupID
 	// Machine is owned by the engine from AddGroup on.
 	Machine StateMachine
+	// Fault, when not nil, is why the program has no working machine for the group; Machine may be nil then.
+	// The replica is taken up out of service, and its log and snapshots stay as they are.
+	Fault error
 	// Applied is the index the machine's state already includes: 0 for one that lives in memory.
 	Applied wire.Index
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"context"
 	"errors"
 
@@ -20,7 +21,7 @@ type proposal struct {
 
 // Propose has data applied by group id's machine and returns its result. On another node than the leader's the
 // request takes one hop to the leader known here (P18). Errors are *wire.Error, whose codes say whether data was
-// applied (N7); without a known leader it fails at once with CodeNoLeader. data must not change afterwards.
+// applied (N7); without a known leader it fails at once with CodeNoLeader. data is copied.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
 	g, err := e.group(id)
 	if err != nil {
@@ -34,6 +35,31 @@ func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Res
 		return e.ProposeAt(ctx, to, id, data)
 	}
 	return result, err
+}
+
+// Submit is Propose in two halves. It copies data and returns without waiting; wait, called once, does the rest.
+// While this node leads the group, commands enter the log in the order of the calls of Submit.
+func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
+	g, err := e.group(id)
+	if err != nil {
+		return func() (Result, error) { return Result{}, err }
+	}
+	if g.leaderElsewhere() != wire.NoNode || ctx.Err() != nil {
+		data = bytes.Clone(data)
+		return func() (Result, error) { return e.Propose(ctx, id, data) }
+	}
+	p, err := e.beginProposal(g, data, nil, nil)
+	if err != nil {
+		return func() (Result, error) { return Result{}, e.failed(err) }
+	}
+	data = p.data
+	return func() (Result, error) {
+		result, err := e.awaitProposal(ctx, p)
+		if to := e.hint(err); to != wire.NoNode {
+			return e.ProposeAt(ctx, to, id, data)
+		}
+		return result, err
+	}
 }
 
 // hint returns the other node that err names as leader.
@@ -54,7 +80,12 @@ func (e *Engine) proposeHere(ctx context.Context, g *group, data []byte, set *wi
 	if err != nil {
 		return Result{}, e.failed(err)
 	}
-	out, answered := p.wait(ctx, g.id)
+	return e.awaitProposal(ctx, p)
+}
+
+// awaitProposal waits for the outcome of p, which must not be used afterwards.
+func (e *Engine) awaitProposal(ctx context.Context, p *proposal) (Result, error) {
+	out, answered := p.wait(ctx, p.g.id)
 	if !answered {
 		return Result{}, e.failed(out.err)
 	}
@@ -67,6 +98,7 @@ func (e *Engine) beginProposal(g *group, data []byte, set *wire.ChangeSet, tell 
 	if len(data) > MaxCommandBytes {
 		return nil, g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(data), MaxCommandBytes)
 	}
+	data = bytes.Clone(data) // the caller may leave while the worker packs it
 	if err := g.vetted(data, set); err != nil {
 		return nil, err
 	}

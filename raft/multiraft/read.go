@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"time"
@@ -26,6 +27,7 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
+	beside  bool // finish only says that the index is applied: queryBeside asks the machine
 }
 
 // finish answers r and gives its room back. Called once.
@@ -57,11 +59,14 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, request []byte, kin
 	if err := context.Cause(ctx); err != nil {
 		return nil, e.failed(&wire.Error{Code: wire.CodeTimeout, Group: id, Cause: err})
 	}
-	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g, kind: kind, request: request}
+	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g, kind: kind, request: request, beside: g.readers != nil}
 	if err := e.beginRead(r); err != nil {
 		return nil, e.failed(err)
 	}
 	out, answered := r.wait(ctx, id)
+	if r.beside && answered && out.err == nil {
+		out, answered = g.queryBeside(ctx, r)
+	}
 	switch {
 	case !answered:
 		return nil, e.failed(g.overdue(context.Cause(ctx)))
@@ -82,6 +87,7 @@ func (e *Engine) beginRead(r *read) error {
 	if err := g.take(r.cost); err != nil { // a full disk keeps nobody from reading
 		return err
 	}
+	r.request = bytes.Clone(r.request) // the caller may leave while the machine reads it
 	open := false
 	if r.kind == readStale {
 		open = e.appliers.read(r)

@@ -36,7 +36,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 	case e.lookup(cfg.ID) != nil:
 		made(nil)
 		return
-	case cfg.Machine == nil:
+	case cfg.Machine == nil && cfg.Fault == nil:
 		made(fmt.Errorf("create group %d: state machine is missing", cfg.ID))
 		return
 	case held:
@@ -130,7 +130,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	}
 	// The machine first: it may read what the log holds. Then the owner lets go, in whose order the log is written.
 	ordered := e.appliers.last(g, func() {
-		closed = closeMachine(g.machine)
+		closed = g.closeMachine()
 		if !g.w.inbox.order(leave) {
 			then(g.stopped())
 		}
@@ -165,13 +165,15 @@ func (e *Engine) dropSnapshots(id wire.GroupID, then func(error)) {
 	})
 }
 
-// closeMachine closes a machine that wants to be, and turns a panic into an error (P4).
-func closeMachine(m StateMachine) (err error) {
-	defer caught(&err)
-	if c, ok := m.(io.Closer); ok {
-		return c.Close()
+// closeMachine closes a machine that is an io.Closer.
+func (g *group) closeMachine() error {
+	c, ok := g.machine.(io.Closer)
+	if !ok {
+		return nil
 	}
-	return nil
+	admit := g.excludeReaders()
+	defer admit()
+	return g.e.foreign(g.id, "Close", func(*foreignCall) error { return c.Close() })
 }
 
 // await waits for the end of something that goes on without its caller.
@@ -213,12 +215,8 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 	if err != nil {
 		return 0, e.failed(err)
 	}
-	out, answered := p.wait(ctx, g.id)
-	if !answered {
-		return 0, e.failed(out.err)
-	}
-	e.recycle(p)
-	return out.result.Index, out.err
+	result, err := e.awaitProposal(ctx, p)
+	return result.Index, err
 }
 
 func (e *Engine) beginBarrier(g *group, tell func(outcome)) (*proposal, error) {

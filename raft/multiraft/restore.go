@@ -9,6 +9,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
+// errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
+var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
+
 // restored is a replica as its parts on disk are brought together at a start.
 type restored struct {
 	state   wire.GroupState
@@ -63,6 +66,9 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 		break
 	}
 	if r.applied+1 < r.state.First {
+		if machine == nil {
+			return r, errNoRestore
+		}
 		gap := fmt.Errorf("%w: the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
 			raft.ErrInconsistent, r.state.First-1, r.applied)
 		if spoiled != nil {

@@ -5,14 +5,17 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 
+	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 )
 
 // saver is a goroutine that does what waits for the disk and is in no hurry, one thing at a time. One writes snapshots, so that states
 // do not compete for the disk with more than the log; one removes them, for whom a state that is being written would take too long.
 type saver struct {
-	wake chan struct{} // capacity 1
+	wake    chan struct{} // capacity 1
+	helpers atomic.Int64  // further goroutines, started by relieveSaver
 
 	mu struct {
 		sync.Mutex
@@ -92,18 +95,21 @@ func (s *saver) close() {
 
 // freeze has the machine freeze its state, which is then written while the machine goes on.
 func (a *applier) freeze(g *group, state wire.Snapshot) error {
-	frozen, err := freezeOf(g.snaps.machine)
-	var panicked *machinePanic
+	var frozen Frozen
+	err := a.e.foreign(g.id, "Freeze", func(*foreignCall) (err error) {
+		frozen, err = g.snaps.machine.Freeze()
+		return err
+	})
 	switch {
-	case errors.As(err, &panicked):
+	case guard.Aborted(err):
 		return fmt.Errorf("freeze group %d: %w", g.id, err)
 	case err != nil:
 		g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
 	default:
 		g.kept.Store(uint64(g.run.given))
-		a.e.saver.put(errand{
+		a.e.saverOf(g).put(errand{
 			do:     func() { a.e.save(g, state, frozen) },
-			refuse: func() { _ = closeFrozen(frozen) }, // nobody reads it any more
+			refuse: func() { a.e.discard(g, frozen) },
 		})
 	}
 	return nil
@@ -111,15 +117,17 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 
 // save writes a frozen state.
 func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
-	var panicked *machinePanic
 	err := e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
-		to := &interruptible{Writer: w, e: e, g: g}
-		if err := writeState(frozen, to); err != nil {
+		err := e.foreign(g.id, methodWriteTo, func(c *foreignCall) error {
+			_, err := frozen.WriteTo(&interruptible{Writer: w, e: e, g: g, call: c})
+			return err
+		})
+		if err != nil {
 			return err
 		}
 		return e.ended(g) // the snapshots of a group that was ended may have been removed before this one was begun
 	})
-	if err = errors.Join(err, closeFrozen(frozen)); errors.As(err, &panicked) {
+	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
 	g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
@@ -128,12 +136,15 @@ func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 // interruptible is a writer that fails when the engine stops or the group ends.
 type interruptible struct {
 	io.Writer
-	e *Engine
-	g *group
+	e    *Engine
+	g    *group
+	call *foreignCall
 }
 
 // Write implements io.Writer. A machine may have its whole state in one piece, and the disk a pace.
 func (w *interruptible) Write(p []byte) (n int, err error) {
+	w.call.pause()
+	defer w.call.resume()
 	for len(p) > 0 && err == nil {
 		if err := w.e.ended(w.g); err != nil {
 			return n, err
@@ -168,21 +179,40 @@ func (e *Engine) forget(id wire.GroupID, then func(error)) {
 	})
 }
 
-// freezeOf calls Freeze and turns a panic into an error (P4).
-func freezeOf(m Snapshotter) (f Frozen, err error) {
-	defer caught(&err)
-	return m.Freeze()
+func (e *Engine) closeFrozen(g *group, f Frozen) error {
+	return e.foreign(g.id, methodCloseFrozen, func(*foreignCall) error { return f.Close() })
 }
 
-// closeFrozen calls Close and turns a panic into an error (P4).
-func closeFrozen(f Frozen) (err error) {
-	defer caught(&err)
-	return f.Close()
+// discard closes a state that is not written because the engine stops.
+// That happens in another goroutine, so that Close keeps its deadline if the machine blocks.
+func (e *Engine) discard(g *group, f Frozen) {
+	drop := func() { _ = e.closeFrozen(g, f) }
+	if e.started.Load() {
+		e.running.Go(drop)
+	} else {
+		drop()
+	}
 }
 
-// writeState calls WriteTo and turns a panic into an error (P4).
-func writeState(f Frozen, w io.Writer) (err error) {
-	defer caught(&err)
-	_, err = f.WriteTo(w)
-	return err
+// saverOf returns the saver that writes g's snapshots.
+func (e *Engine) saverOf(g *group) *saver {
+	if g.id == wire.MetadataGroup && e.started.Load() {
+		return e.metadataSaver
+	}
+	return e.saver
+}
+
+// relieveSaver starts another goroutine for the snapshots that wait, if all present ones are in a machine's code.
+// While one is in the store, the disk or its pace is the limit, and another one would not help.
+func (e *Engine) relieveSaver(inMachines int) {
+	s := e.saver
+	if n := 1 + int(s.helpers.Load()); inMachines < n || n >= e.cfg.MaxApplyWorkers || !s.waiting() {
+		return
+	}
+	s.helpers.Add(1)
+	e.running.Go(func() {
+		defer s.helpers.Add(-1)
+		for s.run() {
+		}
+	})
 }

@@ -38,6 +38,7 @@ type GroupStatus struct {
 	Err error
 	// Stuck is not nil when the group is led here and makes no progress: nothing new is applied although entries wait for
 	// it, or commands are refused for lack of space.
+	// In any role it is not nil while a call of the machine is stuck, and then names the method.
 	Stuck error
 }
 
@@ -75,7 +76,9 @@ func (g *group) status() GroupStatus {
 	if peers := g.refusing.Load(); peers != nil {
 		s.Refusing = *peers
 	}
-	if v.role == raft.Leader {
+	if call, stuck := g.e.calls.stuckNow()[g.id]; stuck {
+		s.Stuck = g.errorf(wire.CodeTimeout, "the state machine has been stuck in %s for %v", call.Method, call.For)
+	} else if v.role == raft.Leader {
 		s.Stuck = g.whyStuck()
 	}
 	return s

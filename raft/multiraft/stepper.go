@@ -38,6 +38,7 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 	if err != nil {
 		return nil, err
 	}
+	e.stepped = true
 	return &Stepper{e: e, forward: forward, applier: applier{e: e}, again: make([]bool, len(e.workers))}, nil
 }
 

@@ -1,0 +1,114 @@
+package multiraft
+
+import (
+	"sync"
+	"time"
+)
+
+// applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock guards it.
+type applyLane struct {
+	cond     *sync.Cond // a group is runnable, or the pool is closed
+	runnable []*group
+	head     int
+
+	appliers, idle int
+	taken          uint64 // groups, since the start
+}
+
+func (l *applyLane) len() int { return len(l.runnable) - l.head }
+
+func (l *applyLane) push(g *group) {
+	if l.head > 0 && len(l.runnable) == cap(l.runnable) {
+		n := copy(l.runnable, l.runnable[l.head:])
+		clear(l.runnable[n:])
+		l.runnable, l.head = l.runnable[:n], 0
+	}
+	l.runnable = append(l.runnable, g)
+	l.cond.Signal()
+}
+
+func (l *applyLane) pop() *group {
+	g := l.runnable[l.head]
+	l.runnable[l.head] = nil
+	if l.head++; l.len() == 0 {
+		l.runnable, l.head = l.runnable[:0], 0
+	}
+	l.taken++
+	return g
+}
+
+// start starts the first appliers, and the goroutine that adds more.
+func (p *applyPool) start() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.addApplier(&p.mu.metadata)
+	for range p.e.cfg.ApplyWorkers {
+		p.addApplier(&p.mu.data)
+	}
+	p.e.running.Go(p.grow)
+}
+
+// addApplier starts an applier for l. The caller holds the lock.
+func (p *applyPool) addApplier(l *applyLane) {
+	l.appliers++
+	p.e.running.Go(func() {
+		a := &applier{e: p.e}
+		for p.runNextOf(l, a, waitForWork) {
+		}
+	})
+}
+
+// short reports whether data groups wait for an applier and another one is allowed. The caller holds the lock.
+func (p *applyPool) short() bool {
+	l := &p.mu.data
+	return l.len() > l.idle && l.appliers < p.e.cfg.MaxApplyWorkers && !p.mu.closed
+}
+
+// wakeGrower has grow look at the data lane if that is short of appliers. The caller holds the lock.
+func (p *applyPool) wakeGrower() {
+	if p.short() {
+		select {
+		case p.crowded <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// grow adds an applier whenever a group has waited applierPatience for one.
+// If the timer is late and the queue moves, processors are lacking, and more appliers would only delay the workers.
+func (p *applyPool) grow() {
+	l := &p.mu.data
+	for {
+		select {
+		case <-p.crowded:
+		case <-p.e.done:
+			return
+		}
+		p.mu.Lock()
+		taken, waiting := l.taken, uint64(l.len())
+		p.mu.Unlock()
+		began := time.Now()
+		select {
+		case <-time.After(applierPatience):
+		case <-p.e.done:
+			return
+		}
+		late := time.Since(began) > lateTimer
+		p.mu.Lock()
+		if served := l.taken - taken; p.short() && served < waiting && (served == 0 || !late) {
+			p.addApplier(l)
+		}
+		p.wakeGrower()
+		p.mu.Unlock()
+	}
+}
+
+// spawn runs f in a goroutine that Close waits for. It returns false after close.
+func (p *applyPool) spawn(f func()) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.mu.closed {
+		p.e.running.Go(f)
+	}
+	return !p.mu.closed
+}

@@ -1,0 +1,307 @@
+package multiraft
+
+import (
+	"errors"
+	"io"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// hooked is a machine that calls hook with the name of each method. It answers with its one buffer.
+type hooked struct {
+	hook   func(method string)
+	buffer []byte
+}
+
+func (m *hooked) Apply(batch []Command) ([][]byte, error) {
+	m.hook("Apply")
+	results := make([][]byte, len(batch))
+	for i, c := range batch {
+		m.buffer = append(m.buffer[:0], c.Data...)
+		results[i] = m.buffer
+	}
+	return results, nil
+}
+
+func (m *hooked) Query([]byte) ([]byte, error) { m.hook("Query"); return m.buffer, nil }
+
+func (m *hooked) Close() error { m.hook("Close"); return nil }
+
+func (m *hooked) Freeze() (Frozen, error) {
+	m.hook("Freeze")
+	return oddFrozen{
+		write: func(io.Writer) (int64, error) { m.hook("WriteTo"); return 0, nil },
+		close: func() error { m.hook("Frozen.Close"); return nil },
+	}, nil
+}
+
+func (m *hooked) Restore(_ wire.Index, r io.Reader) error {
+	m.hook("Restore")
+	_, err := io.Copy(io.Discard, r)
+	return err
+}
+
+// hookedNode returns a cluster of one node with the groups 0 to last. Their machines call hook.
+func hookedNode(t *testing.T, last wire.GroupID, hook func(wire.GroupID, string)) *cluster {
+	var groups []wire.GroupID
+	for g := range last + 1 {
+		groups = append(groups, g)
+	}
+	c := withSnapshots(newCluster(t, 1, groups...), 1<<30)
+	c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine {
+		return &hooked{hook: func(method string) { hook(g, method) }}
+	}
+	t.Cleanup(c.killAll)
+	return c
+}
+
+// running starts a cluster of one node and waits for its leaders.
+func (c *cluster) running() *Engine {
+	c.startAll()
+	for _, g := range c.groups {
+		c.leader(g)
+	}
+	return c.nodes[1].engine
+}
+
+// exercise writes, reads and takes a snapshot. It returns the first error.
+func exercise(e *Engine, g wire.GroupID) error {
+	ctx := within(time.Second)
+	_, err := e.Propose(ctx, g, []byte{byte(g)})
+	if err == nil {
+		_, err = e.Query(ctx, g, nil)
+	}
+	if err == nil {
+		_, err = e.MakeSnapshot(ctx, g)
+	}
+	return err
+}
+
+func TestCallbackThatDoesNotReturn(t *testing.T) {
+	for how, abort := range map[string]func(){"boom": func() { panic("boom") }, "Goexit": runtime.Goexit} {
+		for method, endsReplica := range map[string]bool{
+			"Vet": false, "Query": false, "Close": false,
+			"Apply": true, "Freeze": true, "WriteTo": true, "Frozen.Close": true, "Restore": true,
+		} {
+			t.Run(how+"/"+method, func(t *testing.T) {
+				inBubble(t, func(t *testing.T) {
+					hook := func(g wire.GroupID, called string) {
+						if g == 1 && called == method {
+							abort()
+						}
+					}
+					c := hookedNode(t, 2, hook)
+					c.vet = func(command []byte) error { hook(wire.GroupID(command[0]), "Vet"); return nil }
+					e := c.running()
+					err := exercise(e, 1)
+					switch method {
+					case "Close":
+						err = e.RemoveGroup(within(time.Second), 1)
+					case "Restore":
+						c.kill(1)
+						c.start(1)
+						e = c.leader(2).engine
+						err = exercise(e, 1)
+					}
+					if err == nil || !strings.Contains(err.Error(), how) {
+						t.Errorf("the caller got %v", err)
+					}
+					if w, ok := errors.AsType[*wire.Error](err); ok && !endsReplica && w.Retryable() {
+						t.Errorf("the caller is told to try again: %v", err)
+					}
+					if s, _ := e.GroupStatus(1); (s.Err != nil) != endsReplica {
+						t.Errorf("the replica's fault is %v", s.Err)
+					}
+					if err := exercise(e, 2); err != nil {
+						t.Errorf("another group: %v", err)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
+	for _, method := range []string{"Apply", "Query", "Freeze", "WriteTo", "Frozen.Close"} {
+		t.Run(method, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				const blocked = 10
+				gate := make(chan struct{})
+				e := hookedNode(t, blocked+1, func(g wire.GroupID, called string) {
+					if g >= 1 && g <= blocked && called == method {
+						<-gate
+					}
+				}).running()
+				for g := range wire.GroupID(blocked) {
+					_ = exercise(e, g+1)
+				}
+				if err := errors.Join(exercise(e, 0), exercise(e, blocked+1)); err != nil {
+					t.Error(err)
+				}
+				if s, _ := e.GroupStatus(1); s.Stuck == nil || !strings.Contains(s.Stuck.Error(), method) {
+					t.Errorf("status says %v", s.Stuck)
+				}
+				close(gate)
+				time.Sleep(time.Second)
+				if s, _ := e.GroupStatus(1); s.Stuck != nil {
+					t.Errorf("after the call has returned, status says %v", s.Stuck)
+				}
+			})
+		})
+	}
+}
+
+func TestSlicesOfAnswersAreCopies(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		e := hookedNode(t, 1, func(wire.GroupID, string) {}).running()
+		clear(mustPropose(t, e, 1, "state").Value)
+		for range 2 {
+			answer, err := e.Query(within(time.Second), 1, nil)
+			if string(answer) != "state" {
+				t.Fatalf("the caller changed the machine: %q, %v", answer, err)
+			}
+			clear(answer)
+		}
+	})
+}
+
+func TestSlicesOfCallersAreCopied(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		buffer := []byte("mine")
+		c.vet = func([]byte) error { clear(buffer); return nil } // the earliest moment at which the engine has the command
+		e := c.running()
+		defer c.killAll()
+		if r, err := e.Propose(within(time.Second), 1, buffer); string(r.Value) != "1:mine" {
+			t.Errorf("applied %q, %v", r.Value, err)
+		}
+		gate, seen := make(chan struct{}), make(chan string, 1)
+		c.nodes[1].machines[1].onQuery = func(request []byte) { <-gate; seen <- string(request) }
+		copy(buffer, "mine")
+		_, _ = e.Query(within(time.Second), 1, buffer)
+		clear(buffer)
+		close(gate)
+		if got := <-seen; got != "mine" {
+			t.Errorf("the machine was asked %q", got)
+		}
+	})
+}
+
+// One node needs its own snapshot to start, the other one needs the leader's to catch up.
+func TestMachineWithoutRestoreIsNoDamage(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, behind := newLagging(t)
+		defer c.killAll()
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return struct{ StateMachine }{&recorder{}} }
+		for _, n := range []*node{behind, leader} {
+			c.kill(n.id)
+			c.start(n.id)
+			c.net.isolate(n.id, false)
+			time.Sleep(10 * time.Second)
+			synctest.Wait()
+			s, _ := n.engine.GroupStatus(1)
+			if s.Err == nil || errors.Is(s.Err, raft.ErrInconsistent) || !strings.Contains(s.Err.Error(), "Restore") {
+				t.Errorf("node %d: %v", n.id, s.Err)
+			}
+		}
+	})
+}
+
+func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
+	for _, method := range []string{"Apply", methodWriteTo} {
+		inBubble(t, func(t *testing.T) {
+			gate := make(chan struct{})
+			c := hookedNode(t, 5, func(g wire.GroupID, called string) {
+				if g != 0 && strings.HasSuffix(method, called) {
+					<-gate
+				}
+			})
+			usual := c.config
+			c.config = func(cfg *Config) { usual(cfg); cfg.MaxApplyWorkers = 3 }
+			e := c.running()
+			for _, g := range c.groups[1:] {
+				_ = exercise(e, g)
+			}
+			if err := exercise(e, 0); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(5 * time.Second)
+			close(gate)
+			time.Sleep(time.Second)
+			stuck, freed := eventsOf[MachineStuck](c.nodes[1].events), eventsOf[MachineGoesOn](c.nodes[1].events)
+			if len(stuck) != 3 || len(freed) != 3 || stuck[0].Method != method {
+				t.Errorf("with 3 goroutines for %s: %v, then %v", method, stuck, freed)
+			}
+		})
+	}
+}
+
+func TestStuckGroupLeavesRoom(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1, 2)
+		c.config = func(cfg *Config) { cfg.NodeBytes = cloggedBytes + commandOverhead }
+		e := c.running()
+		defer c.killAll()
+		gate := make(chan struct{})
+		defer close(gate)
+		c.nodes[1].machines[1].onApply = func([]Command) error { <-gate; return nil }
+		_, _ = e.Propose(within(3*time.Second), 1, make([]byte, cloggedBytes))
+		mustPropose(t, e, 2, "fits")
+		forwarded := forwardRequest{group: 1, op: opPropose}
+		_, err := e.HandleForward(within(time.Second), 2, forwarded.append(nil))
+		wantCode(t, err, wire.CodeOverloaded)
+	})
+}
+
+// concurrent calls its hook with the request of each query, and answers with the request.
+type concurrent struct{ hooked }
+
+func (m *concurrent) QueryConcurrent(request []byte) ([]byte, error) {
+	m.hook(string(request))
+	return request, nil
+}
+
+func TestQueriesBesideApply(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		gates := map[string]chan struct{}{"slow": make(chan struct{}), "Apply": make(chan struct{})}
+		c := newCluster(t, 1, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
+			return &concurrent{hooked{hook: func(called string) {
+				if gate := gates[called]; gate != nil {
+					<-gate
+				} else if called == "bad" {
+					runtime.Goexit()
+				}
+			}}}
+		}
+		e := c.running()
+		defer c.killAll()
+		defer close(gates["slow"])
+		ask := func(kind readKind, request string, want wire.Code) {
+			t.Helper()
+			answer, err := e.query(within(time.Second), 1, []byte(request), kind)
+			if wire.CodeOf(err) != want || err == nil && string(answer) != request {
+				t.Errorf("%s: %q, %v", request, answer, err)
+			}
+		}
+		ask(readLinear, "slow", wire.CodeTimeout)
+		ask(readLinear, "bad", wire.CodeInternal)
+		ask(readLinear, "beside the slow one", 0)
+		wait := e.Submit(within(time.Minute), 1, nil)
+		synctest.Wait()
+		ask(readStale, "beside Apply", 0)
+		ask(readLinear, "not before what is committed", wire.CodeTimeout)
+		time.AfterFunc(time.Second/2, func() { close(gates["Apply"]) })
+		ask(readLinear, "after it", 0)
+		if _, err := wait(); err != nil {
+			t.Error(err)
+		}
+		wantCode(t, e.RemoveGroup(within(time.Second), 1), wire.CodeTimeout) // Close waits for the slow query
+	})
+}

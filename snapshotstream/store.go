@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"flotilla/internal/abspath"
 	"flotilla/internal/crashpoint"
 	"flotilla/internal/diskspace"
 	"flotilla/internal/mutant"
@@ -75,6 +76,11 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open snapshots in %s: %w: chunk size %d, it has to be %d to %d", cfg.Dir, ErrHeader, cfg.ChunkSize, MinChunk, MaxChunk)
 	}
 	cfg.ReserveBytes = cmp.Or(cfg.ReserveBytes, defaultReserveBytes)
+	if cfg.Files == nil {
+		if err := abspath.Pin(&cfg.Dir); err != nil {
+			return nil, err
+		}
+	}
 	s := &Store{cfg: cfg, files: cfg.Files, at: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
 	if s.files == nil {
 		s.files = osFiles{}

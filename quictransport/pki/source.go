@@ -2,9 +2,11 @@ package pki
 
 import (
 	"fmt"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 
+	"flotilla/internal/abspath"
 	"flotilla/raft/wire"
 )
 
@@ -26,20 +28,25 @@ func NewSource(c *Credentials) *Source {
 
 // OpenNode loads a node's directory and returns a source that can reload it.
 func OpenNode(dir, cluster string, id wire.NodeID) (*Source, error) {
-	return open(func() (*Credentials, error) { return LoadNode(dir, cluster, id) })
+	return open(dir, func(dir string) (*Credentials, error) { return LoadNode(dir, cluster, id) })
 }
 
 // OpenClient loads a client's directory and returns a source that can reload it.
 func OpenClient(dir, cluster string) (*Source, error) {
-	return open(func() (*Credentials, error) { return LoadClient(dir, cluster) })
+	return open(dir, func(dir string) (*Credentials, error) { return LoadClient(dir, cluster) })
 }
 
-func open(reload func() (*Credentials, error)) (*Source, error) {
-	c, err := reload()
+// open loads dir. Reloads read the same directory, also after the working directory has changed.
+func open(dir string, load func(dir string) (*Credentials, error)) (*Source, error) {
+	c, err := load(dir)
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{reload: reload}
+	dir = filepath.Clean(dir) // "" is the working directory
+	if err := abspath.Pin(&dir); err != nil {
+		return nil, err
+	}
+	s := &Source{reload: func() (*Credentials, error) { return load(dir) }}
 	s.current.Store(c)
 	return s, nil
 }

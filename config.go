@@ -20,7 +20,8 @@ import (
 // Config says what a node is. Pass it by value; what is zero takes the default, or what the data
 // directory says.
 type Config struct {
-	// Dir is the data directory; made with mode 0700. Required.
+	// Dir is the data directory; made with mode 0700. Required. If Dir or TLSDir is relative, Open resolves it once:
+	// the working directory may change afterwards.
 	Dir string
 	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is an error.
 	NodeID NodeID
@@ -72,11 +73,16 @@ type Config struct {
 	// ScrubInterval is how long after a pass over all files, which looks for rot, the next one begins. Default an hour; negative is never.
 	ScrubInterval time.Duration
 
-	// NewMachine makes the state machine of a data group. Required.
-	NewMachine func(GroupID) StateMachine
+	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
+	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
+	NewMachine  func(GroupID) StateMachine
+	OpenMachine func(GroupID) (StateMachine, error)
+	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
+	// started as they are needed. While fewer machines block, they delay no other group. Default 256.
+	MachineWorkers int
 	// Vet, when not nil, judges each command of a data group before it is proposed; its error refuses the command. A
 	// machine that fails on what it cannot read wants one: in the log, one bad command takes the group out of
-	// service on every node. Called by any goroutine.
+	// service on every node. Called by any goroutine. It must neither block nor change the command. A panic refuses the command.
 	Vet func(command []byte) error
 	// Kinds are further kinds of machines by name, for groups made by Admin.CreateGroup. All nodes need the same.
 	Kinds map[string]Kind
@@ -88,10 +94,12 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is one kind of state machine, as NewMachine and Vet are the one without a name.
+// Kind is one kind of state machine, as NewMachine, OpenMachine and Vet are the one without a name.
+// Exactly one of New and Open is required.
 type Kind struct {
-	New func(GroupID) StateMachine
-	Vet func(command []byte) error
+	New  func(GroupID) StateMachine
+	Vet  func(command []byte) error
+	Open func(GroupID) (StateMachine, error)
 }
 
 // Defaults and limits of a Config, with the reason of each.
@@ -140,11 +148,14 @@ func (c Config) Validate() error {
 		fault(true, "%v", err)
 	}
 	fault(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
-	fault(c.NewMachine == nil, "no state machines: set NewMachine")
+	fault(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
+	fault(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
+	fault(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	fault(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
 	fault(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
 	for name, k := range c.Kinds {
-		fault(name == "" || k.New == nil, "kind %q of state machines: it needs a name and New", name)
+		fault(name == "" || k.New == nil && k.Open == nil, "kind %q of state machines: it needs a name and New", name)
+		fault(k.New != nil && k.Open != nil, "kind %q of state machines: set New or Open, not both", name)
 	}
 	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
 	fault(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)

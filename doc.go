@@ -15,6 +15,9 @@
 //		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return newCounter() },
 //	})
 //	<-host.Ready() // in a select with host.Failed, which is closed when it never becomes ready
+//	leader, err := host.Group(1).WaitLeader(ctx)
 //	result, err := host.Group(1).Propose(ctx, []byte("add 2"))
 //	answer, err := host.Group(1).Query(ctx, nil)
+//
+// docs/embedding.md says who owns which slice, and what happens when a machine fails or blocks.
 package flotilla

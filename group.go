@@ -40,14 +40,26 @@ func (g *Group) ID() GroupID { return g.id }
 // CodeUnknownOutcome may have been, and is proposed again only where twice does no harm: sessions are the key-value
 // client's, a machine of your own tells repeats apart itself. Without a known leader it fails at once, with CodeNoLeader;
 // the caller owns the deadline, and tries again.
+// WaitLeader waits for a leader.
+//
+// data is copied: the caller may reuse it when Propose has returned, with whatever error. The result is the caller's.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	var result Result
 	var err error
 	if g.serves() {
 		result, err = g.host.engine.Propose(ctx, g.id, data)
 	} else {
-		result, err = elsewhere(g, func(to NodeID) (Result, error) { return g.host.engine.ProposeAt(ctx, to, g.id, data) })
+		result, err = g.proposeElsewhere(ctx, data)
 	}
+	return result, g.proposed(ctx, err)
+}
+
+func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
+	return elsewhere(g, func(to NodeID) (Result, error) { return g.host.engine.ProposeAt(ctx, to, g.id, data) })
+}
+
+// proposed counts the outcome of a proposal and returns the error for its caller.
+func (g *Group) proposed(ctx context.Context, err error) error {
 	switch {
 	case err == nil:
 		g.host.applied.Add(1)
@@ -56,13 +68,18 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	default:
 		g.host.notApplied.Add(1)
 	}
-	return result, err
+	return g.confirmUnknown(ctx, err)
 }
 
 // Query answers request linearizably: it sees everything acknowledged anywhere before the call. A replica here that was made anew
 // and has not got to where it became a member may take long to get there: another one is asked then, as where the one here is out
-// of service.
+// of service. request is copied, and the answer is the caller's.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
+	answer, err := g.query(ctx, request)
+	return answer, g.confirmUnknown(ctx, err)
+}
+
+func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
 		return g.host.engine.Query(ctx, g.id, request)
@@ -73,18 +90,33 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 // QueryStale answers request from whatever state this node's replica is in; without one here that serves it is Query.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.serves() {
-		return g.host.engine.QueryStale(ctx, g.id, request)
+		answer, err := g.host.engine.QueryStale(ctx, g.id, request)
+		return answer, g.confirmUnknown(ctx, err)
 	}
 	return g.Query(ctx, request)
 }
 
-// Wait blocks until this node's replica has applied the group's log up to index (P12).
+// Wait blocks until this node's replica has applied the group's log up to index (P12). It also waits for a replica that is being made.
 func (g *Group) Wait(ctx context.Context, index Index) error {
+	if err := g.awaitReplica(ctx); err != nil {
+		return err
+	}
 	w, err := g.host.engine.Watch(g.id)
 	if err != nil {
 		return err
 	}
 	return w.Wait(ctx, index)
+}
+
+// Snapshot has this node's replica write a snapshot of all that it has applied, and returns its index when it is durable.
+// If there is such a snapshot already, nothing is written. Errors are *Error: CodeUnknownGroup without a replica here,
+// CodeBadRequest if the machine is no Snapshotter, CodeStorage if writing failed.
+func (g *Group) Snapshot(ctx context.Context) (Index, error) {
+	if err := g.awaitReplica(ctx); err != nil {
+		return 0, err
+	}
+	s, err := g.host.engine.MakeSnapshot(ctx, g.id)
+	return s.Index, err
 }
 
 // local reports whether a replica of the group lives here.

@@ -11,10 +11,8 @@ import (
 
 // Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
 func (l loop) Knows(kind string) error {
-	if _, known := l.cfg.Kinds[kind]; !known && kind != "" {
-		return unknownKind(kind).err()
-	}
-	return nil
+	_, err := l.cfg.kind(kind)
+	return err
 }
 
 func (l loop) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
@@ -25,6 +23,9 @@ func (l loop) Make(ctx context.Context, i *catalog.Import, state steward.Staged)
 	c, err := l.fresh(&catalog.Group{ID: i.ID, Kind: i.Kind})
 	if err != nil {
 		return err
+	}
+	if c.Fault != nil {
+		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be made"}
 	}
 	if _, can := c.Machine.(Snapshotter); !can {
 		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine takes no state over: implement Snapshotter to import"}

@@ -3,20 +3,33 @@ package flotilla
 import "io"
 
 // StateMachine is what a group replicates. It is made empty at each start and gets the group's whole log applied,
-// on every node alike: Apply depends on nothing else, no clock, no chance, nothing outside. One goroutine calls it.
+// on every node alike: Apply depends on nothing else, no clock, no chance, nothing outside. One method runs at a time.
 // The log of a plain StateMachine is kept as a whole; one that is a Snapshotter has it shortened, one that is Durable need not
 // be told everything again.
 //
-// An error of Apply, or a panic of any method, takes the group out of service on that node until its next start (P4). As
+// An error of Apply, or a panic or runtime.Goexit in any method but a query,
+// takes the group out of service on that node until its next start (P4). As
 // all nodes apply the same log, a command that cannot be applied stops the group everywhere: answer what makes no sense
 // with a result, which goes to its caller, and have Config.Vet keep what cannot be read out of the log. If it
 // happened, a corrected program recovers the group with all that was acknowledged: it applies the log anew.
 type StateMachine interface {
 	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be
 	// nil. Commands of one entry share its index and come in one batch. The batch is valid during the call, its commands' data for ever.
+	// That data is shared with the log and must never be changed. Results are copied, so they may be part of the state.
 	Apply(batch []Command) (results [][]byte, err error)
-	// Query answers a request from the present state and changes nothing. An error is its caller's alone.
+	// Query answers a request from the present state and changes nothing. An error or a panic is its caller's alone.
+	// The answer is copied, so it may be part of the state.
 	Query(request []byte) ([]byte, error)
+}
+
+// ConcurrentQuerier is a StateMachine that answers reads while it applies commands, so that a long read delays no write.
+// It does its own locking.
+type ConcurrentQuerier interface {
+	StateMachine
+	// QueryConcurrent is called instead of Query, by up to 32 goroutines at once and beside every method but Restore and Close.
+	// It must see all of each Apply that has returned, and of one under way whole commands in their order or nothing.
+	// The answer must not change after the call.
+	QueryConcurrent(request []byte) ([]byte, error)
 }
 
 // Snapshotter is a StateMachine whose state can leave it and come back. A node writes the state now and then

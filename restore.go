@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog/restore"
+	"flotilla/internal/abspath"
 )
 
 type (
@@ -21,4 +22,9 @@ var ErrUnfinished = restore.ErrUnfinished
 // Restore makes the data directory of one node of a new cluster from an archive of another one, all of it or nothing. Run at each
 // node of the list, with the same archive, list, authority and epoch, it makes the same cluster, with the contents that were
 // saved, an id of its own and an epoch above; Open then starts it without InitialCluster.
-func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) { return restore.Run(ctx, cfg) }
+func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
+	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
+		return Restored{}, err
+	}
+	return restore.Run(ctx, cfg)
+}

@@ -66,7 +66,7 @@ func (l loop) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
 	c := l.groupConfig(g)
 	if _, held := l.store.State(g.ID); !held && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
-			if err := m.Close(); err != nil {
+			if err := l.callMachine(g.ID, "Close", m.Close); err != nil {
 				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)
 			}
 			c = l.groupConfig(g)
@@ -94,7 +94,7 @@ func (l loop) Barrier(ctx context.Context, g GroupID) error {
 func (l loop) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := l.Group(g); !group.serves() {
 		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, l.engine.TransferLeaderAt(ctx, at, g, to) })
-		return err
+		return group.confirmUnknown(ctx, err)
 	}
 	return l.engine.TransferLeader(ctx, g, to)
 }
@@ -102,37 +102,16 @@ func (l loop) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 // groupConfig is what the engine is told of a group as the catalog has it.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID)}
-	kind, known := h.cfg.Kinds[g.Kind]
-	switch {
-	case g.ID == wire.MetadataGroup:
-		c.Machine, c.Vet = h.meta, catalog.VetChange
-	case g.Kind == "":
-		c.Machine, c.Vet = h.cfg.NewMachine(g.ID), h.cfg.Vet
-	case known:
-		c.Machine, c.Vet = kind.New(g.ID), kind.Vet
-	default:
-		c.Machine = unknownKind(g.Kind)
+	if g.ID == wire.MetadataGroup {
+		c.Machine, c.Vet, c.Applied = h.meta, catalog.VetChange, h.meta.Applied()
+		return c
 	}
-	if d, durable := c.Machine.(Durable); durable {
-		c.Applied = d.Applied()
-	}
-	if g.ID != wire.MetadataGroup && len(g.Members.Voters) == 0 {
+	c.Fault = h.makeMachine(&c, g.Kind)
+	if len(g.Members.Voters) == 0 {
 		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet
 	}
 	return c
 }
-
-// unknownKind stands for a machine that this program does not have: its replica is out of service here with the first
-// command, until the program has it (P4). It is no Snapshotter: what it cannot read it cannot write either, and its log stays.
-type unknownKind string
-
-func (k unknownKind) err() error {
-	return fmt.Errorf("this program has no state machine of kind %q: add it to Config.Kinds", string(k))
-}
-
-func (k unknownKind) Apply([]Command) ([][]byte, error) { return nil, k.err() }
-
-func (k unknownKind) Query([]byte) ([]byte, error) { return nil, k.err() }
 
 // connected returns the peers that are connected, with the generation each came with.
 func (h *Host) connected() map[NodeID]wire.Generation {

@@ -89,6 +89,7 @@ func levelOf(e any) slog.Level {
 	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier tells of those that got anywhere
 		return slog.LevelDebug
 	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskFull,
+		multiraft.MachineStuck, multiraft.RequestPanicked,
 		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.GroupRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
 		return slog.LevelWarn
 	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:

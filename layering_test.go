@@ -32,6 +32,8 @@ var storeys = map[string]int{
 	"internal/typo":       0,
 	"epoch":               0,
 	"raft/wire":           0,
+	"internal/abspath":    0,
+	"internal/guard":      0,
 
 	"raft/quorum":            1,
 	"raft/progress":          1,

@@ -58,6 +58,9 @@ func steps() []step {
 // Open starts a node and returns while it is still finding its cluster: wait for Ready or Failed. The end of ctx cuts
 // Open short; a node that runs ends by Close alone. When Open fails it has undone what it began, and Conn, if given, is closed.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
+	if err := cfg.detach(); err != nil {
+		return nil, errors.Join(err, closeConn(cfg.Conn))
+	}
 	h, err := open(ctx, cfg)
 	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
 		return open(ctx, cfg)
@@ -155,7 +158,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
 		Log:  h.store, Transport: h.transport, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
-		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold,
+		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
 	})
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"flotilla/internal/abspath"
 	"flotilla/internal/assert"
 	"flotilla/internal/diskspace"
 	"flotilla/internal/mutant"
@@ -50,6 +51,9 @@ type Catalog struct {
 // Open opens the catalog at path, whose directory must exist, and makes an empty one where there is none.
 // Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
 func Open(path string, opts Options) (*Catalog, error) {
+	if err := abspath.Pin(&path); err != nil {
+		return nil, err
+	}
 	if opts.LockTimeout <= 0 {
 		opts.LockTimeout = defaultLockTimeout
 	}

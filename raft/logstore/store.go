@@ -14,6 +14,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/abspath"
 	"flotilla/internal/diskspace"
 	"flotilla/raft/wire"
 )
@@ -131,6 +132,9 @@ type writer struct {
 // their GroupState.Err is set.
 func Open(o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
+		return nil, err
+	}
+	if err := abspath.Pin(&o.Dir); err != nil {
 		return nil, err
 	}
 	o = o.populate()

@@ -51,7 +51,8 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 		case n.State == catalog.NodeRemoved:
 			return nil, nil
 		}
-		if err := placement.CanRemove(v, id, a.s.alive()); err != nil {
+		// If the node is leaving already, a refusal would say that it stays.
+		if err := placement.CanRemove(v, id, a.s.alive()); err != nil && n.State != catalog.NodeLeaving {
 			return nil, &wire.Error{Code: wire.CodeUnsafe, Cause: err}
 		}
 		return catalog.SetNodeState{ID: id, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, nil
@@ -181,19 +182,23 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 }
 
 // TransferLeader hands a group's leadership to another of its voters, and has that preferred from now on, as long as leaderships stay
-// spread evenly enough.
+// spread evenly enough. If the preference is recorded and the handover fails, the error is CodeUnknownOutcome: placement may still bring it about.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	err := a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	recorded := false
+	err := a.carryResult(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
 		g, found := v.FindGroup(id)
 		if !found || id == wire.MetadataGroup || g.Leader == to || !slices.Contains(g.Voters, to) {
 			return nil, nil
 		}
 		return catalog.PlaceGroup{ID: id, Voters: g.Voters, Learners: g.Learners, Leader: to, IfVersion: v.Topology.Version}, nil
-	})
+	}, func(catalog.Result) { recorded = true })
 	if err != nil {
 		return err
 	}
-	return a.s.cfg.Engine.Transfer(ctx, id, to)
+	if err = a.s.cfg.Engine.Transfer(ctx, id, to); err != nil && recorded {
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: fmt.Sprintf("node %d is preferred now and may still take over", to)}
+	}
+	return err
 }
 
 // JoinToken returns a secret by which a node without a certificate may join within ten minutes, once. It is refused when no

@@ -3,13 +3,16 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
 
 // Administration of the cluster, by any of its nodes. What returned nil is agreed on and happens, whatever becomes of the
-// node that was asked; Status shows how far it has come. Errors are *Error.
+// node that was asked; Status shows how far it has come. Errors are *Error. After ErrOutcomeUnknown the change may have been
+// made, or may still be made. After any other error the call has changed nothing.
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
@@ -60,10 +63,13 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	defer w.release()
 	for _, addr := range c.routes.Load().every {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenPatience, noAnswer(tokenPatience))
-		_, refused := c.try(attempt, c.peer(addr), &protocol.Request{Kind: protocol.KindAdmin, Admin: ask}, w)
+		s, refused := c.try(attempt, c.peer(addr), &protocol.Request{Kind: protocol.KindAdmin, Admin: ask}, w)
 		cancel()
 		if refused == nil && w.reply.Kind == protocol.ReplyAdmin {
 			return w.reply.Text, nil
+		}
+		if ambiguous(s, refused) && refused != nil {
+			err = uncertainChange("make join token", refused)
 		}
 	}
 	return "", err
@@ -89,22 +95,39 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 }
 
 // administer asks until a node answers. What must not be done twice is not asked again once a node may have begun with it.
+// After a try of unknown outcome only a success settles the matter: a refusal says nothing about earlier tries.
 func (c *Client) administer(ctx context.Context, op string, a protocol.Admin) (protocol.Reply, error) {
 	w := newCall()
 	defer w.release()
 	p := newPause()
+	var doubt error // of the first try that may have been carried out
 	for {
-		s, err := c.try(ctx, c.anyPeer(), &protocol.Request{Kind: protocol.KindAdmin, Admin: a}, w)
+		peer := c.anyPeer()
+		s, err := c.try(ctx, peer, &protocol.Request{Kind: protocol.KindAdmin, Admin: a}, w)
 		switch {
 		case err == nil && w.reply.Kind == protocol.ReplyAdmin:
+			c.changedAt.Store(peer)
 			return w.reply, nil
 		case err == nil:
-			return protocol.Reply{}, certain(op, nil, errUnexpected)
+			return protocol.Reply{}, uncertainChange(op, errUnexpected)
 		case ambiguous(s, err) && !a.Op.Repeatable():
-			return protocol.Reply{}, uncertain(op, nil, err)
+			return protocol.Reply{}, uncertainChange(op, err)
+		case ambiguous(s, err) && doubt == nil:
+			doubt = err
 		}
-		if err := c.again(ctx, wire.MetadataGroup, &p, err); err != nil {
-			return protocol.Reply{}, certain(op, nil, err)
+		end := c.again(ctx, wire.MetadataGroup, &p, err)
+		if deadline, ok := ctx.Deadline(); ok && end == nil && doubt == nil && time.Until(deadline) < shortestTry {
+			<-ctx.Done()
+			end = wrapEnd(ctx, context.Cause(ctx), err)
+		}
+		switch {
+		case end == nil:
+		case doubt == nil:
+			return protocol.Reply{}, certain(op, nil, end)
+		case errors.Is(end, doubt):
+			return protocol.Reply{}, uncertainChange(op, end)
+		default:
+			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", doubt, end))
 		}
 	}
 }

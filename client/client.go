@@ -32,6 +32,8 @@ type Client struct {
 	routes atomic.Pointer[routes]
 	turn   atomic.Uint64
 	stale  chan struct{}
+	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it, because others may not have applied that yet.
+	changedAt atomic.Pointer[peer]
 
 	mu struct {
 		sync.Mutex
@@ -45,6 +47,23 @@ type Client struct {
 
 // Dial connects to a cluster and learns its routes, trying the endpoints in turn until ctx ends. Errors are *Error.
 func Dial(ctx context.Context, cfg Config) (*Client, error) {
+	c, err := newClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	r, err := c.firstView(ctx, protocol.KindRoutes)
+	if err != nil {
+		_ = c.Close() // what failed first is what matters
+		return nil, certain("dial", nil, err)
+	}
+	c.adopt(newRoutes(r.Routes, c.endpoints))
+	c.spawn(c.keepRoutes)
+	c.spawn(c.watch)
+	return c, nil
+}
+
+// newClient makes a client that knows only its endpoints.
+func newClient(cfg Config) (*Client, error) {
 	if err := cfg.Validate(); err != nil {
 		if cfg.Conn != nil {
 			err = errors.Join(err, ignoreClosed(cfg.Conn.Close()))
@@ -66,32 +85,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	c.mu.peers = make(map[string]*peer)
 	c.mu.sessions = make(map[wire.GroupID]*session)
 	c.routes.Store(newRoutes(&protocol.Routes{}, cfg.Endpoints))
-	if err := c.firstRoutes(ctx); err != nil {
-		_ = c.Close() // what failed first is what matters
-		return nil, certain("dial", nil, err)
-	}
-	c.spawn(c.keepRoutes)
-	c.spawn(c.watch)
 	return c, nil
-}
-
-// firstRoutes asks the endpoints in turn until one knows the routes. Refused certificates end it once all refuse.
-func (c *Client) firstRoutes(ctx context.Context) error {
-	pause := newPause()
-	for patience := firstPatience; ; patience = min(2*patience, attemptTimeout) {
-		attempt, cancel := context.WithTimeoutCause(ctx, patience, noAnswer(patience))
-		err := c.refresh(attempt)
-		cancel()
-		if err == nil {
-			return nil
-		}
-		if isAuth(err) && c.refusedByAll() {
-			return err
-		}
-		if w := wrapEnd(ctx, pause.wait(ctx), err); w != nil {
-			return c.blame(w)
-		}
-	}
 }
 
 // blame is w, by which the wait for an endpoint ended, and beside it the refusal of certificates that one of them answered with: it
@@ -158,19 +152,6 @@ func ignoreClosed(err error) error {
 		return nil
 	}
 	return err
-}
-
-// Status asks one node how the cluster is. Errors are *Error.
-func (c *Client) Status(ctx context.Context) (Status, error) {
-	w := newCall()
-	defer w.release()
-	if err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindStatus}, w); err != nil {
-		return Status{}, certain("status", nil, err)
-	}
-	if w.reply.Status == nil {
-		return Status{}, certain("status", nil, errUnexpected)
-	}
-	return *w.reply.Status, nil
 }
 
 // wait blocks for d or until ctx ends, and returns why it ended.

@@ -123,6 +123,14 @@ func uncertain(op string, key []byte, err error) *Error {
 	return &Error{Op: op, Key: string(key), Err: err, Problem: p}
 }
 
+// uncertainChange makes the error of a change to the cluster that may have been made.
+func uncertainChange(op string, err error) *Error {
+	e := uncertain(op, nil, err)
+	e.Message = "the change may have been made, or may still be made: " + err.Error()
+	e.Hint = "once the cluster has a leader, see whether it was: flotilla status"
+	return e
+}
+
 // refused makes the error of an outcome that is no success, of a request that demanded require.
 func refused(op string, key []byte, o protocol.Outcome, present protocol.Revision, require protocol.Precondition) *Error {
 	e := &Error{Op: op, Key: string(key), Revision: present, Problem: protocol.Problem{Class: protocol.ClassPrecondition}}

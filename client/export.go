@@ -30,15 +30,18 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 	defer quiet.Stop()
 	heard := func() { quiet.Reset(exportPatience) }
 	p := newPause()
+	var err error
 	for begun := 0; ; {
-		moved := false
-		err := c.exportOnce(ctx, g, func() { moved = true; heard() }, take)
+		moved, at := false, c.exporter(g, err)
+		err = c.exportOnce(ctx, at, g, func() { moved = true; heard() }, take)
 		var own *takeError
 		switch {
 		case err == nil:
 			return nil
 		case errors.As(err, &own):
 			return own.err
+		case at != nil:
+			at.avoid()
 		}
 		if moved {
 			begun++
@@ -51,6 +54,18 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 			return certain(op, nil, err)
 		}
 	}
+}
+
+// exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
+// even if no connection to that node stands.
+func (c *Client) exporter(g wire.GroupID, last error) *peer {
+	var refused *wire.Error
+	if errors.As(last, &refused) && refused.Code == wire.CodeNotLeader {
+		if addr := c.routes.Load().addrs[refused.Leader]; addr != "" {
+			return c.peer(addr)
+		}
+	}
+	return c.target(g)
 }
 
 // hold keeps Close waiting until tasks.Done; it refuses when the client is closed.
@@ -69,10 +84,10 @@ type takeError struct{ err error }
 
 func (e *takeError) Error() string { return e.err.Error() }
 
-// exportOnce makes one attempt at the most promising node, over a connection of its own: the snapshot's reader may hold it up, and
+// exportOnce makes one attempt at p, over a connection of its own: the snapshot's reader may hold it up, and
 // nobody else waits behind it. heard is called whenever something comes.
-func (c *Client) exportOnce(ctx context.Context, g wire.GroupID, heard func(), take func(io.Reader) error) error {
-	l, err := c.connectExport(ctx, g)
+func (c *Client) exportOnce(ctx context.Context, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) error {
+	l, err := c.connectExport(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -97,9 +112,8 @@ func (c *Client) exportOnce(ctx context.Context, g wire.GroupID, heard func(), t
 	return err
 }
 
-// connectExport connects to the node that leads g, or to any that may know who does.
-func (c *Client) connectExport(ctx context.Context, g wire.GroupID) (*link, error) {
-	p := c.target(g)
+// connectExport makes a new connection to p.
+func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	if p == nil {
 		return nil, errors.New("no address to try")
 	}

@@ -14,6 +14,16 @@ const (
 	// maxPeers bounds the addresses a client remembers: twice the nodes tested.
 	maxPeers = 256
 
+	// initialPacketSize is the smallest that QUIC allows. It fits a path with an MTU of 1,280 bytes, as tunnels have.
+	initialPacketSize = 1200
+
+	// shortestTry is the least time left in which a refused change is tried again. A try that the deadline cuts off would turn a
+	// clear refusal into an unknown outcome.
+	shortestTry = 200 * time.Millisecond
+	// avoidFor is how long other nodes are preferred to one that could not help: several elections.
+	avoidFor = 5 * time.Second
+	// surveyPatience is how long the other endpoints are waited for when one knows no leader. Dead ones use all of it.
+	surveyPatience = time.Second
 	// tokenPatience is how long one node may take to make a join token when another one has refused.
 	tokenPatience = time.Second
 	// attemptTimeout bounds one try at one node, so that a request stuck there is tried elsewhere.

@@ -32,7 +32,8 @@ type peer struct {
 		failed  error         // how the last attempt ended
 		pause   time.Duration
 		again   time.Time
-		gone    bool // no longer the client's: never dialled again
+		avoided time.Time // when it last could not help
+		gone    bool      // no longer the client's: never dialled again
 	}
 }
 
@@ -41,27 +42,54 @@ type standing uint8
 
 const (
 	standsConnected standing = iota
+	standsAvoided            // connected, and could not help a moment ago
 	standsFree               // to be dialled
 	standsDialing            // somebody waits already
 	standsSilent             // connected, and does not answer
 	standsPausing            // asking would fail at once
 )
 
-func (p *peer) standing(now time.Time) standing {
+// standing says how promising p is, and for standsAvoided since when.
+func (p *peer) standing(now time.Time) (s standing, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	cn := p.live()
 	switch {
 	case cn != nil && cn.silent.Load():
-		return standsSilent
+		s = standsSilent
+	case cn != nil && now.Sub(p.mu.avoided) < avoidFor:
+		s, since = standsAvoided, p.mu.avoided
 	case cn != nil:
-		return standsConnected
+		s = standsConnected
 	case p.mu.dialing != nil:
-		return standsDialing
+		s = standsDialing
 	case now.Before(p.mu.again):
-		return standsPausing
+		s = standsPausing
+	default:
+		s = standsFree
 	}
-	return standsFree
+	return s, since
+}
+
+// avoid notes that p could not help. It may be cut off from its cluster, so other nodes are asked first for a while.
+func (p *peer) avoid() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.avoided = time.Now()
+}
+
+// warm reports whether p, which may be nil, is connected. If it is not, it is dialled in the background.
+func (c *Client) warm(p *peer) bool {
+	if p == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.live() != nil {
+		return true
+	}
+	_ = c.startDial(p) // in its pause: the next request asks again
+	return false
 }
 
 // failure is how the last attempt to connect ended, nil if that succeeded or there was none.
@@ -218,7 +246,7 @@ func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(proto
 func (c *Client) connect(ctx context.Context, addr net.Addr) (*link, error) {
 	qc, err := c.transport.Dial(ctx, addr, c.tls, &quic.Config{
 		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
-		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1,
+		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, InitialPacketSize: initialPacketSize,
 	})
 	if err != nil {
 		return nil, err

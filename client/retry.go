@@ -49,10 +49,16 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 	}
 	s, err := cn.ask(ctx, q, w)
 	if err == nil && w.reply.Kind == protocol.ReplyError {
+		if passing(w.reply.Err) {
+			p.avoid()
+		}
 		return s, w.reply.Err
 	}
 	return s, err
 }
+
+// passing reports whether another node, or the same one later, may answer differently.
+func passing(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
 
 // target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any node answers for any
 // group, with one more hop.
@@ -74,7 +80,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *pause, err error)
 	}
 	var w *wire.Error
 	if errors.As(err, &w) {
-		if !w.Retryable() && w.Code != wire.CodeUnknownGroup {
+		if !passing(w) {
 			return err
 		}
 		if w.Code == wire.CodeNotLeader && c.reaches(w.Leader) && p.quick > 0 {

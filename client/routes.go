@@ -79,37 +79,38 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	if !ok {
 		return nil
 	}
-	p := c.peer(addr)
-	if p == nil {
-		return nil
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.live() != nil {
+	if p := c.peer(addr); c.warm(p) {
 		return p
 	}
-	_ = c.startDial(p) // in its pause: the next request asks again
 	return nil
 }
 
-// anyPeer returns the most promising peer, the next in turn of several.
+// anyPeer returns the most promising peer, the next in turn of several. If all connected peers are avoided, it returns the one that failed
+// longest ago and has one more dialled. That one is not waited for, because it may be dead.
 func (c *Client) anyPeer() *peer {
 	every := c.routes.Load().every
 	start := c.turn.Add(1)
 	now := time.Now()
-	var best *peer
-	bestStanding := standsPausing + 1
+	var best, spare *peer
+	bestStanding, bestSince := standsPausing+1, now
 	for i := range uint64(len(every)) {
 		p := c.peer(every[(start+i)%uint64(len(every))])
 		if p == nil {
 			continue
 		}
-		if s := p.standing(now); s < bestStanding {
-			best, bestStanding = p, s
+		s, since := p.standing(now)
+		if s == standsConnected {
+			return p
 		}
-		if bestStanding == standsConnected {
-			break
+		if s == standsFree && spare == nil {
+			spare = p
 		}
+		if s < bestStanding || s == bestStanding && since.Before(bestSince) {
+			best, bestStanding, bestSince = p, s, since
+		}
+	}
+	if bestStanding == standsAvoided {
+		c.warm(spare)
 	}
 	return best
 }
@@ -198,17 +199,11 @@ func (g *gap) after(idle time.Duration) time.Duration {
 
 // refresh asks one node for routes and adopts them.
 func (c *Client) refresh(ctx context.Context) error {
-	w := newCall()
-	defer w.release()
-	_, err := c.try(ctx, c.anyPeer(), &protocol.Request{Kind: protocol.KindRoutes}, w)
-	if err != nil {
-		return err
+	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
+	if err == nil {
+		c.adopt(newRoutes(r.Routes, c.endpoints))
 	}
-	if w.reply.Routes == nil {
-		return errUnexpected
-	}
-	c.adopt(newRoutes(w.reply.Routes, c.endpoints))
-	return nil
+	return err
 }
 
 // adopt puts routes in force unless they are older than those known: a node that is behind would lead back to where nobody is.

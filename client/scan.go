@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"time"
 
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -18,6 +19,8 @@ type ScanOptions struct {
 	After []byte
 	// Stale reads pages from whichever node answers.
 	Consistency protocol.Consistency
+	// PageTimeout bounds the wait for each page; 0 is no bound. Unlike a deadline of the context, it lets a scan of any length finish.
+	PageTimeout time.Duration
 }
 
 // firstPages bounds how many groups are asked for their first page at the same time.
@@ -56,37 +59,46 @@ type cursor struct {
 	request protocol.Request
 	page    protocol.Reply
 	at      int
+	timeout time.Duration
 }
 
 // cursors returns a cursor at the first item of each group.
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	groups := c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
-	errs := make([]error, len(groups))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var (
+		failed error
+		first  sync.Once
+	)
 	places := make(chan struct{}, firstPages)
 	var wg sync.WaitGroup
 	for i, g := range groups {
-		cursors[i] = &cursor{client: c, group: g, request: protocol.Request{
+		cursors[i] = &cursor{client: c, group: g, timeout: o.PageTimeout, request: protocol.Request{
 			Kind: protocol.KindScan, Group: g, Consistency: o.Consistency, Key: prefix, After: o.After,
 			Limit: min(max(o.Limit, 0), protocol.MaxPageItems),
 		}}
 		places <- struct{}{}
 		wg.Go(func() {
-			errs[i] = cursors[i].fetch(ctx)
+			if err := cursors[i].fetch(ctx); err != nil {
+				first.Do(func() { failed = err })
+				cancel() // or each remaining group would wait for a timeout of its own
+			}
 			<-places
 		})
 	}
 	wg.Wait()
-	for _, err := range errs {
-		if err != nil {
-			return nil, err
-		}
-	}
-	return cursors, nil
+	return cursors, failed
 }
 
 // fetch gets the page after request.After.
 func (k *cursor) fetch(ctx context.Context) error {
+	if k.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, noAnswer(k.timeout))
+		defer cancel()
+	}
 	w := newCall()
 	defer w.release()
 	if err := k.client.read(ctx, nil, &k.request, w); err != nil {

@@ -65,6 +65,7 @@ func (c *Client) slowConns(now time.Time) []*conn {
 		cn := p.live()
 		p.mu.Unlock()
 		if cn != nil && cn.slow(now) {
+			p.avoid() // another node is to say who leads
 			slow = append(slow, cn)
 		}
 	}

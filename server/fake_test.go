@@ -260,6 +260,9 @@ func (h *fakeHost) Routes() *protocol.Routes {
 	h.b.mu.Lock()
 	defer h.b.mu.Unlock()
 	r := &protocol.Routes{Version: h.b.mu.version, Shards: h.b.mu.shards, Nodes: slices.Clone(h.b.mu.nodes)}
+	if h.b.mu.leaders[wire.MetadataGroup] == wire.NoNode { // or clients take the node for cut off
+		r.Leaders = append(r.Leaders, protocol.GroupLeader{Group: wire.MetadataGroup, Node: h.id})
+	}
 	for g, n := range h.b.mu.leaders {
 		r.Leaders = append(r.Leaders, protocol.GroupLeader{Group: g, Node: n})
 	}

@@ -63,6 +63,16 @@ type TransferStatus struct {
 	ElapsedMS   uint64 `json:"elapsed_ms"`
 }
 
+// Led reports whether the node that answered knows a leader of group 0. If it does not, the status may be out of date.
+func (s *Status) Led() bool {
+	for i := range s.Groups {
+		if s.Groups[i].ID == wire.MetadataGroup {
+			return s.Groups[i].Leader != wire.NoNode
+		}
+	}
+	return false
+}
+
 // Normalize makes nil slices empty ones, so that JSON has [] and never null.
 func (s *Status) Normalize() {
 	if s.Nodes == nil {

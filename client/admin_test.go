@@ -1,0 +1,62 @@
+package client
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// After a try of unknown outcome, only a success settles what became of a change.
+func TestUnknownChangeStaysUnknown(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, later *protocol.Reply
+		want         Class
+	}{
+		"unknown, unsafe":    {refusal(wire.CodeUnknownOutcome), refusal(wire.CodeUnsafe), protocol.ClassOutcomeUnknown},
+		"unknown, no leader": {refusal(wire.CodeUnknownOutcome), refusal(wire.CodeNoLeader), protocol.ClassOutcomeUnknown},
+		"unknown, done":      {refusal(wire.CodeUnknownOutcome), &protocol.Reply{Kind: protocol.ReplyAdmin}, 0},
+		"no answer":          {nil, nil, protocol.ClassOutcomeUnknown},
+		"internal fault":     {refusal(wire.CodeInternal), nil, protocol.ClassOutcomeUnknown},
+		"wrong answer":       {&protocol.Reply{Kind: protocol.ReplyExport}, nil, protocol.ClassOutcomeUnknown},
+		"no leader, unsafe":  {refusal(wire.CodeNoLeader), refusal(wire.CodeUnsafe), protocol.ClassFenced},
+		"never a leader":     {refusal(wire.CodeNoLeader), refusal(wire.CodeNoLeader), protocol.ClassUnavailable},
+	} {
+		var tries atomic.Int64
+		staged(t, name, 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+			switch {
+			case q.Kind != protocol.KindAdmin:
+				return success(n, 1, q)
+			case tries.Add(1) == 1:
+				return c.first
+			}
+			return c.later
+		}, func(s *stage) {
+			err, e := s.dial(1).RemoveNode(s.within(time.Second), 2), &Error{}
+			if errors.As(err, &e); e.Class != c.want || strings.Contains(e.Hint, "key") {
+				s.Errorf("%v (%v, %q), want %v", err, e.Class, e.Hint, c.want)
+			}
+		})
+	}
+}
+
+// One node's lack of the authority's key is not the outcome when another node may have made a token.
+func TestUnknownTokenStaysUnknown(t *testing.T) {
+	staged(t, "", 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		switch {
+		case q.Kind != protocol.KindAdmin:
+			return success(n, 1, q)
+		case n == 2:
+			return refusal(wire.CodeUnknownOutcome)
+		}
+		return refusal(wire.CodeBadRequest)
+	}, func(s *stage) {
+		if _, err := s.dial(1).JoinToken(s.within(time.Second)); !errors.Is(err, ErrOutcomeUnknown) {
+			s.Error(err)
+		}
+	})
+}

@@ -1,0 +1,93 @@
+package client
+
+import (
+	"fmt"
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// cutOff has node 1 know no leader and answer work with code, or not at all for 0. Node 2 leads the others.
+func cutOff(code wire.Code) script {
+	return func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		switch {
+		case n != 1:
+			return success(n, 2, q)
+		case q.Kind == protocol.KindRoutes || q.Kind == protocol.KindStatus:
+			return success(n, wire.NoNode, q)
+		case code == 0:
+			return nil
+		}
+		return refusal(code)
+	}
+}
+
+func TestCutOffEndpointIsPassedOver(t *testing.T) {
+	for name, answer := range map[string]script{
+		"refuses by an old view": cutOff(wire.CodeUnsafe),
+		"never ready": func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+			if n == 1 {
+				return refusal(wire.CodeNoLeader)
+			}
+			return success(n, 2, q)
+		},
+	} {
+		for _, order := range [][]wire.NodeID{{1, 2}, {2, 1}} {
+			staged(t, fmt.Sprint(name, order), 2, answer, func(s *stage) {
+				if err := s.dial(order...).RemoveNode(s.within(time.Second), 3); err != nil {
+					s.Error(err)
+				}
+			})
+		}
+	}
+}
+
+// A client whose only endpoint is cut off turns to the nodes it has learned of, two of which are dead.
+func TestOnlyEndpointIsCutOff(t *testing.T) {
+	for name, code := range map[string]wire.Code{"refuses": wire.CodeNoLeader, "keeps waiting": 0} {
+		staged(t, name, 3, cutOff(code), func(s *stage) {
+			if _, err := s.dial(1).Get(s.within(2*time.Second), []byte("k")); err != nil {
+				s.Error(err)
+			}
+		})
+	}
+}
+
+// A refusal during an election does not make a request wait for a dead node.
+func TestDeadNodesAreNotWaitedFor(t *testing.T) {
+	var tries atomic.Int64
+	staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind == protocol.KindGet && tries.Add(1) < 4 {
+			return refusal(wire.CodeNoLeader)
+		}
+		return success(n, 1, q)
+	}, func(s *stage) {
+		if _, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k")); err != nil {
+			s.Error(err)
+		}
+	})
+}
+
+// An export finds the leader from a node without a replica, whether or not that node gives a hint.
+func TestExportFromANodeWithoutAReplica(t *testing.T) {
+	for _, hint := range []wire.NodeID{wire.NoNode, 3} {
+		staged(t, hint.String(), 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+			if q.Kind != protocol.KindExport || n == 5 {
+				return success(n, 1, q)
+			}
+			r := refusal(wire.CodeNotLeader)
+			if r.Err.Leader = hint; n >= 3 {
+				r.Err.Leader = 5
+			}
+			return r
+		}, func(s *stage) {
+			if err := s.dial(1).Export(s.within(time.Second), 2, func(io.Reader) error { return nil }); err != nil {
+				s.Error(err)
+			}
+		})
+	}
+}

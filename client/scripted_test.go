@@ -1,0 +1,148 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/raft/wire"
+)
+
+// script is how a node answers a request. A nil reply is never sent.
+type script func(node wire.NodeID, q *protocol.Request) *protocol.Reply
+
+// stage is a simulated network of nodes that answer by a script.
+type stage struct {
+	*testing.T
+	net *quictest.Network
+	ca  *pki.Authority
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func addressOf(n wire.NodeID) string { return fmt.Sprintf("10.0.0.%d:7400", n) }
+
+// staged runs test in simulated time with nodes 1 to n. All other addresses are dead.
+func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*stage)) {
+	t.Run(name, func(t *testing.T) {
+		defer func() { callPool = sync.Pool{New: callPool.New} }() // the channel of a pooled call belongs to one bubble
+		synctest.Test(t, func(t *testing.T) {
+			s := &stage{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
+			t.Cleanup(s.net.Close)
+			for id := range n {
+				s.start(id+1, answer)
+			}
+			test(s)
+		})
+	})
+}
+
+func (s *stage) start(id wire.NodeID, answer script) {
+	credentials := must(must(s.ca.IssueNode("test", id, nil, time.Hour)).Credentials())
+	transport := &quic.Transport{Conn: s.net.Listen(s, addressOf(id))}
+	listener := must(transport.Listen(pki.NewSource(credentials).ServerConfig(), nil))
+	var conns sync.WaitGroup
+	conns.Go(func() {
+		for {
+			qc, err := listener.Accept(s.Context())
+			if err != nil {
+				return
+			}
+			conns.Go(func() { answer.serve(id, qc) })
+		}
+	})
+	s.Cleanup(func() {
+		_ = transport.Close()
+		conns.Wait()
+	})
+}
+
+func (answer script) serve(id wire.NodeID, qc *quic.Conn) {
+	stream, err := qc.AcceptStream(qc.Context())
+	if err != nil {
+		return
+	}
+	frames := protocol.NewFrameReader(stream)
+	send := func(body func([]byte) []byte) { _, _ = stream.Write(protocol.AppendFrame(nil, body)) }
+	_, _ = frames.Next() // the hello
+	send(func(b []byte) []byte {
+		return protocol.AppendWelcome(b, protocol.Welcome{Version: protocol.VersionMax, Node: id})
+	})
+	for {
+		var q protocol.Request
+		if body, err := frames.Next(); err != nil || protocol.DecodeRequest(body, &q) != nil {
+			return
+		}
+		if r := answer(id, &q); r != nil {
+			r.ID = q.ID
+			send(func(b []byte) []byte { return protocol.AppendReply(b, r) })
+		}
+	}
+}
+
+func (s *stage) config(endpoints ...wire.NodeID) Config {
+	credentials := must(must(s.ca.IssueClient("test", time.Hour)).Credentials())
+	cfg := Config{TLS: pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode), Conn: s.net.Listen(s, "10.0.1.1:1")}
+	for _, n := range endpoints {
+		cfg.Endpoints = append(cfg.Endpoints, addressOf(n))
+	}
+	return cfg
+}
+
+func (s *stage) dial(endpoints ...wire.NodeID) *Client {
+	c, err := Dial(s.within(5*time.Second), s.config(endpoints...))
+	if err != nil {
+		s.Fatal(err)
+	}
+	s.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func (s *stage) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), d)
+	s.Cleanup(cancel)
+	return ctx
+}
+
+func refusal(code wire.Code) *protocol.Reply {
+	return &protocol.Reply{Kind: protocol.ReplyError, Err: &wire.Error{Code: code}}
+}
+
+// success answers q as one of five nodes that takes leader for the leader of groups 0 and 1.
+func success(node, leader wire.NodeID, q *protocol.Request) *protocol.Reply {
+	switch q.Kind {
+	case protocol.KindRoutes:
+		r := &protocol.Routes{}
+		for i := range r.Shards {
+			r.Shards[i] = 1
+		}
+		for n := range wire.NodeID(5) {
+			r.Nodes = append(r.Nodes, protocol.NodeAddress{Node: n + 1, Address: addressOf(n + 1)})
+		}
+		if leader != wire.NoNode {
+			r.Leaders = []protocol.GroupLeader{{Group: 0, Node: leader}, {Group: 1, Node: leader}}
+		}
+		return &protocol.Reply{Kind: protocol.ReplyRoutes, Routes: r}
+	case protocol.KindStatus:
+		return &protocol.Reply{Kind: protocol.ReplyStatus, Status: &Status{Node: node, Groups: []GroupStatus{{Leader: leader}}}}
+	case protocol.KindGet:
+		return &protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeOK}
+	case protocol.KindExport:
+		return &protocol.Reply{Kind: protocol.ReplyExport}
+	default:
+		return &protocol.Reply{Kind: protocol.ReplyAdmin}
+	}
+}

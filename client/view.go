@@ -1,0 +1,121 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// A view is what one node knows without asking its peers: its routes or its status. A node that is cut off still has one, which may be old.
+
+// StatusOf connects, asks how the cluster is, and disconnects. Unlike Dial it needs no node that is ready, so it works without a
+// quorum. It prefers an endpoint that knows a leader of group 0. Errors are *Error.
+func StatusOf(ctx context.Context, cfg Config) (Status, error) {
+	c, err := newClient(cfg)
+	if err != nil {
+		return Status{}, err
+	}
+	r, err := c.firstView(ctx, protocol.KindStatus)
+	_ = c.Close() // it does not change the answer
+	if err != nil {
+		return Status{}, certain("dial", nil, err)
+	}
+	return *r.Status, nil
+}
+
+// Status asks one node how the cluster is. If that node knows no leader of group 0, an endpoint that does is preferred. Errors are *Error.
+func (c *Client) Status(ctx context.Context) (Status, error) {
+	peer := c.changedAt.Swap(nil)
+	if !c.warm(peer) {
+		peer = c.target(wire.MetadataGroup)
+	}
+	for p := newPause(); ; peer = c.target(wire.MetadataGroup) {
+		r, err := c.view(ctx, peer, protocol.KindStatus)
+		if err == nil {
+			return *c.bestView(ctx, protocol.KindStatus, r).Status, nil
+		}
+		if err := c.again(ctx, wire.MetadataGroup, &p, err); err != nil {
+			return Status{}, certain("status", nil, err)
+		}
+	}
+}
+
+// view asks p once for a view of KindRoutes or KindStatus.
+func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protocol.Reply, error) {
+	w := newCall()
+	defer w.release()
+	if _, err := c.try(ctx, p, &protocol.Request{Kind: kind}, w); err != nil {
+		return protocol.Reply{}, err
+	}
+	if kind == protocol.KindRoutes && w.reply.Routes == nil || kind == protocol.KindStatus && w.reply.Status == nil {
+		return protocol.Reply{}, errUnexpected
+	}
+	if !led(&w.reply) {
+		p.avoid()
+	}
+	return w.reply, nil
+}
+
+// led reports whether a view names a leader of group 0.
+func led(view *protocol.Reply) bool {
+	if view.Kind == protocol.ReplyStatus {
+		return view.Status.Led()
+	}
+	return slices.ContainsFunc(view.Routes.Leaders, func(l protocol.GroupLeader) bool { return l.Group == wire.MetadataGroup })
+}
+
+// firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
+func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
+	pause := newPause()
+	for patience := firstPatience; ; patience = min(2*patience, attemptTimeout) {
+		attempt, cancel := context.WithTimeoutCause(ctx, patience, noAnswer(patience))
+		p := c.anyPeer()
+		r, err := c.view(attempt, p, kind)
+		cancel()
+		if err == nil {
+			return c.bestView(ctx, kind, r), nil
+		}
+		if isAuth(err) && c.refusedByAll() {
+			return r, err
+		}
+		p.avoid()
+		for _, addr := range c.endpoints { // all at once: waiting for each dead one in turn would use up the caller's time
+			c.warm(c.peer(addr))
+		}
+		if w := wrapEnd(ctx, pause.wait(ctx), err); w != nil {
+			return r, c.blame(w)
+		}
+	}
+}
+
+// bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints for one that does, and falls back on view.
+// It leaves most of the caller's time for what comes next.
+func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol.Reply) protocol.Reply {
+	if led(&view) {
+		return view
+	}
+	patience := surveyPatience
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	var (
+		asking sync.WaitGroup
+		first  sync.Once
+	)
+	for _, addr := range c.endpoints {
+		asking.Go(func() {
+			if r, err := c.view(ctx, c.peer(addr), kind); err == nil && led(&r) {
+				first.Do(func() { view = r })
+				cancel()
+			}
+		})
+	}
+	asking.Wait()
+	return view
+}

@@ -171,7 +171,10 @@ func (c *session) read(frames *protocol.FrameReader) error {
 func (c *session) take(q *protocol.Request) error {
 	s := c.server
 	if err := s.host.Serving(); err != nil { // P13
-		return c.refuse(q.ID, notServing(err))
+		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
+		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
+			return c.refuse(q.ID, why)
+		}
 	}
 	t, refusal := c.prepare(q)
 	if refusal != nil {

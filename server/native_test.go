@@ -325,7 +325,7 @@ func TestExpiredSession(t *testing.T) {
 	}
 }
 
-// TestNotServedBeforeReady: nothing is served before the latch; a client waits for it (P13).
+// TestNotServedBeforeReady: nothing but the status is served before the latch; a client waits for it (P13).
 func TestNotServedBeforeReady(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())
@@ -335,6 +335,9 @@ func TestNotServedBeforeReady(t *testing.T) {
 	defer cancel()
 	if _, err := client.Dial(short, cfg); !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("dial before ready: %v", err)
+	}
+	if st, err := client.StatusOf(t.Context(), cfg); err != nil || st.Node != 1 {
+		t.Errorf("status before ready: %+v, %v", st, err)
 	}
 	type dialled struct {
 		cl  *client.Client

@@ -110,7 +110,8 @@ func (b *bench) run(_ context.Context, c connection) error {
 
 // prepare writes every key once, so that reads find something and the keys' groups are known.
 func (b *bench) prepare(c connection) ([][]byte, error) {
-	ctx, cancel := context.WithTimeout(c.base, max(c.timeout, time.Minute))
+	c.timeout = max(c.timeout, time.Minute) // for each key: there may be a million
+	ctx, cancel := c.operation()
 	defer cancel()
 	if err := b.checkGroups(ctx, c); err != nil {
 		return nil, err
@@ -125,7 +126,9 @@ func (b *bench) prepare(c connection) ([][]byte, error) {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < b.keys && errs[w] == nil; i = int(next.Add(1)) - 1 {
 				key := fmt.Appendf(nil, "bench/%06d", i)
+				ctx, cancel := c.operation()
 				r, err := c.Put(ctx, key, b.value)
+				cancel()
 				if errs[w] = err; err == nil && (b.groups == nil || slices.Contains(b.groups, uint64(r.Group))) {
 					pool[i] = key
 				}

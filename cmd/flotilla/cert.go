@@ -169,14 +169,10 @@ func wrote(sh *shell, mode, dir string, err error, files ...string) error {
 	if err != nil {
 		return err
 	}
-	if mode == "json" {
-		return printJSON(sh.out, struct {
-			Dir   string   `json:"dir"`
-			Files []string `json:"files"`
-		}{dir, files})
-	}
-	_, err = fmt.Fprintf(sh.out, "wrote %s to %s\n", strings.Join(files, ", "), dir)
-	return err
+	return sh.doneAs(mode, fmt.Sprintf("wrote %s to %s", strings.Join(files, ", "), dir), struct {
+		Dir   string   `json:"dir"`
+		Files []string `json:"files"`
+	}{dir, files})
 }
 
 func certInspect(sh *shell) func(context.Context, *settings) error {

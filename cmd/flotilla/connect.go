@@ -41,9 +41,25 @@ type connection struct {
 	mode string
 }
 
-// withClient connects, runs fn within the timeout, and closes. Faults of the settings found before it are reported
-// first. SIGINT and SIGTERM end the context.
+// withClient connects, runs fn within the timeout, and closes.
 func withClient(ctx context.Context, sh *shell, s *settings, fn func(context.Context, connection) error) error {
+	return withEndpoints(ctx, sh, s, func(ctx context.Context, c connection, cfg client.Config) (err error) {
+		if c.Client, err = client.Dial(ctx, cfg); err != nil {
+			return err
+		}
+		defer func() { _ = c.Close() }() // a socket that does not close changes no outcome
+		return fn(ctx, c)
+	})
+}
+
+// operation returns a context with the whole timeout, for one of several operations of a command.
+func (c connection) operation() (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(c.base, c.timeout, noAnswer(c.timeout))
+}
+
+// withEndpoints runs fn within the timeout, with a connection that has no client yet. Faults of the settings found before it are
+// reported first. SIGINT and SIGTERM end the context.
+func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.Context, connection, client.Config) error) error {
 	c := connection{timeout: s.duration("timeout", time.Millisecond, time.Hour), mode: outputMode(s.text("output"), sh)}
 	endpoints, dir := s.addresses("endpoints"), s.text("tls-dir")
 	if err := s.err(); err != nil {
@@ -60,12 +76,10 @@ func withClient(ctx context.Context, sh *shell, s *settings, fn func(context.Con
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	c.base = ctx
-	timed, cancel := context.WithTimeoutCause(ctx, c.timeout, noAnswer(c.timeout))
+	timed, cancel := c.operation()
 	defer cancel()
 	tls := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
-	if c.Client, err = client.Dial(timed, client.Config{Endpoints: endpoints, TLS: tls}); err == nil {
-		err = errors.Join(fn(timed, c), c.Close())
-	}
+	err = fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls})
 	if err != nil && ctx.Err() != nil {
 		if err == ctx.Err() {
 			return fail(exitInterrupted, errors.New("interrupted"), "")
@@ -85,8 +99,8 @@ func (d noAnswer) Error() string { return fmt.Sprintf("no answer within %v", tim
 func (noAnswer) Is(target error) bool { return target == context.DeadlineExceeded }
 
 func interruptedHint(err error) string {
-	if errors.Is(err, client.ErrOutcomeUnknown) {
-		return "a write was under way: read the key to see whether it happened"
+	if e := classify(err); e.code == exitUnknown {
+		return "a write was under way: " + e.hint
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ const followEvery = 200 * time.Millisecond
 
 // follow prints a line whenever what look says changes, until it is done or ctx ends. Lines go to stderr: stdout has the result.
 func (c connection) follow(ctx context.Context, sh *shell, look func(client.Status) (said string, done bool)) error {
+	defer surviveBrokenPipes()()
 	every := time.NewTicker(followEvery)
 	defer every.Stop()
 	last := ""
@@ -40,15 +42,13 @@ func (c connection) follow(ctx context.Context, sh *shell, look func(client.Stat
 	}
 }
 
-// unfinished says that something was agreed on and goes on, though nobody waits for it any more.
+// unfinished says that something was agreed on and goes on, though nobody waits for it any more. Its exit code is not that of a timeout,
+// which promises that nothing was written.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
 	}
-	if errors.Is(err, context.Canceled) {
-		return err
-	}
-	return fail(exitUnavailable, err, "it goes on by itself: look again, or wait longer with --timeout")
+	return &exitError{exitUnknown, "under_way", fmt.Errorf("agreed on, but not seen to end: %w", err), "it goes on by itself: look again, or wait longer with --timeout"}
 }
 
 // printNode prints one node as member list does, or what was done.
@@ -62,25 +62,25 @@ func (c connection) printNode(ctx context.Context, sh *shell, id wire.NodeID, sa
 	})
 }
 
-// printGroup prints one group as group list does, or what was done.
-func (c connection) printGroup(ctx context.Context, sh *shell, id wire.GroupID, said string) error {
+// printGroup prints one group as group list does, or what was done. leader is the one that was just confirmed, or NoNode: a node without
+// a replica does not know it.
+func (c connection) printGroup(ctx context.Context, sh *shell, id wire.GroupID, leader wire.NodeID, said string) error {
 	return c.print(ctx, sh, said, func(st client.Status) any {
 		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id })
 		if i < 0 {
-			return client.GroupStatus{ID: id}
+			return client.GroupStatus{ID: id, Leader: leader}
 		}
+		st.Groups[i].Leader = cmp.Or(st.Groups[i].Leader, leader)
 		return st.Groups[i]
 	})
 }
 
 func (c connection) print(ctx context.Context, sh *shell, said string, pick func(client.Status) any) error {
 	if c.mode != "json" {
-		_, err := fmt.Fprintln(sh.out, said)
-		return err
+		return sh.doneAs(c.mode, said, nil)
 	}
-	st, err := c.Status(ctx)
-	if err != nil {
-		return err
-	}
-	return printJSON(sh.out, pick(st))
+	return sh.done(said, func() error {
+		st, err := c.Status(ctx) // without a status, pick still gives the id
+		return errors.Join(err, printJSON(sh.out, pick(st)))
+	})
 }

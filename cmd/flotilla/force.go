@@ -24,7 +24,7 @@ func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes boo
 			return nil, nil, err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(c.base, c.timeout, noAnswer(c.timeout))
+	ctx, cancel := c.operation()
 	return ctx, cancel, nil
 }
 

@@ -56,7 +56,7 @@ func groupTransfer(sh *shell) func(context.Context, *settings) error {
 			if err := c.TransferLeader(ctx, group, node); err != nil {
 				return c.unknownGroup(group, err)
 			}
-			return c.printGroup(ctx, sh, group, fmt.Sprintf("node %d leads group %d", node, group))
+			return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
 		})
 	}
 }
@@ -68,7 +68,7 @@ func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	if !errors.As(err, &refused) || refused.Code != "unknown_group" {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.base, c.timeout)
+	ctx, cancel := c.operation()
 	defer cancel()
 	st, asked := c.Status(ctx)
 	if asked != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
@@ -86,7 +86,7 @@ func groupCreate(sh *shell) func(context.Context, *settings) error {
 			if err != nil {
 				return err
 			}
-			return c.printGroup(ctx, sh, group, fmt.Sprintf("group %d is made", group))
+			return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
 		})
 	}
 }
@@ -120,14 +120,10 @@ func groupDelete(sh *shell) func(context.Context, *settings) error {
 			if err := c.DeleteGroup(ctx, group); err != nil {
 				return err
 			}
-			if c.mode == "json" {
-				return printJSON(sh.out, struct {
-					ID      wire.GroupID `json:"id"`
-					Deleted bool         `json:"deleted"`
-				}{group, true})
-			}
-			_, err := fmt.Fprintf(sh.out, "group %d is deleted\n", group)
-			return err
+			return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {
+				ID      wire.GroupID `json:"id"`
+				Deleted bool         `json:"deleted"`
+			}{group, true})
 		})
 	}
 }

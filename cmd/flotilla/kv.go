@@ -26,7 +26,7 @@ func kvCommand(sh *shell) *cli.Command {
 			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect()), Action: action(kvDel(sh))},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: clientFlags(text("limit", "0", "`N` keys at most; 0: all"), consistency()), Action: action(kvScan(sh)),
+				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency()), Action: action(kvScan(sh)),
 			},
 		},
 	}
@@ -77,17 +77,13 @@ func kvPut(sh *shell) func(context.Context, *settings) error {
 			if err != nil {
 				return err
 			}
-			if c.mode == "json" {
-				return printJSON(sh.out, struct {
-					Key         string          `json:"key"`
-					KeyEncoding string          `json:"key_encoding,omitempty"`
-					Revision    client.Revision `json:"revision"`
-					Group       uint64          `json:"group"`
-					Epoch       uint64          `json:"epoch"`
-				}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
-			}
-			_, err = fmt.Fprintf(sh.out, "%s: revision %d in group %d\n", printable(key), r.Revision, r.Group)
-			return err
+			return sh.doneAs(c.mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
+				Key         string          `json:"key"`
+				KeyEncoding string          `json:"key_encoding,omitempty"`
+				Revision    client.Revision `json:"revision"`
+				Group       uint64          `json:"group"`
+				Epoch       uint64          `json:"epoch"`
+			}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
 		})
 	}
 }
@@ -134,16 +130,12 @@ func kvDel(sh *shell) func(context.Context, *settings) error {
 			if err != nil {
 				return err
 			}
-			if c.mode == "json" {
-				return printJSON(sh.out, struct {
-					Key         string          `json:"key"`
-					KeyEncoding string          `json:"key_encoding,omitempty"`
-					Deleted     bool            `json:"deleted"`
-					Revision    client.Revision `json:"revision"`
-				}{protocol.AsText(key), protocol.EncodingOf(key), true, r.Revision})
-			}
-			_, err = fmt.Fprintf(sh.out, "%s: deleted at revision %d\n", printable(key), r.Revision)
-			return err
+			return sh.doneAs(c.mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
+				Key         string          `json:"key"`
+				KeyEncoding string          `json:"key_encoding,omitempty"`
+				Deleted     bool            `json:"deleted"`
+				Revision    client.Revision `json:"revision"`
+			}{protocol.AsText(key), protocol.EncodingOf(key), true, r.Revision})
 		})
 	}
 }
@@ -155,9 +147,10 @@ func kvScan(sh *shell) func(context.Context, *settings) error {
 			o.Consistency = protocol.Stale
 		}
 		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+			o.PageTimeout = c.timeout
 			t := newTable(sh.out, "key", "value", "revision", "group")
-			for item, err := range c.Scan(ctx, []byte(s.args[0]), o) {
+			for item, err := range c.Scan(c.base, []byte(s.args[0]), o) {
 				if err != nil {
 					return err
 				}

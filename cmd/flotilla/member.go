@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -102,6 +103,9 @@ func memberDrain(sh *shell) func(context.Context, *settings) error {
 
 // drained says how far the replicas of data groups have left a node.
 func drained(st client.Status, id wire.NodeID) (string, bool) {
+	if unheard(st, id) {
+		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
+	}
 	left, leads := 0, 0
 	for _, g := range st.Groups {
 		if g.ID == wire.MetadataGroup {
@@ -146,12 +150,20 @@ func memberRemove(sh *shell) func(context.Context, *settings) error {
 
 // removed says how far a removal has come.
 func removed(st client.Status, id wire.NodeID) (string, bool) {
+	if unheard(st, id) {
+		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
+	}
 	for _, n := range st.Nodes {
 		if n.ID == id && n.State != "removed" {
 			return fmt.Sprintf("node %d is %s: %d replicas left, leads %d", id, n.State, n.Replicas, n.Leads), false
 		}
 	}
 	return fmt.Sprintf("node %d is removed", id), true
+}
+
+// unheard reports whether st is from before node id joined. Only a full list leaves removed nodes out.
+func unheard(st client.Status, id wire.NodeID) bool {
+	return len(st.Nodes) < protocol.MaxNodes && !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 }
 
 func holds(g client.GroupStatus, id wire.NodeID) bool {

@@ -48,7 +48,9 @@ func (c connection) save(sh *shell, path string, f *archive.File, m archive.Mani
 		return errors.Join(savingFault(err), f.Abort())
 	}
 	p.End()
-	return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+	return sh.done("saved to "+path, func() error {
+		return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+	})
 }
 
 func tellSaving(p *progress.Progress, now *client.Saving) {

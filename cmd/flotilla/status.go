@@ -38,10 +38,13 @@ func statusCommand(sh *shell) *cli.Command {
 func statusAction(sh *shell, show func(connection, client.Status) error) func(context.Context, *settings) error {
 	return func(ctx context.Context, s *settings) error {
 		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			st, err := c.Status(ctx)
+		return withEndpoints(ctx, sh, s, func(ctx context.Context, c connection, cfg client.Config) error {
+			st, err := client.StatusOf(ctx, cfg)
 			if err != nil {
 				return err
+			}
+			if !st.Led() {
+				fmt.Fprintf(sh.err, "flotilla: node %d knows no leader of group 0: what it says may be out of date\n", st.Node)
 			}
 			return show(c, st)
 		})

@@ -45,7 +45,7 @@ func snapshotRestore(sh *shell) func(context.Context, *settings) error {
 			return err
 		}
 		p.End()
-		return printRestored(sh, mode, &cfg, &r)
+		return sh.done("restored to "+cfg.Dir, func() error { return printRestored(sh, mode, &cfg, &r) })
 	}
 }
 

@@ -25,6 +25,7 @@ type Engine struct {
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
 	sends     atomic.Int64 // transfers under way
+	ticks     atomic.Int64 // since the start
 	stats     counters
 
 	ready    chan struct{} // closed by the worker of group 0
@@ -123,6 +124,7 @@ func (e *Engine) keepTime() {
 
 // tick lets one tick pass for everybody.
 func (e *Engine) tick() {
+	e.ticks.Add(1)
 	for _, w := range e.workers {
 		w.inbox.tick()
 	}

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"fmt"
 	"runtime/debug"
+	"sync/atomic"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -14,6 +15,7 @@ type worker struct {
 	e      *Engine
 	number int
 	inbox  *inbox
+	ticked atomic.Int64 // Engine.ticks at the last tick taken in; anyone may read it
 
 	groups []*group
 	active []*group // to be visited in this turn, each once

@@ -10,6 +10,7 @@ import (
 // timeout it offers the groups it leads to others (D21). Cores with something on its way to the disk step
 // down by themselves then; this moves those that are idle too, before somebody needs them.
 func (w *worker) watchDisk() {
+	w.ticked.Store(w.e.ticks.Load())
 	w.stallTicks++
 	if w.outstanding == 0 {
 		w.stallTicks = 0

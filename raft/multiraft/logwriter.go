@@ -64,6 +64,9 @@ type logWriter struct {
 	bytes atomic.Int64
 	// since is when the commit under way began, in nanoseconds of Config.Now; 0 for none.
 	since atomic.Int64
+	// inStore is true during a call of the store, and entered is Engine.ticks at the start of that call.
+	inStore atomic.Bool
+	entered atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -238,6 +241,9 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	if len(updates) == 0 { // all of it was small
 		return nil
 	}
+	l.entered.Store(l.e.ticks.Load())
+	l.inStore.Store(true)
+	defer l.inStore.Store(false)
 	return l.e.cfg.Log.Commit(updates)
 }
 

@@ -1,0 +1,72 @@
+package multiraft
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// The loop and the log writer count as dead after deadElections election timeouts without a response, and never before
+// minDead. A supervisor restarts a dead node, and one slow sync is no reason for that.
+const (
+	deadElections = 3
+	minDead       = 3 * time.Second
+)
+
+var errLogFull = errors.New("the disk has no space for the log")
+
+// sinceTick is the time that has passed since the given tick. Unlike the clock, ticks do not jump when the time is set or the
+// process is suspended.
+func (e *Engine) sinceTick(tick int64) time.Duration {
+	return time.Duration(e.ticks.Load()-tick) * e.cfg.Heartbeat
+}
+
+// hangs returns an error if the write under way has taken longer than limit.
+func (l *logWriter) hangs(limit time.Duration) error {
+	if !l.inStore.Load() {
+		return nil
+	}
+	if d := l.e.sinceTick(l.entered.Load()); d > limit {
+		return fmt.Errorf("the disk has not finished a write to the log for %v", d)
+	}
+	return nil
+}
+
+// Alive returns nil while the workers and the log writer respond, and otherwise says which does not. Peers have no part in it,
+// and a full disk does respond.
+func (e *Engine) Alive() error {
+	if err := e.Err(); err != nil {
+		return err
+	}
+	limit := max(deadElections*e.cfg.ElectionTimeout, minDead)
+	if err := e.log.hangs(limit); err != nil {
+		return err
+	}
+	for _, w := range e.workers {
+		if d := e.sinceTick(w.ticked.Load()); d > limit {
+			return fmt.Errorf("worker %d of the loop has not responded for %v", w.number, d)
+		}
+	}
+	return nil
+}
+
+// DiskErr returns why the disk holds replicas back, nil if it does not: a write to the log has taken more than an election timeout,
+// or the log or a state machine has no space. It clears when the disk works again.
+func (e *Engine) DiskErr() (err error) {
+	e.groups.Range(func(_, g any) bool {
+		err = g.(*group).diskErr()
+		return err == nil
+	})
+	return err
+}
+
+// diskErr is DiskErr for one replica.
+func (g *group) diskErr() error {
+	switch {
+	case g.e.full.Load():
+		return errLogFull
+	case g.stuck.Load() && g.fault.Load() == nil:
+		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
+	}
+	return g.e.log.hangs(g.e.cfg.ElectionTimeout)
+}

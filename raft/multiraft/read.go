@@ -39,9 +39,9 @@ func (r *read) finish(value []byte, err error) {
 // Query has group id's local machine answer request as of now: everything that was acknowledged anywhere before
 // the call is in the answer. It asks the leader for a read index, waits until the machine has applied it, and
 // tries again by itself when leadership moves, until ctx ends (D36) or no leader has been known for two election timeouts. Errors are *wire.Error, or what
-// StateMachine.Query returned.
+// StateMachine.Query returned. While the disk here hangs or is full, the leader's machine answers instead.
 func (e *Engine) Query(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
-	return e.query(ctx, id, request, readLinear)
+	return e.queryOrDetour(ctx, id, request)
 }
 
 // QueryStale has group id's local machine answer request from whatever state it is in.
@@ -61,7 +61,7 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, request []byte, kin
 	if err := e.beginRead(r); err != nil {
 		return nil, e.failed(err)
 	}
-	out, answered := r.wait(ctx, id)
+	out, answered := r.waitOrDetour(ctx)
 	switch {
 	case !answered:
 		return nil, e.failed(g.overdue(context.Cause(ctx)))

@@ -1,0 +1,98 @@
+package multiraft
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node heals.
+func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung bool)) {
+	for name, hung := range map[string]bool{"hung": true, "full": false} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1)
+				c.startAll()
+				defer c.killAll()
+				leader := c.leader(1)
+				sick, gate := c.other(leader), make(chan struct{})
+				sick.log.hook(func([]wire.LogUpdate) error {
+					if hung {
+						<-gate
+					}
+					return wire.ErrNoSpace
+				})
+				func() {
+					defer close(gate)
+					mustPropose(t, leader.engine, 1, "missed")
+					f(t, leader, sick, hung)
+				}()
+				sick.log.hook(nil)
+				time.Sleep(time.Second)
+				if err := errors.Join(sick.engine.Alive(), sick.engine.DiskErr()); err != nil {
+					t.Errorf("after the disk is back: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestBadDiskReadsGoToTheLeader(t *testing.T) {
+	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
+		want, _ := leader.engine.Query(within(time.Second), 1, nil)
+		// The first read waits before the disk is known to hang. The second one does not wait at all.
+		for _, limit := range []time.Duration{2 * time.Second, 50 * time.Millisecond} {
+			if got, err := sick.engine.Query(within(limit), 1, nil); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("within %v: %q, %v; want %q", limit, got, err, want)
+			}
+		}
+		_, err := leader.engine.QueryAt(within(time.Second), sick.id, 1, nil)
+		if sick.engine.hint(err) != leader.id {
+			t.Errorf("a forwarded read is not sent to the leader: %v", err)
+		}
+	})
+}
+
+func TestBadDiskReadEndsIfTheLeaderRefuses(t *testing.T) {
+	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
+		room := int64(leader.engine.cfg.NodeBytes)
+		leader.engine.bytes.Add(room)
+		defer leader.engine.bytes.Add(-room)
+		_, err := sick.engine.Query(within(time.Minute), 1, nil)
+		wantCode(t, err, wire.CodeStorage)
+	})
+}
+
+func TestBadDiskIsReported(t *testing.T) {
+	withBadDisk(t, func(t *testing.T, leader, sick *node, hung bool) {
+		time.Sleep(2 * time.Second)
+		if disk, alive := sick.engine.DiskErr(), sick.engine.Alive(); disk == nil || alive != nil {
+			t.Errorf("after 2 s: disk %v, alive %v", disk, alive)
+		}
+		time.Sleep(2 * time.Second)
+		if err := sick.engine.Alive(); (err != nil) != hung {
+			t.Errorf("after 4 s: alive %v", err)
+		}
+		if err := errors.Join(leader.engine.Alive(), leader.engine.DiskErr()); err != nil {
+			t.Errorf("the leader: %v", err)
+		}
+	})
+}
+
+func TestBlockedWorkerIsNotAlive(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.startAll()
+		defer c.killAll()
+		e, gate := c.leader(1).engine, make(chan struct{})
+		defer close(gate)
+		e.workers[0].inbox.order(func(*worker) { <-gate })
+		time.Sleep(4 * time.Second)
+		if e.Alive() == nil {
+			t.Error("alive with a worker that takes no turn")
+		}
+	})
+}

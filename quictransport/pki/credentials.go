@@ -95,7 +95,7 @@ func newCredentials(want Name, cert tls.Certificate, cas []*x509.Certificate, o 
 	}
 	usage := x509.ExtKeyUsageClientAuth // both kinds have it
 	if _, err := c.verifyChain([]*x509.Certificate{leaf}, usage); err != nil {
-		return nil, &Error{Fault: FaultUnknownCA, Path: o.cert, Cause: err}
+		return nil, chainError(err, o.cert)
 	}
 	return c, nil
 }

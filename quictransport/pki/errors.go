@@ -1,6 +1,9 @@
 package pki
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // Fault classes what is wrong with a certificate, a key or a directory of them.
 type Fault uint8
@@ -76,7 +79,12 @@ type Error struct {
 	// Detail names what was found and what was wanted.
 	Detail string
 	Cause  error
+	// next replaces the fault's next step if the certificate at fault is not the holder's own.
+	next string
 }
+
+// Next returns what an operator does about the error. Unlike Fault.Next it takes into account whose certificate is at fault.
+func (e *Error) Next() string { return cmp.Or(e.next, e.Fault.Next()) }
 
 // Error returns path, fault, detail and the next step.
 func (e *Error) Error() string {
@@ -90,8 +98,8 @@ func (e *Error) Error() string {
 	if e.Cause != nil {
 		s += ": " + e.Cause.Error()
 	}
-	if e.Path != "" && e.Fault.Next() != "" {
-		s += " (" + e.Fault.Next() + ")"
+	if e.Path != "" && e.Next() != "" {
+		s += " (" + e.Next() + ")"
 	}
 	return s
 }

@@ -113,7 +113,7 @@ func (c *Credentials) baseConfig(protocol string) *tls.Config {
 func (c *Credentials) verify(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Name, error) {
 	leaf, err := c.verifyChain(cs.PeerCertificates, usage)
 	if err != nil {
-		return Name{}, &Error{Fault: faultOf(err), Cause: err}
+		return Name{}, remoteChainError(err, cs.PeerCertificates)
 	}
 	name, err := NameOf(leaf)
 	if err != nil {

@@ -1,0 +1,106 @@
+package pki
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// WarnBefore is how long before their end credentials are warned of. A monthly renewal that works never comes so close.
+const WarnBefore = 30 * 24 * time.Hour
+
+const renewAuthority = "make a new authority with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
+
+// Expiry is the end of a set of credentials.
+type Expiry struct {
+	At     time.Time
+	Holder Name
+	// Authority is true if the authority that signed the holder's certificate ends before that certificate.
+	Authority bool
+}
+
+// Expiry returns when others stop accepting c. If the bundle holds several certificates of the signing authority, the last to end counts.
+func (c *Credentials) Expiry() Expiry {
+	var signer time.Time
+	for _, ca := range c.CAs {
+		if ca.NotAfter.After(signer) && c.Certificate.Leaf.CheckSignatureFrom(ca) == nil {
+			signer = ca.NotAfter
+		}
+	}
+	if !signer.IsZero() && signer.Before(c.Expires()) {
+		return Expiry{At: signer, Holder: c.Name, Authority: true}
+	}
+	return Expiry{At: c.Expires(), Holder: c.Name}
+}
+
+// Warning says whose certificate ends when. It is empty while the end is more than WarnBefore away.
+func (e Expiry) Warning(now time.Time) string {
+	if e.At.Sub(now) > WarnBefore {
+		return ""
+	}
+	what, verb := "the certificate of "+e.Holder.holder(), "expires"
+	if e.Authority {
+		what = "the authority that signed " + what
+	}
+	if now.After(e.At) {
+		verb = "expired"
+	}
+	return fmt.Sprintf("%s %s on %s", what, verb, e.At.UTC().Format(time.RFC3339))
+}
+
+// Next returns what an operator does about the expiry.
+func (e Expiry) Next() string {
+	if e.Authority {
+		return renewAuthority
+	}
+	return FaultExpired.Next()
+}
+
+// holder names n in a sentence.
+func (n Name) holder() string {
+	if n.Role == RoleNode {
+		return fmt.Sprintf("node %d", n.Node)
+	}
+	return "a client"
+}
+
+// chainError explains why a chain did not verify. Package x509 has one reason for "too early" and "too late", in any certificate of the chain.
+func chainError(err error, path string) *Error {
+	e := &Error{Fault: faultOf(err), Path: path, Cause: err}
+	var invalid x509.CertificateInvalidError
+	if e.Fault != FaultExpired || !errors.As(err, &invalid) {
+		return e
+	}
+	if time.Now().Before(invalid.Cert.NotBefore) {
+		e.Fault = FaultNotYetValid
+	}
+	if invalid.Cert.IsCA {
+		e.Detail = "that of the signing authority"
+		if e.Fault == FaultExpired {
+			e.next = renewAuthority
+		}
+	}
+	return e
+}
+
+// remoteChainError is chainError for a chain that the other side showed. It names the holder, so that nobody renews the wrong
+// certificate. The name is unverified, so only its role and number are printed.
+func remoteChainError(err error, chain []*x509.Certificate) *Error {
+	e := chainError(err, "")
+	if len(chain) == 0 || e.Detail != "" {
+		return e
+	}
+	who := "the other side"
+	if name, err := NameOf(chain[0]); err == nil {
+		who = name.holder()
+	}
+	e.Detail = "the one shown by " + who
+	switch e.Fault {
+	case FaultExpired:
+		e.next = "issue a new certificate for " + who + " with `flotilla cert`, copy it there, send SIGHUP there"
+	case FaultNotYetValid:
+		e.next = "check the clocks of this machine and of the one that issued the certificate of " + who
+	}
+	return e
+}

@@ -1,0 +1,57 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
+	ca := newCA(t)
+	node, client := source(t, ca, NodeName("alpha", 7), -time.Minute), source(t, ca, ClientName("alpha"), time.Hour)
+	_, err := client.Current().verify(shown(node), x509.ExtKeyUsageServerAuth)
+	var e *Error
+	if !errors.As(err, &e) || e.Fault != FaultExpired || !strings.Contains(e.Error(), "node 7") || !strings.Contains(e.Next(), "node 7") {
+		t.Fatalf("got %v", err)
+	}
+}
+
+func shown(s *Source) tls.ConnectionState {
+	return tls.ConnectionState{PeerCertificates: []*x509.Certificate{s.Current().Certificate.Leaf}}
+}
+
+func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
+	node := source(t, newCA(t), NodeName("alpha", 7), time.Hour)
+	synctest.Test(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
+		if _, err := node.Current().verify(shown(node), x509.ExtKeyUsageServerAuth); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
+			t.Fatalf("got %v", err)
+		}
+	})
+}
+
+func TestExpiryWarning(t *testing.T) {
+	e := source(t, newCA(t), NodeName("alpha", 7), NodeValidity).Current().Expiry()
+	for left, want := range map[time.Duration]string{
+		WarnBefore + time.Second: "", WarnBefore: "the certificate of node 7 expires", -time.Second: "the certificate of node 7 expired",
+	} {
+		if got, _, _ := strings.Cut(e.Warning(e.At.Add(-left)), " on "); got != want {
+			t.Errorf("%v before the end: %q, want %q", left, got, want)
+		}
+	}
+}
+
+func TestExpiredAuthorityIsNamed(t *testing.T) {
+	c := source(t, newCA(t), NodeName("alpha", 7), NodeValidity).Current()
+	c.CAs[0].NotAfter = time.Now().Add(-time.Minute)
+	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the authority that signed the certificate of node 7 expired") {
+		t.Errorf("warning %q", got)
+	}
+	_, err := newCredentials(c.Name, c.Certificate, c.CAs, origin{cert: "node.crt"})
+	if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), renewAuthority) {
+		t.Errorf("loading: %v", err)
+	}
+}

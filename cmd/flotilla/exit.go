@@ -195,7 +195,7 @@ func certificateFault(err error, e *pki.Error) *exitError {
 	if errors.As(err, &run) && run.settings.elsewhere("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.settings.find("tls-dir").where)
 	}
-	hint := e.Fault.Next()
+	hint := e.Next()
 	if s, ok := certificateFlags[e.Fault]; ok {
 		hint = s
 	}

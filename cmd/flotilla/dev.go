@@ -73,6 +73,7 @@ type devCluster struct {
 }
 
 func (d *devCluster) run(ctx context.Context) (err error) {
+	outliveReaders()
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
 	defer signal.Stop(signals)

@@ -31,6 +31,7 @@ func serveCommand(sh *shell) *cli.Command {
 
 // serve runs a node until a signal or its failure.
 func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
+	outliveReaders()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
 	log := newLogger(sh.err, o.logFormat, level)
@@ -75,6 +76,10 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 		}
 	}
 }
+
+// outliveReaders keeps the process running when the reader of its stdout or stderr goes away, as when journald restarts. By default
+// Go ends the process at the next write, even if the parent ignores SIGPIPE. Commands that only print keep that default.
+func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
 
 // startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
 func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {

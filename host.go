@@ -58,6 +58,8 @@ type Host struct {
 	givenUp sync.Once
 	ready   chan struct{}
 	closing atomic.Bool
+	// readiness closes ready.
+	readiness readiness
 	// proposals made here, by outcome (N7).
 	applied, notApplied, unknown atomic.Uint64
 
@@ -79,19 +81,12 @@ func (h *Host) Administrable() error { return h.fence.Administrable() }
 // Addr is the UDP address the node listens on, with its real port.
 func (h *Host) Addr() string { return h.cfg.Listen }
 
-// Ready is closed when this node serves: group 0 has applied an entry of the present leader's term here (P13)
-// and the cluster knows this data directory.
+// Ready is closed when this node serves and the replicas that it has lost vote again. Health names the groups that it waits for.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
-// Serving reports whether the node is ready, not closing and not failed.
-func (h *Host) Serving() bool {
-	select {
-	case <-h.ready:
-		return h.Err() == nil && !h.closing.Load()
-	default:
-		return false
-	}
-}
+// Serving reports whether the node takes requests: group 0 has applied an entry of the present leader's term here, the cluster
+// knows this data directory, and the node is neither closing nor failed. A node that rebuilds replicas serves before it is ready.
+func (h *Host) Serving() bool { return h.readiness.serves() && h.Err() == nil && !h.closing.Load() }
 
 // Failed is closed when the node cannot go on: its log is fenced after a failed commit, or the cluster
 // refuses its data directory. Err says which, and is nil before.
@@ -119,7 +114,7 @@ func (h *Host) settle() {
 	}
 	select {
 	case <-h.engine.Ready():
-		close(h.ready)
+		h.readiness.run(h)
 	case <-h.life.Done():
 	}
 }

@@ -179,6 +179,7 @@ func (h *Host) startUp(context.Context) error {
 		return err
 	}
 	h.tasks.Go(h.watch)
+	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(h.life) })
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
 	h.tasks.Go(h.settle)

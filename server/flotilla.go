@@ -165,6 +165,5 @@ func routesVersion(v *catalog.Snapshot) uint64 {
 
 // Health implements Cluster.
 func (n node) Health() Health {
-	replicas := n.host.Replicas()
-	return Health{Alive: n.host.Err(), Checks: []Check{leadersKnown(replicas), ledProgress(replicas)}}
+	return healthOf(n.host.Health(), n.host.Replicas(), n.host.TLS().Current().Expiry())
 }

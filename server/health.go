@@ -17,8 +17,9 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 
 // readyz answers whether the node serves: past the latch (P13), not draining, every check well (N13).
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
+	serving := s.serving() // first: a node knows which votes it lacks only once it serves
 	health := s.host.Health()
-	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: s.serving()}}, health.Checks...)
+	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: serving}}, health.Checks...)
 	code := http.StatusOK
 	var text strings.Builder
 	for _, c := range checks {

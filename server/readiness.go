@@ -5,11 +5,37 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"flotilla"
+	"flotilla/quictransport/pki"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
+
+// healthOf turns a node's condition into the checks of /livez and /readyz.
+func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, expiry pki.Expiry) Health {
+	leaders, votes := leadersKnown(replicas), Check{Name: "replicas"}
+	if leaders.Err == nil && len(h.Leaderless) > 0 {
+		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
+	}
+	if len(h.Rebuilding) > 0 {
+		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
+	}
+	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
+}
+
+// certificateValid is the check that peers and clients can still connect. It carries a note once the end is near.
+func certificateValid(expiry pki.Expiry) Check {
+	c, now := Check{Name: "certificate"}, time.Now()
+	switch warning := expiry.Warning(now); {
+	case now.After(expiry.At):
+		c.Err = errors.New(warning + ": " + expiry.Next())
+	case warning != "":
+		c.Note = warning + ": " + expiry.Next()
+	}
+	return c
+}
 
 // leadersKnown is the check that this node is in touch with the cluster: of some group that it has a replica of it knows
 // the leader. A leader that has lost its majority steps down within an election timeout, so a node on its own

@@ -2,9 +2,12 @@ package server
 
 import (
 	"errors"
+	"strings"
 	"testing"
+	"time"
 
 	"flotilla"
+	"flotilla/quictransport/pki"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -53,6 +56,32 @@ func TestReadiness(t *testing.T) {
 		leaders, progress := leadersKnown(c.replicas), ledProgress(c.replicas)
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
+		}
+	}
+}
+
+// Each trouble of a node shows in one check, with its reason.
+func TestChecksNameTheTrouble(t *testing.T) {
+	for want, c := range map[string]struct {
+		health flotilla.Health
+		left   time.Duration
+	}{
+		"-leaders: none known of group 2 for longer":            {flotilla.Health{Leaderless: []wire.GroupID{2}}, pki.NodeValidity},
+		"-replicas: this node does not vote yet in groups 0, 2": {flotilla.Health{Rebuilding: []wire.GroupID{0, 2}}, pki.NodeValidity},
+		"-disk: full": {flotilla.Health{Disk: errors.New("full")}, pki.NodeValidity},
+		"+certificate: the certificate of node 1 expires": {left: time.Hour},
+		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
+	} {
+		var got []string
+		for _, check := range healthOf(c.health, nil, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}).Checks {
+			if check.Err != nil {
+				got = append(got, "-"+check.Name+": "+check.Err.Error())
+			} else if check.Note != "" && check.Name != "progress" {
+				got = append(got, "+"+check.Name+": "+check.Note)
+			}
+		}
+		if len(got) != 1 || !strings.HasPrefix(got[0], want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -1,0 +1,41 @@
+package flotilla
+
+import (
+	"cmp"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// leaderlessElections is after how many election timeouts without a leader a group is no longer taken to be electing one.
+// It leaves room for several split votes.
+const leaderlessElections = 10
+
+// Health is what is wrong with a node at present. In the zero value nothing is.
+type Health struct {
+	// Alive is not nil if the node has failed, or if its loop or its log writer does not respond.
+	Alive error
+	// Disk is not nil while the disk hangs or is full.
+	Disk error
+	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
+	// Do not stop another node while there are any.
+	Rebuilding []GroupID
+	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
+	Leaderless []GroupID
+}
+
+// Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
+func (h *Host) Health() Health {
+	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: h.engine.DiskErr()}
+	if missing := h.readiness.missing.Load(); missing != nil {
+		health.Rebuilding = slices.Clone(*missing)
+	}
+	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
+	for g := range h.catalog.View().Live() {
+		s, _ := h.engine.GroupStatus(g.ID)
+		if g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+			health.Leaderless = append(health.Leaderless, g.ID)
+		}
+	}
+	return health
+}

@@ -192,7 +192,8 @@ func certificateFault(err error, e *pki.Error) *exitError {
 	if e.Path != "" {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
-	if errors.As(err, &run) && run.settings.elsewhere("tls-dir") {
+	theirs := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
+	if !theirs && errors.As(err, &run) && run.settings.elsewhere("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.settings.find("tls-dir").where)
 	}
 	hint := e.Next()

@@ -185,6 +185,7 @@ func (h *Host) startUp(context.Context) error {
 		return err
 	}
 	h.tasks.Go(h.watch)
+	h.tasks.Go(h.watchExpiry)
 	stewardship, stopSteward := context.WithCancel(h.life)
 	if h.starts.Err() != nil {
 		stopSteward()

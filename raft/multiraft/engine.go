@@ -28,7 +28,7 @@ type Engine struct {
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
 	sends     atomic.Int64 // transfers under way
-	ticks     atomic.Int64
+	ticks     atomic.Int64 // since the start
 	stats     counters
 
 	ready    chan struct{} // closed by the worker of group 0

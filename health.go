@@ -15,18 +15,23 @@ const leaderlessElections = 10
 type Health struct {
 	// Alive is not nil if the node has failed, or if its loop or its log writer does not respond.
 	Alive error
-	// Disk is not nil while the disk hangs or is full.
+	// Disk is not nil while the disk hangs or is full, and is ErrReverted if it went back in time.
 	Disk error
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID
+	// Awaited are the nodes of the initial cluster that a first start still waits for.
+	Awaited []NodeID
 }
 
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
 func (h *Host) Health() Health {
-	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: h.engine.DiskErr()}
+	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	if h.founding.Load() {
+		health.Awaited = h.unmet()
+	}
 	if missing := h.readiness.missing.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)
 	}

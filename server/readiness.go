@@ -19,6 +19,9 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, expiry pki.Exp
 	if leaders.Err == nil && len(h.Leaderless) > 0 {
 		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
 	}
+	if len(h.Awaited) > 0 {
+		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
+	}
 	if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}

@@ -71,6 +71,7 @@ var storeys = map[string]int{
 
 	"kv":             6,
 	"kv/ledger":      6,
+	"salvage":        6,
 	"client":         6,
 	"server/metrics": 6,
 

@@ -1,0 +1,81 @@
+package logstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// Reader reads the log of a stopped node and never writes. The node cannot start until Close.
+type Reader struct {
+	store   Store
+	written time.Time
+}
+
+// OpenReader replays the log in dir. Damage is no error: found is told, and the groups concerned have GroupState.Err set.
+// Errors: ErrInUse, *FormatError, the disk's.
+func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
+	r := &Reader{}
+	r.store.opts = Options{Dir: dir}.populate()
+	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
+		if r.store.lock, err = lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.load(found); err != nil {
+		return nil, errors.Join(fmt.Errorf("read log %s: %w", dir, err), r.Close())
+	}
+	return r, nil
+}
+
+func (r *Reader) load(found func(Corrupted)) error {
+	s := &r.store
+	nums, _, err := scanDir(s.opts.files, s.opts.Dir)
+	if err != nil {
+		return err
+	}
+	replayed := newReplay(s.opts.files, found)
+	for _, num := range nums {
+		if err := replayed.file(num, filepath.Join(s.opts.Dir, genName(num))); err != nil {
+			replayed.close()
+			return err
+		}
+	}
+	replayed.finish()
+	s.mu.groups, s.mu.gens = replayed.groups, map[uint32]*generation{}
+	for _, g := range replayed.gens {
+		s.mu.gens[g.num] = g
+		if info, err := os.Stat(g.path); err == nil {
+			r.written = info.ModTime()
+		}
+	}
+	return nil
+}
+
+// Written is the modification time of the newest file that holds records; zero if there is none.
+func (r *Reader) Written() time.Time { return r.written }
+
+// State is as Store.State.
+func (r *Reader) State(id wire.GroupID) (wire.GroupState, bool) { return r.store.State(id) }
+
+// Term is as Store.Term.
+func (r *Reader) Term(id wire.GroupID, i wire.Index) (wire.Term, error) { return r.store.Term(id, i) }
+
+// Entries is as Store.Entries.
+func (r *Reader) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
+	return r.store.Entries(id, dst, lo, hi, maxBytes)
+}
+
+// Close releases the files and the lock. Call it once, after the last read.
+func (r *Reader) Close() error {
+	err := r.store.closeSources()
+	if r.store.lock != nil {
+		err = errors.Join(err, r.store.lock.Close())
+	}
+	return err
+}

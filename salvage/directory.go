@@ -1,0 +1,151 @@
+package salvage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// lockWait is how long to wait for a node that still holds its directory.
+const lockWait = 200 * time.Millisecond
+
+// directory is a stopped node's data directory, open for reading.
+type directory struct {
+	path      string
+	view      *catalog.Snapshot
+	log       *logstore.Reader // nil if the log is gone
+	snapshots map[wire.GroupID][]snapshot
+}
+
+// snapshot is a snapshot file and the directory that holds it.
+type snapshot struct {
+	snapshotstream.Listed
+	dir *directory
+}
+
+func catalogPath(dir string) string { return filepath.Join(dir, "catalog.db") }
+
+func (j *job) open(ctx context.Context) error {
+	for _, path := range j.cfg.Dirs {
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		view, err := catalog.Inspect(catalogPath(path), lockWait)
+		if err != nil {
+			return err
+		}
+		if !view.Born {
+			return &flotilla.ConfigError{Text: path + " has never been part of a cluster: leave it out"}
+		}
+		d := &directory{path: path, view: view, snapshots: map[wire.GroupID][]snapshot{}}
+		j.dirs, j.report.Cluster = append(j.dirs, d), view.Identity.ClusterName
+		if first := j.dirs[0]; first.view.Identity.ClusterID != view.Identity.ClusterID {
+			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
+				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
+		}
+		if err := j.openFiles(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *job) openFiles(d *directory) (err error) {
+	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
+		if !c.Harmless && len(c.Err.Groups) == 0 { // damage to one group is noted with that group
+			j.note("%v", c.Err)
+		}
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		j.note("%s has no log", d.path)
+	} else if err != nil {
+		return err
+	}
+	files, err := snapshotstream.ListDir(d.path)
+	for _, f := range files {
+		d.snapshots[f.Group] = append(d.snapshots[f.Group], snapshot{f, d})
+	}
+	return err
+}
+
+func (j *job) close() {
+	for _, d := range j.dirs {
+		if d.log != nil {
+			_ = d.log.Close() // it was only read
+		}
+	}
+}
+
+// replica is one group's log in one directory.
+type replica struct {
+	wire.GroupState
+	dir *directory
+	// commit is the last entry of this log that the directory knows to be committed.
+	commit wire.Index
+}
+
+// replica returns the log of group g, or nil.
+func (d *directory) replica(g wire.GroupID) *replica {
+	if d.log == nil {
+		return nil
+	}
+	state, held := d.log.State(g)
+	if !held {
+		return nil
+	}
+	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
+	// If the catalog came from a snapshot, a crash may have left the log with other entries at that index.
+	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool { return s.Header.Index == d.view.Applied })
+	if g == wire.MetadataGroup && !installed && d.view.Applied <= r.Last {
+		r.commit = max(r.commit, d.view.Applied)
+	}
+	return r
+}
+
+// term returns the term of entry i, and whether the log knows it.
+func (r *replica) term(i wire.Index) (wire.Term, bool) {
+	t, err := r.dir.log.Term(r.Group, i)
+	return t, err == nil
+}
+
+// read hands the snapshot's body to use, then checks whatever use has left unread.
+func (s *snapshot) read(use func(io.Reader) error) error {
+	if s.Err != nil {
+		return s.Err
+	}
+	f, err := os.Open(s.Path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	body, err := snapshotstream.NewDecoder(f)
+	if err != nil {
+		return err
+	}
+	if err := use(body); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, body)
+	return err
+}
+
+// modified is the modification time of a file; zero if it is not known.
+func modified(path string) time.Time {
+	info, err := os.Stat(path)
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}

@@ -1,0 +1,190 @@
+package salvage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// batchBytes bounds the entries that are in memory at once.
+const batchBytes = 1 << 20
+
+// history is the way to a group's latest state: a base, then stretches of logs that may lie in different directories.
+type history struct {
+	group    wire.GroupID
+	replicas []*replica // the intact logs
+
+	// The base is view if set (group 0 only), else snapshot if set, else the empty state.
+	view      *catalog.Snapshot
+	snapshot  *snapshot
+	stretches []stretch
+
+	// index and term are those of the last entry; from and written say where it was found.
+	index   wire.Index
+	term    wire.Term
+	from    string
+	written time.Time
+	// committed is the highest index that any file shows to be committed, even a damaged one.
+	committed wire.Index
+	// cut says that a log may continue the history and was not followed.
+	cut bool
+}
+
+// stretch is the entries first to last of one log.
+type stretch struct {
+	*replica
+	first, last wire.Index
+}
+
+// trace finds the longest history of group g that the directories support.
+func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
+	if err := context.Cause(ctx); err != nil {
+		return nil, err
+	}
+	h := &history{group: g}
+	for _, d := range j.dirs {
+		r := d.replica(g)
+		if r == nil {
+			continue
+		}
+		h.committed = max(h.committed, r.commit)
+		if r.Err != nil {
+			j.note("group %d: the log in %s is not used: %v", g, d.path, r.Err)
+			continue
+		}
+		h.replicas = append(h.replicas, r)
+	}
+	j.startAtSnapshot(h)
+	if err := h.checkAgreement(); err != nil {
+		return nil, err
+	}
+	if g == wire.MetadataGroup {
+		j.startAtCatalog(h)
+	}
+	h.committed = max(h.committed, h.index)
+	slices.SortStableFunc(h.replicas, func(a, b *replica) int { return cmp.Compare(a.First, b.First) })
+	for _, r := range h.replicas {
+		switch {
+		case r.First > h.index+1:
+			h.cut = true
+			j.note("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there", g, r.dir.path, r.First)
+		case r.commit > h.index:
+			h.extend(r, r.commit)
+		}
+	}
+	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
+		h.cut = true
+		j.note("group %d: entries %d to %d in %s are left out", g, h.index+1, r.Last, r.dir.path)
+	} else if r != nil {
+		h.extend(r, r.Last)
+	}
+	return h, nil
+}
+
+// startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots hold committed entries only.
+func (j *job) startAtSnapshot(h *history) {
+	var all []snapshot
+	for _, d := range j.dirs {
+		all = append(all, d.snapshots[h.group]...)
+	}
+	slices.SortStableFunc(all, func(a, b snapshot) int { return cmp.Compare(b.Header.Index, a.Header.Index) })
+	for _, s := range all {
+		if s.Header.Group == h.group {
+			h.committed = max(h.committed, s.Header.Index)
+		}
+		if err := s.read(func(io.Reader) error { return nil }); err != nil {
+			j.note("group %d: %s is not used: %v", h.group, s.Path, err)
+			continue
+		}
+		h.snapshot, h.index, h.term, h.from, h.written = &s, s.Header.Index, s.Header.Term, s.dir.path, modified(s.Path)
+		return
+	}
+}
+
+// startAtCatalog makes the newest catalog the base of group 0, unless the snapshot is as new.
+func (j *job) startAtCatalog(h *history) {
+	d := slices.MaxFunc(j.dirs, func(a, b *directory) int { return cmp.Compare(a.view.Applied, b.view.Applied) })
+	if h.snapshot != nil && h.index >= d.view.Applied {
+		return
+	}
+	h.view, h.index, h.from, h.written = d.view, d.view.Applied, d.path, modified(catalogPath(d.path))
+	for _, r := range h.replicas {
+		if term, known := r.term(h.index); known && r.commit >= h.index {
+			h.term = term
+			return
+		}
+	}
+	// A catalog does not store its entry's term. Without the term no log can be shown to continue it.
+	h.term, h.cut = 0, true
+}
+
+// checkAgreement refuses files that hold different committed entries at one index.
+func (h *history) checkAgreement() error {
+	for _, r := range h.replicas {
+		if err := r.checkEntry(h.from, h.index, h.term); err != nil {
+			return err
+		}
+		for _, other := range h.replicas {
+			term, _ := other.term(other.commit)
+			if err := r.checkEntry(other.dir.path, other.commit, term); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkEntry compares r with an entry that is committed in dir.
+func (r *replica) checkEntry(dir string, index wire.Index, term wire.Term) error {
+	if own, known := r.term(index); known && index <= r.commit && own != term {
+		return fmt.Errorf("%w: committed entry %d is of term %d in %s and of term %d in %s", ErrMismatch, index, term, dir, own, r.dir.path)
+	}
+	return nil
+}
+
+// bestTail returns the log that would win an election among the logs that continue h, or nil.
+// A new leader would commit all of that log, so its entries belong to the state.
+func (h *history) bestTail() (best *replica) {
+	bestTerm, bestLast := h.term, h.index
+	for _, r := range h.replicas {
+		if term, known := r.term(h.index); !known || term != h.term {
+			continue
+		}
+		if term, _ := r.term(r.Last); term > bestTerm || term == bestTerm && r.Last > bestLast {
+			best, bestTerm, bestLast = r, term, r.Last
+		}
+	}
+	return best
+}
+
+func (h *history) extend(r *replica, last wire.Index) {
+	h.stretches = append(h.stretches, stretch{r, h.index + 1, last})
+	h.index, h.from, h.written = last, r.dir.path, r.dir.log.Written()
+	h.term, _ = r.term(last)
+}
+
+// walk hands the entries of the stretches to use, in batches.
+func walk(ctx context.Context, stretches []stretch, use func([]wire.Entry) error) error {
+	for _, s := range stretches {
+		for next := s.first; next <= s.last; {
+			if err := context.Cause(ctx); err != nil {
+				return err
+			}
+			entries, err := s.dir.log.Entries(s.Group, nil, next, s.last+1, batchBytes)
+			if err == nil {
+				err = use(entries)
+			}
+			if err != nil {
+				return fmt.Errorf("entries from %d in %s: %w", next, s.dir.path, err)
+			}
+			next += wire.Index(len(entries))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+package salvage
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+	"flotilla/snapshotstream/archive"
+)
+
+// replay hands the commands after the base to apply, in batches that are never empty.
+func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) error) error {
+	return walk(ctx, h.stretches, func(entries []wire.Entry) (err error) {
+		var batch []flotilla.Command
+		for i := range entries {
+			if batch, err = multiraft.AppendCommands(batch, &entries[i]); err != nil {
+				return err
+			}
+		}
+		if len(batch) == 0 {
+			return nil
+		}
+		return apply(batch)
+	})
+}
+
+// rebuildCatalog returns group 0's state at the end of h.
+func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.Snapshot, error) {
+	view := h.view
+	if view == nil {
+		err := h.snapshot.read(func(body io.Reader) (err error) {
+			view, err = catalog.ReadState(h.snapshot.Header.Index, body)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	base := view
+	err := h.replay(ctx, func(batch []flotilla.Command) error {
+		commands := make([]catalog.Command, len(batch))
+		for i, c := range batch {
+			commands[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
+		}
+		next, _, err := view.After(batch[len(batch)-1].Index, commands)
+		view = &next
+		return err
+	})
+	for g := range base.Live() {
+		if now, _ := view.FindGroup(g.ID); now.Deleted {
+			j.note("group %d is left out: the last entries of group 0 delete it", g.ID)
+		}
+	}
+	return view, err
+}
+
+// newMachine returns an empty machine for g.
+func (j *job) newMachine(g *catalog.Group) (flotilla.Snapshotter, error) {
+	made, err := j.cfg.NewMachine(g.ID, g.Kind)
+	if err != nil {
+		return nil, err
+	}
+	if d, durable := made.(flotilla.Durable); durable && d.Applied() != 0 {
+		return nil, &flotilla.ConfigError{Text: "the state machine is not empty: give it new files in a scratch directory"}
+	}
+	machine, ok := made.(flotilla.Snapshotter)
+	if !ok {
+		return nil, &flotilla.ConfigError{Text: fmt.Sprintf("an archive holds snapshots: give %T the methods Freeze and Restore", made)}
+	}
+	return machine, nil
+}
+
+// writeState writes the state at the end of h to w.
+func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *history) error {
+	if g.ID == wire.MetadataGroup {
+		_, err := j.catalog.WriteState(w)
+		return err
+	}
+	machine, err := j.newMachine(g)
+	if err != nil {
+		return err
+	}
+	if s := h.snapshot; s != nil {
+		if err := s.read(func(body io.Reader) error { return machine.Restore(s.Header.Index, body) }); err != nil {
+			return fmt.Errorf("restore %s: %w", s.Path, err)
+		}
+	}
+	err = h.replay(ctx, func(batch []flotilla.Command) error {
+		_, err := machine.Apply(batch)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	frozen, err := machine.Freeze()
+	if err != nil {
+		return err
+	}
+	_, err = frozen.WriteTo(w)
+	return errors.Join(err, frozen.Close())
+}
+
+// add puts the state at the end of h into the archive.
+// A snapshot's header holds the checksum of its body, so the body goes to a nameless file first.
+func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
+	spool, err := os.CreateTemp(filepath.Dir(j.cfg.Archive), ".salvage-*")
+	if err != nil {
+		return err
+	}
+	defer spool.Close()
+	if err := os.Remove(spool.Name()); err != nil {
+		return err
+	}
+	g, _ := j.catalog.FindGroup(h.group)
+	buffer := bufio.NewWriter(spool)
+	if err := j.writeState(ctx, buffer, &g, h); err != nil {
+		return err
+	}
+	if err := errors.Join(buffer.Flush(), context.Cause(ctx)); err != nil {
+		return err
+	}
+	// The format has no index 0 or term 0. A restore replaces the membership.
+	state := snapshotstream.State{
+		Group: g.ID, Index: max(h.index, 1), Term: max(h.term, 1),
+		Membership: wire.Membership{Voters: g.Members.Voters}, Epoch: snapshotstream.Epoch(j.catalog.Epoch),
+	}
+	if g.ID == wire.MetadataGroup {
+		state.Term = max(state.Term, j.catalog.EpochTerm) // only later terms raise the epoch
+	}
+	return encode(f, state, spool)
+}
+
+// encode adds body to the archive as a snapshot of state.
+func encode(f *archive.File, state snapshotstream.State, body io.ReaderAt) error {
+	header, err := snapshotstream.HeaderOf(state, io.NewSectionReader(body, 0, snapshotstream.MaxBody+1), snapshotstream.DefaultChunk)
+	if err != nil {
+		return err
+	}
+	r, w := io.Pipe()
+	var encoding sync.WaitGroup
+	defer encoding.Wait()
+	defer r.Close()
+	encoding.Go(func() {
+		e, err := snapshotstream.NewEncoder(w, header)
+		if err == nil {
+			_, err = io.Copy(e, io.NewSectionReader(body, 0, int64(header.BodyLength)))
+		}
+		if err == nil {
+			err = e.Close()
+		}
+		w.CloseWithError(err)
+	})
+	_, err = f.Add(r)
+	return err
+}

@@ -1,0 +1,191 @@
+// Package salvage makes an archive from the data directories that are left of a cluster. flotilla.Restore takes the archive.
+//
+// It needs no majority and no network, and never writes to the directories. For each group it replays the newest readable
+// snapshot and the best logs into a new state machine. If it cannot show that every acknowledged write is there, it writes
+// nothing until the caller accepts the loss. docs/recovery.md walks through it.
+//
+//	report, err := salvage.Save(ctx, salvage.Config{Dirs: []string{"data-1"}, Archive: "rescue.snap", NewMachine: newMachine})
+package salvage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/archive"
+)
+
+// Config says what Save reads, what it writes and which losses it accepts.
+type Config struct {
+	// Dirs are data directories of stopped nodes of one cluster, each as its node left it.
+	Dirs []string
+	// Archive is the file to write. If it exists, Replace must be set.
+	Archive string
+	Replace bool
+	// NewMachine makes an empty Snapshotter for a data group; kind is "" for the default kind. A Durable machine must keep its
+	// files in a scratch place, never in a node's. Save uses one machine at a time and closes none.
+	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
+	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are Missing.
+	AcceptLoss, AcceptEmpty bool
+	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged writes can be among them,
+	// because a node stores its commit index late.
+	CommittedOnly bool
+	// Version is the program's, for the archive's manifest. May be empty.
+	Version string
+	// Progress, if set, is called after each group is written.
+	Progress func(Group)
+}
+
+// Refusals of Save. Nothing is written after any of them.
+var (
+	// ErrLoss asks for more directories or Config.AcceptLoss.
+	ErrLoss = errors.New("acknowledged writes may be missing")
+	// ErrEmpty asks for more directories or Config.AcceptEmpty.
+	ErrEmpty = errors.New("some groups have no usable replica")
+	// ErrMismatch says that the directories are of different clusters, or disagree on a committed entry.
+	ErrMismatch = errors.New("the directories do not belong together")
+)
+
+// Verdict says how much of a group the directories hold.
+type Verdict string
+
+// The verdicts, best first.
+const (
+	// Complete has every acknowledged write: the logs of a majority of the voters were read.
+	Complete Verdict = "complete"
+	// Uncertain may lack writes after Group.Committed.
+	Uncertain Verdict = "uncertain"
+	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack later ones.
+	Incomplete Verdict = "incomplete"
+	// Missing has no usable replica. The group is saved empty.
+	Missing Verdict = "missing"
+)
+
+// Group is what was found of one group.
+type Group struct {
+	ID      flotilla.GroupID `json:"id"`
+	Verdict Verdict          `json:"verdict"`
+	// Index is the last entry in the saved state. Committed is the last entry known to be committed.
+	Index     flotilla.Index `json:"index"`
+	Committed flotilla.Index `json:"committed"`
+	// From is the directory that supplied the entry at Index. Written is the modification time of the log or snapshot there.
+	// Nothing later is in the state. If the replica lagged, earlier writes are missing too.
+	From    string    `json:"from"`
+	Written time.Time `json:"written,omitzero"`
+	// Voters are the group's last known voters. Absent are the voters for which no intact log was given.
+	Voters []flotilla.NodeID `json:"voters"`
+	Absent []flotilla.NodeID `json:"absent"`
+}
+
+// Report is what Save found.
+type Report struct {
+	Cluster string
+	// Groups is sorted by id and begins with group 0, the catalog.
+	Groups []Group
+	// Notes name what was damaged or left out.
+	Notes []string
+	// Bytes and Sum are the archive's length and checksum; zero if none was written.
+	Bytes uint64
+	Sum   [32]byte
+}
+
+func (r *Report) has(v Verdict) bool {
+	return slices.ContainsFunc(r.Groups, func(g Group) bool { return g.Verdict == v })
+}
+
+// Save writes the archive, whole or not at all. With ErrLoss and ErrEmpty, which may come joined, the Report lists all groups.
+// Other errors: ErrMismatch, *flotilla.ConfigError, catalog.ErrInUse for a running node, fs.ErrExist, the machines', the disks'.
+func Save(ctx context.Context, cfg Config) (Report, error) {
+	if len(cfg.Dirs) == 0 || cfg.Archive == "" || cfg.NewMachine == nil {
+		return Report{}, &flotilla.ConfigError{Text: "salvage needs Dirs, Archive and NewMachine"}
+	}
+	j := &job{cfg: cfg}
+	defer j.close()
+	for _, step := range []func(context.Context) error{j.open, j.survey, j.consent, j.write} {
+		if err := step(ctx); err != nil {
+			return j.report, err
+		}
+	}
+	return j.report, nil
+}
+
+// job is one run of Save.
+type job struct {
+	cfg       Config
+	dirs      []*directory
+	catalog   *catalog.Snapshot // as it is saved
+	histories []*history        // in the order of report.Groups
+	report    Report
+}
+
+func (j *job) note(format string, args ...any) {
+	j.report.Notes = append(j.report.Notes, fmt.Sprintf(format, args...))
+}
+
+// survey rebuilds the catalog, then traces and judges each group in it.
+func (j *job) survey(ctx context.Context) error {
+	meta, err := j.trace(ctx, wire.MetadataGroup)
+	if err == nil {
+		j.catalog, err = j.rebuildCatalog(ctx, meta)
+	}
+	if err != nil {
+		return fmt.Errorf("group 0: %w", err)
+	}
+	for g := range j.catalog.Live() {
+		h := meta
+		if g.ID != wire.MetadataGroup {
+			if h, err = j.trace(ctx, g.ID); err != nil {
+				return fmt.Errorf("group %d: %w", g.ID, err)
+			}
+		}
+		found, err := h.judge(ctx, g, &j.catalog.Topology)
+		if err != nil {
+			return fmt.Errorf("group %d: %w", g.ID, err)
+		}
+		j.histories, j.report.Groups = append(j.histories, h), append(j.report.Groups, found)
+	}
+	return nil
+}
+
+// consent refuses the losses that the caller has not accepted.
+func (j *job) consent(context.Context) (err error) {
+	if !j.cfg.AcceptLoss && (j.report.has(Uncertain) || j.report.has(Incomplete)) {
+		err = ErrLoss
+	}
+	if !j.cfg.AcceptEmpty && j.report.has(Missing) {
+		err = errors.Join(err, ErrEmpty)
+	}
+	return err
+}
+
+func (j *job) write(ctx context.Context) error {
+	policy := archive.Fresh
+	if j.cfg.Replace {
+		policy = archive.Replace
+	}
+	f, err := archive.Create(j.cfg.Archive, archive.Manifest{
+		ClusterID: j.dirs[0].view.Identity.ClusterID, Cluster: j.report.Cluster, Epoch: j.catalog.Epoch,
+		Saved: time.Now().UTC().Truncate(time.Second), Program: j.cfg.Version,
+	}, policy)
+	if err != nil {
+		return err
+	}
+	for i, h := range j.histories {
+		if err := j.add(ctx, f, h); err != nil {
+			return errors.Join(fmt.Errorf("group %d: %w", h.group, err), f.Abort())
+		}
+		if j.cfg.Progress != nil {
+			j.cfg.Progress(j.report.Groups[i])
+		}
+	}
+	if err := f.Commit(); err != nil {
+		return err
+	}
+	j.report.Bytes, j.report.Sum = f.Bytes(), f.Sum()
+	return nil
+}

@@ -1,0 +1,112 @@
+package salvage_test
+
+import (
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/salvage"
+)
+
+var histories = map[string]struct {
+	disks   []disk
+	state   string
+	verdict salvage.Verdict
+}{
+	"past the stored commit": {[]disk{{node: 1, log: "1a 1b 1c", commit: 1}}, "abc", salvage.Uncertain},
+	"majority":               {[]disk{{node: 1, log: "1a 1b", commit: 2}, {node: 2, log: "1a 1b 1c", commit: 1}}, "abc", salvage.Complete},
+	"term before length":     {[]disk{{node: 1, log: "1a 1x 1y", commit: 1}, {node: 2, log: "1a 2b", commit: 1}}, "ab", salvage.Complete},
+	"commit before term":     {[]disk{{node: 1, log: "1a 2b", commit: 2}, {node: 2, log: "1a 3x 3y", commit: 1}}, "ab", salvage.Complete},
+	"one node twice":         {[]disk{{node: 1, log: "1a"}, {node: 1, log: "1a"}}, "a", salvage.Uncertain},
+	"replaced disk":          {[]disk{{node: 1, log: "1a"}, {node: 2, log: "1a", replaced: true}}, "a", salvage.Uncertain},
+	"voter being added":      {[]disk{{node: 1, log: "1a 1+", commit: 1}, {node: 2, log: "1a"}}, "a", salvage.Uncertain},
+	"never written":          {[]disk{{node: 1}, {node: 2}}, "", salvage.Complete},
+	"snapshot and log":       {[]disk{{node: 1, log: "1a 1b 1c", commit: 2, compacted: 1, snapshot: "AB"}}, "ABc", salvage.Uncertain},
+	"install cut off":        {[]disk{{node: 1, log: "1a 2x 2y", commit: 1, snapshot: "AB"}}, "AB", salvage.Uncertain},
+	"damaged log":            {[]disk{{node: 1, log: "1a 1rotten", rot: "rotten"}, {node: 2, log: "1a"}}, "a", salvage.Uncertain},
+	"only log damaged":       {[]disk{{node: 1, log: "1a 1rotten", rot: "rotten"}}, "", salvage.Missing},
+	"gap":                    {[]disk{{node: 1, log: "1a 1b 1c", commit: 3, compacted: 2}, {node: 2, log: "1a"}}, "a", salvage.Incomplete},
+	"damaged snapshot bridged": {[]disk{
+		{node: 1, log: "1a 1b 1c 1d 1e 1f", commit: 5, compacted: 2, snapshot: "ABCDE", rot: "ABCDE"}, {node: 2, log: "1a 1b", commit: 2},
+	}, "abcdef", salvage.Complete},
+}
+
+func TestSave(t *testing.T) {
+	for name, tc := range histories {
+		t.Run(name, func(t *testing.T) {
+			cfg := config(t, tc.disks...)
+			before := files(t, cfg.Dirs[0])
+			if tc.verdict != salvage.Complete {
+				refused(t, cfg, salvage.ErrLoss)
+				cfg.AcceptLoss = true
+			}
+			if tc.verdict == salvage.Missing {
+				refused(t, cfg, salvage.ErrEmpty)
+				cfg.AcceptEmpty = true
+			}
+			for range 2 { // the order of the directories must not matter
+				report, err := salvage.Save(t.Context(), cfg)
+				check(t, err)
+				if got := saved(t, cfg.Archive); got != tc.state || report.Groups[1].Verdict != tc.verdict {
+					t.Errorf("saved %q, want %q and %s: %+v", got, tc.state, tc.verdict, report)
+				}
+				slices.Reverse(cfg.Dirs)
+				cfg.Replace = true
+			}
+			if !maps.Equal(before, files(t, cfg.Dirs[0])) {
+				t.Error("the directory has changed")
+			}
+		})
+	}
+}
+
+func refused(t *testing.T, cfg salvage.Config, want error) {
+	t.Helper()
+	if _, err := salvage.Save(t.Context(), cfg); !errors.Is(err, want) {
+		t.Fatalf("save: %v, want %v", err, want)
+	}
+	if left := files(t, filepath.Dir(cfg.Archive)); len(left) > 0 {
+		t.Fatalf("a refusal left %d files", len(left))
+	}
+}
+
+func TestCommittedOnly(t *testing.T) {
+	cfg := config(t, disk{node: 1, log: "1a 1b", commit: 1}, disk{node: 2, log: "1a"})
+	cfg.CommittedOnly = true
+	refused(t, cfg, salvage.ErrLoss)
+	cfg.AcceptLoss = true
+	_, err := salvage.Save(t.Context(), cfg)
+	check(t, err)
+	if got := saved(t, cfg.Archive); got != "a" {
+		t.Errorf("saved %q", got)
+	}
+}
+
+func TestMismatch(t *testing.T) {
+	refused(t, config(t, disk{node: 1}, disk{node: 2, foreign: true}), salvage.ErrMismatch)
+	refused(t, config(t, disk{node: 1, log: "1a 1b 1c", commit: 3}, disk{node: 2, log: "1a 2x", commit: 2}), salvage.ErrMismatch)
+}
+
+// A group that only the end of group 0's log knows of may have data on the absent node.
+func TestGroupWithoutReplica(t *testing.T) {
+	refused(t, config(t, disk{node: 1}, disk{node: 2, meta: catalog.CreateGroup{ID: 2, Voters: []flotilla.NodeID{3}}}), salvage.ErrEmpty)
+}
+
+type usedTape struct{ tape }
+
+func (*usedTape) Applied() flotilla.Index { return 1 }
+
+func TestUnfitMachines(t *testing.T) {
+	cfg := config(t, disk{node: 1, log: "1a"}, disk{node: 2})
+	for _, m := range []flotilla.StateMachine{&usedTape{}, struct{ flotilla.StateMachine }{}, nil} {
+		cfg.NewMachine = func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return m, nil }
+		_, err := salvage.Save(t.Context(), cfg)
+		if _, ok := errors.AsType[*flotilla.ConfigError](err); !ok || len(files(t, filepath.Dir(cfg.Archive))) > 0 {
+			t.Errorf("%T: %v, want a ConfigError and no file", m, err)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package salvage
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft"
+	"flotilla/raft/quorum"
+	"flotilla/raft/wire"
+)
+
+// judge says whether h has every acknowledged write. Such a write is in the logs of a majority, and any two majorities overlap.
+func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
+	possible, err := h.memberships(ctx, g)
+	if err != nil {
+		return Group{}, err
+	}
+	out := Group{
+		ID: g.ID, Index: h.index, Committed: max(h.committed, possible[0].Index), From: h.from, Written: h.written.UTC().Truncate(time.Second),
+		Voters: possible[len(possible)-1].AllVoters(), Absent: []wire.NodeID{},
+	}
+	majority := true
+	for _, m := range possible {
+		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
+			absent := slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool { return h.hasVoter(id, g, nodes) })
+			majority = majority && (len(voters) == 0 || len(voters)-len(absent) >= quorum.Size(len(voters)))
+			out.Absent = append(out.Absent, absent...)
+		}
+	}
+	slices.Sort(out.Absent)
+	out.Absent = slices.Compact(out.Absent)
+	switch {
+	case majority && !h.cut && out.Index >= out.Committed:
+		out.Verdict = Complete
+	case out.Index == 0 && h.view == nil:
+		out.Verdict = Missing
+	case out.Index < out.Committed:
+		out.Verdict = Incomplete
+	default:
+		out.Verdict = Uncertain
+	}
+	return out, nil
+}
+
+// hasVoter reports whether a log holds all that voter id has acknowledged.
+// The log on a replaced disk does not, nor does a replica that was made anew and has not caught up.
+func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
+	node, _ := nodes.Find(id)
+	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
+		self := r.dir.view.Identity
+		return self.NodeID == id && self.Generation == node.Generation && r.commit >= g.ReplicaSince(id)
+	})
+}
+
+// memberships returns the last membership known to be committed, then those that later entries make. Any may have been in effect.
+func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Membership, error) {
+	last := g.Members
+	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {
+		last = h.snapshot.Header.Membership
+	}
+	var stretches []stretch
+	for _, r := range h.replicas {
+		if r.Membership.Index > last.Index {
+			last = r.Membership
+		}
+		if h.view != nil && r.commit >= h.view.Applied { // a catalog can be ahead of the membership that its log has stored
+			stretches = append(stretches, stretch{r, max(r.First, r.Membership.Index+1), h.view.Applied})
+		}
+	}
+	possible := []wire.Membership{last}
+	err := walk(ctx, append(stretches, h.stretches...), func(entries []wire.Entry) error {
+		for i := range entries {
+			next, err := raft.MembershipAfter(last, &entries[i])
+			if err != nil {
+				return err
+			}
+			if next.Index == last.Index {
+				continue
+			}
+			if next.Index <= h.committed {
+				possible = nil
+			}
+			last, possible = next, append(possible, next)
+		}
+		return nil
+	})
+	return possible, err
+}

@@ -18,15 +18,17 @@ import (
 func offlineCommand(sh *shell) *cli.Command {
 	data := func() cli.Flag { return text("data", "./flotilla-data", "data `DIR` of a node that is stopped") }
 	return &cli.Command{
-		Name: "offline", Usage: "look into the data directory of a stopped node; never writes",
+		Name: "offline", Usage: "look into the data directory of a stopped node; never writes to it",
 		Subcommands: []*cli.Command{
 			{
 				Name: "verify", Usage: "read every record of every file and list what is wrong",
 				Flags: []cli.Flag{data(), outputFlag()}, Action: action(offlineVerify(sh)),
-			}, {
+			},
+			{
 				Name: "dump", Usage: "print what the catalog holds",
 				Flags: []cli.Flag{data(), outputFlag()}, Action: action(offlineDump(sh)),
 			},
+			offlineSaveCommand(sh),
 		},
 	}
 }

@@ -55,6 +55,23 @@ func text(name, value, usage string) cli.Flag {
 	return f
 }
 
+// repeatable declares a flag whose value is a list with commas. If the flag is repeated, the lists add up.
+func repeatable(name, usage string) cli.Flag {
+	return &cli.GenericFlag{Name: name, Value: &commaList{}, Usage: usage + " [$" + envName(name) + "]"}
+}
+
+// commaList is the flag.Getter of a repeatable flag.
+type commaList []string
+
+func (l *commaList) Set(value string) error {
+	*l = append(*l, value)
+	return nil
+}
+
+func (l *commaList) String() string { return strings.Join(*l, ",") }
+
+func (l *commaList) Get() any { return l.String() }
+
 // toggle declares a flag without a value.
 func toggle(name, usage string) cli.Flag {
 	return &cli.BoolFlag{Name: name, Usage: usage + " [$" + envName(name) + "]", DisableDefaultText: true}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/progress"
+	"flotilla/kv"
+	"flotilla/salvage"
+
+	"github.com/urfave/cli/v2"
+)
+
+func offlineSaveCommand(sh *shell) *cli.Command {
+	return &cli.Command{
+		Name: "save", ArgsUsage: "FILE", Usage: "make a FILE for 'snapshot restore' from the data directories that are left, and say what may be missing",
+		Flags: []cli.Flag{
+			repeatable("data", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
+			toggle("accept-loss", "save although acknowledged writes may be missing"),
+			toggle("accept-empty", "save groups that have no usable replica as empty ones"),
+			toggle("committed-only", "leave out entries not known to be committed; the last acknowledged writes are usually among them"),
+			toggle("force", "replace FILE if it is there"), outputFlag(),
+		},
+		Action: action(offlineSave(sh)),
+	}
+}
+
+func offlineSave(sh *shell) func(context.Context, *settings) error {
+	return func(ctx context.Context, s *settings) error {
+		mode := s.output(sh)
+		cfg := salvage.Config{
+			Dirs: strings.Split(s.text("data"), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
+			AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
+			Version: versionInfo().Version,
+		}
+		if slices.Contains(cfg.Dirs, "") {
+			s.fault(s.find("data"), "name the directories that are left: DIR[,DIR]")
+		}
+		if err := s.err(); err != nil {
+			return err
+		}
+		for _, dir := range cfg.Dirs {
+			if err := checkDataDir(dir); err != nil {
+				return err
+			}
+		}
+		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		p := sh.progress()
+		cfg.Progress = func(g salvage.Group) { p.Step(fmt.Sprintf("group %d: saved at index %d", g.ID, g.Index)) }
+		report, err := salvage.Save(ctx, cfg)
+		p.End()
+		switch flags := consentFlags(err); {
+		case flags != "":
+			_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
+			return &exitError{
+				exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err),
+				"add the directories of absent voters to --data; if they are gone for good, repeat with" + flags,
+			}
+		case err != nil && ctx.Err() != nil:
+			return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
+		case err != nil:
+			return salvageFault(err)
+		}
+		if err := printSalvage(sh, mode, cfg.Archive, &report); err != nil {
+			fmt.Fprintf(sh.err, "flotilla: %s was saved, but the report could not be printed: %v\n", cfg.Archive, err)
+		}
+		return nil
+	}
+}
+
+func salvageMachine(_ flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
+	if kind != "" {
+		return nil, usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
+	}
+	return kv.New(), nil
+}
+
+// consentFlags returns the flags that would lift the refusal err, each after a space.
+func consentFlags(err error) (flags string) {
+	if errors.Is(err, salvage.ErrLoss) {
+		flags += " --accept-loss"
+	}
+	if errors.Is(err, salvage.ErrEmpty) {
+		flags += " --accept-empty"
+	}
+	return flags
+}
+
+func salvageFault(err error) error {
+	var (
+		config  *flotilla.ConfigError
+		corrupt *catalog.CorruptionError
+	)
+	switch {
+	case errors.Is(err, salvage.ErrMismatch):
+		return &exitError{exitRefused, "mismatch", err, "leave one of the two out of --data"}
+	case errors.As(err, &config):
+		return fail(exitUsage, err, "see: flotilla offline save --help")
+	case errors.As(err, &corrupt):
+		return fail(exitCorrupt, err, "a directory cannot be used without its catalog: leave it out of --data")
+	case classify(fileFault(err)).code == exitInternal:
+		return fail(exitInternal, err, "if a program with its own state machine wrote the directories, call salvage.Save from that program")
+	}
+	return fileFault(err)
+}
+
+func printSalvage(sh *shell, mode, path string, r *salvage.Report) error {
+	saved, checksum := r.Bytes > 0, ""
+	if saved {
+		checksum = hex.EncodeToString(r.Sum[:])
+	}
+	if mode == "json" {
+		return printJSON(sh.out, struct {
+			File     string          `json:"file"`
+			Saved    bool            `json:"saved"`
+			Cluster  string          `json:"cluster"`
+			Bytes    uint64          `json:"bytes"`
+			Checksum string          `json:"checksum"`
+			Groups   []salvage.Group `json:"groups"`
+			Notes    []string        `json:"notes"`
+		}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
+	}
+	t := newTable(sh.out, "group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks")
+	for _, g := range r.Groups {
+		written := "-"
+		if !g.Written.IsZero() {
+			written = g.Written.Format(time.RFC3339)
+		}
+		t.row(g.ID, g.Verdict, g.Index, g.Committed, list(g.Voters), list(g.Absent), orDash(g.From), written, lacks(&g))
+	}
+	err := t.flush()
+	for _, note := range r.Notes {
+		fmt.Fprintln(sh.out, note)
+	}
+	if saved {
+		fmt.Fprintf(sh.out, "%s: cluster %s, %s; next: flotilla snapshot restore\n", path, r.Cluster, progress.Size(int64(r.Bytes)))
+	}
+	return err
+}
+
+// lacks says in words what a saved group does not have.
+func lacks(g *salvage.Group) string {
+	switch g.Verdict {
+	case salvage.Complete:
+		return "nothing"
+	case salvage.Uncertain:
+		return fmt.Sprintf("perhaps entries after %d", g.Committed)
+	case salvage.Incomplete:
+		return fmt.Sprintf("entries %d to %d, perhaps more", g.Index+1, g.Committed)
+	}
+	return "everything"
+}

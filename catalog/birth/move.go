@@ -1,0 +1,129 @@
+package birth
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// listFile in a data directory holds the last list of addresses that the node has acted on, as ListText spells it.
+// A list acts once. Otherwise a list left in a service file would undo later changes of address at each start.
+const listFile = "addresses"
+
+// Move is a restart with a list that gives the cluster's nodes new addresses. The list only says where to dial. The catalog
+// changes through group 0's log alone, where each node proposes its own address. A nil Move changes nothing.
+type Move struct {
+	dir    string
+	nodes  map[wire.NodeID]string
+	before *catalog.Snapshot
+}
+
+// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list has acted before.
+// Errors: *ContradictionError, *ConfigError, the file system's.
+func (g *Given) Move(view *catalog.Snapshot, authority *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
+	if len(g.Nodes) == 0 {
+		return nil, g.CheckList(view, authority, logs)
+	}
+	last, err := os.ReadFile(filepath.Join(dir, listFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	self, _ := view.Topology.Find(view.Identity.NodeID)
+	listed := g.Nodes[self.ID]
+	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
+	// The first list is often left in place. It acts again only after another list, at a node that is plainly back.
+	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
+	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
+		return nil, (&Given{Advertise: g.Advertise}).Check(view)
+	}
+	// If the cluster has never run, a list that differs may be the correction of a first list that gave it a wrong id.
+	if !namesMembers(g.Nodes, &view.Topology) || !slices.ContainsFunc(logs.Groups(), touched) {
+		return nil, errors.Join(g.CheckList(view, authority, logs), (&Given{Advertise: g.Advertise}).Check(view))
+	}
+	if listed != self.Addr {
+		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
+			return nil, err
+		}
+		if g.Advertise == "" && Elsewhere(listen, listed) {
+			return nil, &ConfigError{Text: fmt.Sprintf(
+				"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address", self.ID, listed, listen)}
+		}
+	}
+	return &Move{dir: dir, nodes: g.Nodes, before: view}, nil
+}
+
+// namesMembers reports whether list names every node of t and no stranger. Removed nodes may be left out.
+func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
+	named := 0
+	for _, n := range t.Nodes {
+		if _, listed := list[n.ID]; listed {
+			named++
+		} else if n.State != catalog.NodeRemoved {
+			return false
+		}
+	}
+	return named == len(list)
+}
+
+// Addr is where n is dialled: at its listed address, until its address in the catalog changes.
+func (m *Move) Addr(n catalog.Node) string {
+	if m == nil || m.nodes[n.ID] == "" {
+		return n.Addr
+	}
+	if was, _ := m.before.Topology.Find(n.ID); was.Addr != n.Addr {
+		return n.Addr
+	}
+	return m.nodes[n.ID]
+}
+
+// Announce has group 0 record this node's new address, and waits for a majority until ctx ends.
+// Call it after Register, so that a directory which the cluster refuses moves nothing.
+func (m *Move) Announce(ctx context.Context, meta Meta) error {
+	if m == nil {
+		return nil
+	}
+	was, _ := m.before.Topology.Find(m.before.Identity.NodeID)
+	c := catalog.MoveNode{ID: was.ID, Addr: m.nodes[was.ID]}
+	if c.Addr == was.Addr {
+		return nil
+	}
+	for {
+		try, cancel := context.WithTimeout(ctx, registerTimeout)
+		reply, err := meta.ProposeMeta(try, c.Append(nil))
+		cancel()
+		if err == nil {
+			result, err := catalog.ParseResult(reply)
+			if err == nil && result.Outcome.Refused() {
+				err = fmt.Errorf("move node %d to %s: %s", c.ID, c.Addr, result.Outcome)
+			}
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(registerPause):
+		}
+	}
+}
+
+// Remember records that the list has acted. If a crash cuts the file short, the list acts once more.
+func (m *Move) Remember() error {
+	if m == nil {
+		return nil
+	}
+	f, err := os.OpenFile(filepath.Join(m.dir, listFile), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(ListText(m.nodes))
+	return errors.Join(err, f.Sync(), f.Close(), syncDir(m.dir))
+}

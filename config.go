@@ -39,7 +39,8 @@ type Config struct {
 	Version string
 
 	// InitialCluster is the fixed set of nodes a new cluster is born with, the same at each of them. Bootstrap is
-	// the same with this node alone. Either is needed on the first start from Dir.
+	// the same with this node alone. Either is needed on the first start from Dir. At a later start, a list of
+	// the same nodes at other addresses moves them there (docs/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
 	// Join names members of a running cluster, one of which takes this node in at its first start from Dir: it gets

@@ -33,6 +33,7 @@ type Host struct {
 	identity catalog.Identity
 	start    wire.Incarnation
 	tls      *pki.Source
+	move     *birth.Move // nil unless this start has a new list of addresses
 
 	catalog   *catalog.Catalog
 	meta      *metadata
@@ -115,6 +116,9 @@ func (h *Host) settle() {
 		if h.life.Err() == nil {
 			h.giveUp(err)
 		}
+		return
+	}
+	if !h.finishMove() {
 		return
 	}
 	select {

@@ -84,7 +84,7 @@ func (h *Host) bear(ctx context.Context) error {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
 		}
-		return given.CheckList(h.catalog.View(), authority, h.store)
+		return h.checkList()
 	}
 	if len(h.cfg.Join) > 0 {
 		id, err := h.entrance().Enter(ctx, h.tls, h.store, h.catalog, h.cfg.Dir)

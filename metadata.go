@@ -82,7 +82,7 @@ func (m *metadata) dialPeers() {
 		case n.State == catalog.NodeRemoved:
 			m.host.transport.RemovePeer(n.ID)
 		default:
-			m.host.transport.SetPeer(n.ID, n.Addr)
+			m.host.transport.SetPeer(n.ID, m.host.move.Addr(n))
 		}
 	}
 }

@@ -169,9 +169,9 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 
 func (h *Host) startUp(context.Context) error {
 	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.cfg.Advertise == "" && birth.Elsewhere(h.cfg.Listen, self.Addr) {
+	if h.cfg.Advertise == "" && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
-			"next", "listen there; if the network leads from there to here, advertise the registered address")
+			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
 	}
 	h.meta.dialPeers()
 	h.engine.Start()

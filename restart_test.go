@@ -92,9 +92,9 @@ func TestWrongFirstList(t *testing.T) {
 	c := newCluster(t, 3)
 	c.open(1) // alone: it waits for the others
 	c.close(1)
-	next := func() string {
+	next := func(list map[flotilla.NodeID]string) string {
 		cfg := c.config(1)
-		cfg.InitialCluster = moved(c.addrs)
+		cfg.InitialCluster = list
 		_, err := flotilla.Open(t.Context(), cfg)
 		var contradiction *flotilla.ContradictionError
 		if !errors.As(err, &contradiction) {
@@ -102,12 +102,12 @@ func TestWrongFirstList(t *testing.T) {
 		}
 		return contradiction.Next
 	}
-	if text := next(); !strings.Contains(text, "holds no data yet") || !strings.Contains(text, "remove it") {
+	if text := next(moved(c.addrs)); !strings.Contains(text, "holds no data yet") || !strings.Contains(text, "remove it") {
 		t.Errorf("before anything has happened: %s", text)
 	}
 	c.openAll()
 	c.closeAll()
-	if text := next(); strings.Contains(text, "remove it") || strings.Contains(text, "holds no data") {
+	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove it") || strings.Contains(text, "holds no data") {
 		t.Errorf("after the cluster was up: %s", text)
 	}
 }

@@ -52,8 +52,9 @@ func (g *Given) Check(view *catalog.Snapshot) error {
 		"this directory belongs to another cluster: correct the name, or choose another directory")
 	compare(g.Groups != 0, "groups", strconv.Itoa(g.Groups), strconv.FormatUint(view.Settings.Groups, 10), fixed)
 	compare(g.Replication != 0, "replication", strconv.Itoa(g.Replication), strconv.FormatUint(view.Settings.Replication, 10), fixed)
-	compare(g.Advertise != "", "advertise", g.Advertise, self.Addr,
-		"the other nodes dial the registered address: start the node there again")
+	// If the list has the advertised address too, Move judges it.
+	compare(g.Advertise != "" && g.Advertise != g.Nodes[self.ID], "advertise", g.Advertise, self.Addr,
+		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster")
 	return errors.Join(errs...)
 }
 

@@ -2,9 +2,6 @@ package logstore
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"syscall"
 
 	"flotilla/raft/wire"
 )
@@ -37,30 +34,14 @@ func (f Finding) String() string {
 // Verify reads every record of the log in dir and reports what is wrong, without changing anything, also on a disk that is
 // mounted to be read only. The node must be stopped: ErrInUse otherwise. Other errors are those of the disk. It takes the time of a start.
 func Verify(dir string, report func(Finding)) error {
-	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
-		lock, err := lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll)
-		if err != nil {
-			return err
-		}
-		defer lock.Close()
-	}
-	fs := osFiles{}
-	nums, _, err := scanDir(fs, dir)
+	r, err := OpenReader(dir, func(c Corrupted) { report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless}) })
 	if err != nil {
 		return err
 	}
-	r := newReplay(fs, func(c Corrupted) { report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless}) })
-	defer r.close()
-	for _, num := range nums {
-		if err := r.file(num, filepath.Join(dir, genName(num))); err != nil {
-			return fmt.Errorf("verify log %s: %w", dir, err)
+	for _, g := range r.store.Groups() {
+		if g.Err != nil {
+			report(Finding{Group: g.Group, Err: g.Err})
 		}
 	}
-	r.finish()
-	for id, g := range r.groups {
-		if g.err != nil {
-			report(Finding{Group: id, Err: g.err})
-		}
-	}
-	return nil
+	return r.Close()
 }

@@ -104,7 +104,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			var refused *wire.Error
 			switch {
 			case !errors.As(err, &refused): // it says nothing
-			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup || refused.Code == wire.CodeUnknownOutcome: // asking twice does no harm
+			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
 				open = true
 			default:
 				final = err

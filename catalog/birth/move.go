@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/atomicfile"
 	"flotilla/raft/wire"
 )
 
@@ -115,15 +116,10 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	}
 }
 
-// Remember records that the list has acted. If a crash cuts the file short, the list acts once more.
+// Remember records that the list has acted.
 func (m *Move) Remember() error {
 	if m == nil {
 		return nil
 	}
-	f, err := os.OpenFile(filepath.Join(m.dir, listFile), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(ListText(m.nodes))
-	return errors.Join(err, f.Sync(), f.Close(), syncDir(m.dir))
+	return atomicfile.Write(filepath.Join(m.dir, listFile), []byte(ListText(m.nodes)))
 }

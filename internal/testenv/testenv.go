@@ -1,0 +1,44 @@
+// Package testenv sets up test processes that would otherwise spend most of their time waiting for the disk or for timers.
+package testenv
+
+import (
+	"flag"
+	"os"
+	"runtime"
+	"strconv"
+
+	"flotilla/internal/diskspace"
+)
+
+const (
+	memoryDir = "/dev/shm"
+	// leastFree rules out the small /dev/shm of a container.
+	leastFree = 2 << 30
+)
+
+// FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the directory is in memory, where a sync
+// takes no time. A killed process leaves the same files there as on a disk. The directory may forbid running programs.
+func FastDir() string {
+	if free, err := diskspace.Free(memoryDir); os.Getenv("TMPDIR") != "" || err != nil || free < leastFree {
+		return os.TempDir()
+	}
+	probe, err := os.MkdirTemp(memoryDir, "flotilla-")
+	if err != nil || os.Remove(probe) != nil {
+		return os.TempDir()
+	}
+	return memoryDir
+}
+
+// UseFastDir puts all temporary files of the process into FastDir. Call it from TestMain.
+func UseFastDir() {
+	if err := os.Setenv("TMPDIR", FastDir()); err != nil {
+		panic(err)
+	}
+}
+
+// Overlap raises the default of -parallel to n, for tests that mostly wait. Call it from TestMain.
+func Overlap(n int) {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
+}

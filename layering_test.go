@@ -40,6 +40,7 @@ var storeys = map[string]int{
 	"quictransport/pki":      1,
 	"raft/logstore/boltfile": 1,
 	"snapshotstream":         1,
+	"internal/testenv":       1,
 
 	"catalog/birth":     2,
 	"catalog/restore":   3,

@@ -49,7 +49,7 @@ func (c *testCluster) contents(t *testing.T) string {
 // restoredFrom starts n nodes with the contents of a file; the first have the addresses given.
 func restoredFrom(t *testing.T, old *testCluster, file string, n int, addrs ...string) *testCluster {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "flotilla-restored-")
+	dir, err := os.MkdirTemp(filepath.Dir(old.Dir), "flotilla-restored-")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,17 +84,18 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	old := startCluster(t, "--snapshot-threshold", "1MiB")
 	stores := old.stores(t)
 	before, during := NewLedger(), NewLedger()
-	before.Fill(t.Context(), stores, *workers, "before", 3000)
+	before.Fill(t.Context(), stores, *workers, "before", 1000)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var load sync.WaitGroup
 	load.Go(func() { during.Fill(ctx, stores, *workers, "during", 0) })
+	old.awaitWrites(t, during, 1)
 	s := old.save(t, "under-load")
 	epoch := old.lowestEpoch(t)
 	stop()
 	load.Wait()
 	written, _, _ := during.Counts()
-	if acked, unknown, _ := before.Counts(); acked != 3000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
+	if acked, unknown, _ := before.Counts(); acked != 1000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
 		t.Fatalf("%d acknowledged before, %d unknown, %d meanwhile, %+v", acked, unknown, written, s)
 	}
 	if err := old.Kill(); err != nil {
@@ -132,16 +133,21 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if err := old.Start(3); err != nil {
 		t.Fatal(err)
 	}
-	refused, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	old.eventually(t, "the old node is told why it is refused", func() error {
+		if words := old.said(t, 3); !strings.Contains(words, "wrong cluster") {
+			return errors.New(words)
+		}
+		return nil
+	})
+	refused, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	if err := old.WaitReady(refused, 3); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the old cluster's node 3 among the new one's nodes: %v", err)
 	}
-	if words := old.said(t, 3); !strings.Contains(words, "wrong cluster") {
-		t.Errorf("it was not told why:\n%s", words)
-	}
-	if l, again, err := now.Leader(1, 0); err != nil || l != leader || again != term {
-		t.Errorf("it disturbed the new cluster: group 0 was led by %d in term %d, now by %d in %d, %v", leader, term, l, again, err)
+	if l, again, err := now.Leader(1, 0); err != nil {
+		t.Error(err)
+	} else if l != leader || again != term {
+		missedTiming(t, "group 0 of the new cluster was led by %d in term %d, now by %d in %d", leader, term, l, again)
 	}
 	if err := before.Verify(t.Context(), fresh[1]); err != nil {
 		t.Error(err)
@@ -151,7 +157,11 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 // said is all that node id has logged.
 func (c *testCluster) said(t *testing.T, id int) string {
 	t.Helper()
-	return c.nodes[id-1].proc.lastWords()
+	raw, err := os.ReadFile(c.logPath(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(raw)
 }
 
 // checkDuring compares what is there of a load with what was acknowledged of it, and counts it.

@@ -5,7 +5,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 )
+
+// leaderWait is how long the server lets an HTTP request wait for an election.
+const leaderWait = 3 * time.Second
 
 // TestFirstWrites: a node that has just said that it is ready, of a cluster that has just started, takes writes to every group at once: elections that are still
 // under way are waited out (P18).
@@ -36,12 +40,17 @@ func TestFirstWrites(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		began := time.Now()
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close()
-		if resp.StatusCode != http.StatusOK {
+		switch took := time.Since(began); {
+		case resp.StatusCode == http.StatusOK:
+		case took >= leaderWait:
+			missedTiming(t, "write %d after ready: status %d after %v", i, resp.StatusCode, took)
+		default:
 			t.Errorf("write %d after ready: status %d", i, resp.StatusCode)
 		}
 	}

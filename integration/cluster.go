@@ -1,13 +1,13 @@
 package integration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,9 +16,10 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"flotilla/quictransport/quictest"
 )
+
+// recovery bounds every wait. It only ends a test that hangs, so it is far above what a busy machine needs.
+const recovery = time.Minute
 
 // Cluster is a set of flotilla processes with their certificates and data below one directory.
 // Its methods are for one goroutine, but for those that only read endpoints.
@@ -35,12 +36,15 @@ type Cluster struct {
 	restored bool
 	// certs is where authority and certificates are: Dir, or that of the cluster that this one is made of.
 	certs string
+	// reserved are the sockets that keep other clusters off the nodes' ports.
+	reserved []io.Closer
 }
 
 type node struct {
 	id         int
 	peer, http string
 	proc       *Process // nil when not running
+	bin        string   // if set, the node runs this program instead of the cluster's
 }
 
 // Status is the part of /v1/status that tests look at.
@@ -92,11 +96,11 @@ func (c *Cluster) Prepare() error {
 			return err
 		}
 	}
-	peer, err := freePort()
+	peer, err := c.reservePort("udp")
 	if err != nil {
 		return err
 	}
-	web, err := freePort()
+	web, err := c.reservePort("tcp")
 	if err != nil {
 		return err
 	}
@@ -110,7 +114,7 @@ func (c *Cluster) Command(args ...string) (string, error) {
 	for _, n := range c.pick(nil) {
 		endpoints = append(endpoints, n.peer)
 	}
-	out, err := run(c.bin, append(args, "--endpoints", strings.Join(endpoints, ","), "--tls-dir", c.ClientTLSDir(), "--timeout", "25s")...)
+	out, err := run(c.bin, append(args, "--endpoints", strings.Join(endpoints, ","), "--tls-dir", c.ClientTLSDir(), "--timeout", recovery.String())...)
 	return string(out), err
 }
 
@@ -126,6 +130,7 @@ func (c *Cluster) Running() (ids []int) {
 func (c *Cluster) DataDir(id int) string { return c.path("node-" + strconv.Itoa(id)) }
 
 func (c *Cluster) path(name string) string { return filepath.Join(c.Dir, name) }
+func (c *Cluster) logPath(id int) string   { return c.DataDir(id) + ".log" }
 func (c *Cluster) caDir() string           { return filepath.Join(c.certs, "ca") }
 func (c *Cluster) tlsDir(id int) string    { return filepath.Join(c.certs, "tls-"+strconv.Itoa(id)) }
 
@@ -170,7 +175,7 @@ func (c *Cluster) Start(id int, env ...string) error {
 	default:
 		args = append(args, "--join", strings.Join(c.Endpoints(), ","))
 	}
-	proc, err := startProcess(c.bin, c.path(fmt.Sprintf("node-%d.log", id)), env, append(args, c.extra...)...)
+	proc, err := startProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
 	n.proc = proc
 	return err
 }
@@ -260,9 +265,9 @@ func (c *Cluster) pick(ids []int) []*node {
 	return out
 }
 
-// Get fetches path from node id over HTTP within two seconds.
+// Get fetches path from node id over HTTP.
 func (c *Cluster) Get(id int, path string) (string, error) {
-	client := http.Client{Timeout: 2 * time.Second}
+	client := http.Client{Timeout: recovery}
 	resp, err := client.Get("http://" + c.nodes[id-1].http + path)
 	if err != nil {
 		return "", err
@@ -330,31 +335,6 @@ func containsAll(line string, parts []string) bool {
 		}
 	}
 	return true
-}
-
-// freePort returns a loopback address on which neither UDP nor TCP listens now.
-func freePort() (string, error) {
-	var last error
-	for range 100 {
-		addr := fmt.Sprintf("127.0.0.1:%d", quictest.AnyPort())
-		if last = listenable(addr); last == nil {
-			return addr, nil
-		}
-	}
-	return "", fmt.Errorf("find a free port: %w", last)
-}
-
-func listenable(addr string) error {
-	udp, err := net.ListenPacket("udp", addr)
-	if err != nil {
-		return err
-	}
-	defer udp.Close()
-	tcp, err := net.Listen("tcp", addr)
-	if err != nil {
-		return err
-	}
-	return tcp.Close()
 }
 
 // allocated returns the bytes that a file takes on disk, which a sparse one has fewer of than its length.

@@ -5,4 +5,7 @@
 // Each test has a small size for `go test ./...` and takes flags for the long runs:
 //
 //	go test ./integration -run TestKillAllAtOnce -rounds 50 -timeout 1h -v
+//
+// By default the tests overlap and assert nothing about the machine's speed. With -timing they run one at a time and also enforce
+// their time bounds. If TMPDIR is not set, the nodes' data may be in memory.
 package integration

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
 func TestMain(m *testing.M) {
+	testenv.Overlap(6)
 	code := m.Run()
 	removeBinary()
 	os.Exit(code)
@@ -22,20 +24,29 @@ func TestMain(m *testing.M) {
 // testCluster is a three-node cluster that ends with its test; when the test fails, what the nodes said is kept.
 type testCluster struct{ *Cluster }
 
-func startCluster(t *testing.T, serveFlags ...string) *testCluster {
+// prepareCluster prepares n nodes and starts none. Without -timing it makes the test parallel.
+func prepareCluster(t *testing.T, n int, serveFlags ...string) *testCluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("real processes: left out of -short, which the race pass uses") // go test ./... runs it
 	}
-	dir, err := os.MkdirTemp("", "flotilla-integration-")
+	if !*timing {
+		t.Parallel()
+	}
+	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-integration-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster, err := NewCluster(dir, 3, serveFlags...)
+	cluster, err := NewCluster(dir, n, serveFlags...)
 	if err != nil {
-		t.Fatalf("prepare three nodes: %v", err)
+		t.Fatalf("prepare %d nodes: %v", n, err)
 	}
-	c := attend(t, dir, cluster)
+	return attend(t, dir, cluster)
+}
+
+func startCluster(t *testing.T, serveFlags ...string) *testCluster {
+	t.Helper()
+	c := prepareCluster(t, 3, serveFlags...)
 	c.startAll(t)
 	return c
 }
@@ -43,19 +54,8 @@ func startCluster(t *testing.T, serveFlags ...string) *testCluster {
 // startOne bootstraps a cluster of one node, which others join; n are prepared.
 func startOne(t *testing.T, n int) *testCluster {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("real processes: left out of -short, which the race pass uses") // go test ./... runs it
-	}
-	dir, err := os.MkdirTemp("", "flotilla-integration-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cluster, err := NewCluster(dir, n)
-	if err != nil {
-		t.Fatalf("prepare %d nodes: %v", n, err)
-	}
-	cluster.grows = true
-	c := attend(t, dir, cluster)
+	c := prepareCluster(t, n)
+	c.grows = true
 	c.startNode(t, 1)
 	return c
 }
@@ -80,6 +80,7 @@ func attend(t *testing.T, dir string, cluster *Cluster) *testCluster {
 		if err := c.Kill(); err != nil {
 			t.Errorf("end the cluster: %v", err)
 		}
+		c.releasePorts()
 		if t.Failed() {
 			t.Logf("data and logs are kept in %s", dir)
 			return
@@ -113,6 +114,18 @@ func (c *testCluster) eventually(t *testing.T, what string, check func() error) 
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+}
+
+// awaitWrites waits until a running load has n more writes acknowledged.
+func (c *testCluster) awaitWrites(t *testing.T, ledger *Ledger, n int) {
+	t.Helper()
+	before, _, _ := ledger.Counts()
+	c.eventually(t, "load under way", func() error {
+		if now, _, _ := ledger.Counts(); now < before+n {
+			return fmt.Errorf("%d of %d writes acknowledged", now-before, n)
+		}
+		return nil
+	})
 }
 
 // leaderOf waits until all nodes agree on a group's leader, and returns it.

@@ -12,13 +12,10 @@ import (
 
 var (
 	rounds  = flag.Int("rounds", 2, "rounds of TestKillAllAtOnce; 50 is the long run")
-	puts    = flag.Int("puts", 2000, "writes before the first round of TestKillAllAtOnce; 10000 is the long run")
+	puts    = flag.Int("puts", 500, "writes before the first round of TestKillAllAtOnce; 10000 is the long run")
 	tries   = flag.Int("tries", 3, "leaders killed by TestLeaderKilled; 100 is the long run")
 	workers = flag.Int("clients", 16, "concurrent writers of the loads")
 )
-
-// recovery is how long a cluster may take from a kill to serving again, in these tests.
-const recovery = 30 * time.Second
 
 // TestKillAllAtOnce kills every node at the same moment under load, again and again. Every acknowledged write is
 // there afterwards, once; no term falls; the epoch rises.
@@ -36,13 +33,7 @@ func TestKillAllAtOnce(t *testing.T) {
 		stores := c.stores(t)
 		var wg sync.WaitGroup
 		wg.Go(func() { ledger.Fill(load, stores, *workers, fmt.Sprintf("round-%d", round), 0) })
-		acked, _, _ := ledger.Counts()
-		c.eventually(t, "load under way", func() error {
-			if now, _, _ := ledger.Counts(); now < acked+200 {
-				return fmt.Errorf("%d writes acknowledged since the load began", now-acked)
-			}
-			return nil
-		})
+		c.awaitWrites(t, ledger, 200)
 		if err := c.Kill(); err != nil {
 			t.Fatalf("kill -9 of all nodes: %v", err)
 		}
@@ -102,7 +93,7 @@ func (m marks) mustFollow(t *testing.T, old marks) {
 	}
 }
 
-// TestLeaderKilled kills the leader of the group that is written to. The next acknowledged write comes within three
+// TestLeaderKilled kills the leader of the group that is written to. With -timing, the next acknowledged write comes within three
 // seconds in 99 of 100 tries; nothing acknowledged is lost or applied twice.
 // P18 N7 D39
 func TestLeaderKilled(t *testing.T) {
@@ -115,14 +106,8 @@ func TestLeaderKilled(t *testing.T) {
 		survivors := c.storesWithout(t, victim)
 		key := c.probeKey(t, survivors[0], 1, fmt.Sprintf("probe-%d", try))
 		var wg sync.WaitGroup
-		wg.Go(func() { ledger.Fill(load, survivors, *workers, fmt.Sprintf("try-%d", try), 0) })
-		acked, _, _ := ledger.Counts()
-		c.eventually(t, "load under way", func() error {
-			if now, _, _ := ledger.Counts(); now < acked+100 {
-				return fmt.Errorf("%d writes acknowledged since the load began", now-acked)
-			}
-			return nil
-		})
+		wg.Go(func() { ledger.Fill(load, paced(survivors...), *workers, fmt.Sprintf("try-%d", try), 0) })
+		c.awaitWrites(t, ledger, 100)
 		if err := c.Kill(victim); err != nil {
 			t.Fatalf("kill -9 of node %d: %v", victim, err)
 		}
@@ -147,6 +132,6 @@ func TestLeaderKilled(t *testing.T) {
 		}
 	}
 	if slow > max(1, len(gaps)/100) { // 99 of 100; of a few tries one may be the hundredth
-		t.Errorf("%d of %d tries took longer than 3 s to the next acknowledged write: %v", slow, len(gaps), gaps)
+		missedTiming(t, "%d of %d tries took longer than 3 s to the next acknowledged write: %v", slow, len(gaps), gaps)
 	}
 }

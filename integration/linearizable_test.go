@@ -33,7 +33,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runHistory(load, h, stores, *operations, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
+		runHistory(load, h, stores, *operations, 0, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
 			value, _, found, err := s.Get(ctx, key)
 			return value, found, err
 		})
@@ -70,7 +70,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 func TestStaleReadsAreFound(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
-	runHistory(t.Context(), h, c.stores(t), *staleReads, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
+	runHistory(t.Context(), h, c.stores(t), *staleReads, 0, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
 		return s.(staleReader).GetStale(ctx, key)
 	})
 	if recorded, _, _ := h.Counts(); recorded < int(*staleReads)*9/10 {
@@ -86,8 +86,9 @@ type staleReader interface {
 	GetStale(ctx context.Context, key string) (value []byte, found bool, err error)
 }
 
-// runHistory has clients do n operations between them, half of them writes, on a few keys at a time.
-func runHistory(ctx context.Context, h *History, stores []Store, n int64,
+// runHistory has clients do n operations between them, half of them writes, on a few keys at a time. Each client pauses
+// before each operation.
+func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause time.Duration,
 	read func(context.Context, Store, string) ([]byte, bool, error),
 ) {
 	var next atomic.Int64
@@ -97,13 +98,14 @@ func runHistory(ctx context.Context, h *History, stores []Store, n int64,
 			store := stores[worker%len(stores)]
 			client := worker // a client whose outcome is unknown ends, and another one begins
 			for ctx.Err() == nil {
+				time.Sleep(pause)
 				i := next.Add(1)
 				if i > n {
 					return
 				}
 				// Four keys at a time, each for a stretch of the history.
 				key := fmt.Sprintf("h-%d-%d", i/(4*opsPerKey), rand.IntN(4))
-				attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
+				attempt, cancel := context.WithTimeout(ctx, recovery)
 				call := h.Now()
 				if rand.IntN(2) == 0 {
 					value := fmt.Sprintf("v%d", i)

@@ -109,7 +109,7 @@ func (l *Ledger) Fill(ctx context.Context, stores []Store, clients int, prefix s
 					return
 				}
 				key := fmt.Sprintf("%s-%06d", prefix, i)
-				attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
+				attempt, cancel := context.WithTimeout(ctx, recovery)
 				revision, err := store.Put(attempt, key, []byte("v-"+key), nil)
 				cancel()
 				l.note(key, revision, outcomeOf(err))

@@ -99,7 +99,7 @@ func TestMembersUnderKills(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
-	stores := []Store{c.dialAll(t)}
+	stores := paced(c.dialAll(t))
 	wg.Go(func() { ledger.Fill(load, stores, 4, "kills", 0) })
 	all := somePlaces()
 	for i := range min(*places, len(all)) {

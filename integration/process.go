@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"flotilla/internal/gobuild"
 )
@@ -149,9 +148,9 @@ func removeBinary() {
 	}
 }
 
-// run executes the binary to its end within 30 s and returns what it printed on standard output.
+// run executes the binary to its end and returns what it printed on standard output.
 func run(bin string, args ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*recovery)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, bin, args...)
 	var stderr strings.Builder

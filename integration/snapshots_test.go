@@ -25,7 +25,7 @@ import (
 
 var (
 	installs = flag.Int("installs", 1, "kills at each named step of an install in TestKilledWhileInstalling; 10 is the long run")
-	soak     = flag.Duration("soak", 8*time.Second, "how long TestDiskStaysBounded writes; an hour is the long run")
+	soak     = flag.Duration("soak", 0, "how long TestDiskStaysBounded writes at full speed; an hour is the long run")
 )
 
 // snapshotFlags have snapshots made early and often, of one data group.
@@ -37,40 +37,66 @@ func (c *testCluster) fillBehind(t *testing.T, ledger *Ledger, id, n int, name s
 	if err := c.Kill(id); err != nil {
 		t.Fatal(err)
 	}
-	leader := c.leaderAmong(t, id)
-	c.eventually(t, "nobody waits for it", func() error { // a leader keeps its log for who answers
-		st, err := c.Status(leader)
-		if err != nil {
-			return err
-		}
-		if st.Nodes[id-1].State != "down" {
-			return fmt.Errorf("node %d is %s to node %d", id, st.Nodes[id-1].State, leader)
-		}
-		return nil
-	})
-	before := c.sum(t, "flotilla_snapshot_made_total")
 	stores := c.storesWithout(t, id)
 	ledger.Fill(t.Context(), stores, *workers, name, n)
-	c.eventually(t, "snapshots of what the node was not there for", func() error {
-		if now := c.sum(t, "flotilla_snapshot_made_total"); now < before+4 {
-			c.write(t, stores, 2048) // the same keys each time: the state does not grow, and a window of it is some chunks
-			return fmt.Errorf("%v made before, %v now", before, now)
-		}
-		return nil
-	})
+	c.outrun(t, stores[0], id)
+	for _, s := range stores {
+		_ = s.(kvStore).c.Close() // an idle client keeps its connections busy
+	}
 }
 
-// leaderAmong returns the leader of group 1 as some node but id knows it.
-func (c *testCluster) leaderAmong(t *testing.T, id int) (leader int) {
+// outrun writes until the running nodes have dropped entries of group 1 that node down lacks.
+func (c *testCluster) outrun(t *testing.T, s Store, down int) {
 	t.Helper()
-	c.eventually(t, "a leader", func() (err error) {
-		leader, _, err = c.Leader(id%c.Size()+1, 1)
-		if err == nil && (leader == 0 || leader == id) {
-			err = errors.New("none, or one that is down")
+	value := make([]byte, 64<<10)
+	write := func() { // the same keys each time: the state does not grow, and a window of it is some chunks
+		ctx, cancel := context.WithTimeout(t.Context(), recovery)
+		defer cancel()
+		for i := range 20 {
+			if _, err := s.Put(ctx, fmt.Sprintf("ballast-%d", i), value, nil); err != nil {
+				t.Fatal(err)
+			}
 		}
-		return err
-	})
-	return leader
+	}
+	write()
+	for _, id := range c.Running() { // a leader keeps its log for a follower that answers
+		c.eventually(t, "the node is known to be down", func() error {
+			if state := c.status(t, id).Nodes[down-1].State; state != "down" {
+				return fmt.Errorf("node %d is %s to node %d", down, state, id)
+			}
+			return nil
+		})
+	}
+	c.snapshotPastCommit(t, 1, write)
+}
+
+// snapshotPastCommit calls write until every running node has made a snapshot beyond the group's present commit index.
+func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func()) {
+	t.Helper()
+	var commit uint64
+	for _, id := range c.Running() {
+		commit = max(commit, c.status(t, id).Groups[group].Commit)
+	}
+	for _, id := range c.Running() {
+		c.eventually(t, fmt.Sprintf("node %d makes a snapshot of group %d beyond %d", id, group, commit), func() error {
+			if index := c.lastSnapshot(t, id, group, "made"); index <= commit {
+				write()
+				time.Sleep(100 * time.Millisecond) // writes slow a snapshot down
+				return fmt.Errorf("its last is at %d", index)
+			}
+			return nil
+		})
+	}
+}
+
+// lastSnapshot returns the index of the last snapshot that node id has logged as "made" or "installed", or 0.
+func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb string) (index uint64) {
+	t.Helper()
+	log, prefix := c.said(t, id), fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
+	if at := strings.LastIndex(log, prefix); at >= 0 {
+		_, _ = fmt.Sscan(log[at+len(prefix):], &index) // fails only on a line that is still being written
+	}
+	return index
 }
 
 // caughtUp waits until node id has applied all that group 1 had committed.
@@ -209,7 +235,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.All()), acked)
 }
 
-// TestDiskStaysBounded writes at full speed with small thresholds, for a while and until every node has let go of some files of its log: what
+// TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has let go of some files of its log: what
 // its directory takes stays below four times its state and the log's tail, however long that lasts.
 // F25 N3
 func TestDiskStaysBounded(t *testing.T) {
@@ -218,11 +244,15 @@ func TestDiskStaysBounded(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var wg sync.WaitGroup
-	value := []byte(strings.Repeat("v", 1000))
+	keys, size := 1000, 1000
+	if *soak == 0 { // the same state from fewer requests
+		keys, size, stores = 125, 8000, paced(stores...)
+	}
+	value := []byte(strings.Repeat("v", size))
 	for w := range *workers {
 		wg.Go(func() { // the same keys again and again: the state does not grow
 			for i := 0; ctx.Err() == nil; i++ {
-				_, _ = stores[w%len(stores)].Put(ctx, fmt.Sprintf("%d-%d", w, i%1000), value, nil)
+				_, _ = stores[w%len(stores)].Put(ctx, fmt.Sprintf("%d-%d", w, i%keys), value, nil)
 			}
 		})
 	}

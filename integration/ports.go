@@ -1,0 +1,49 @@
+package integration
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+
+	"flotilla/quictransport/quictest"
+)
+
+// firstKernelPort is the lowest port that Linux gives to sockets that ask for any.
+const firstKernelPort = 32768
+
+// reservePort returns a loopback address that is free for network, "udp" or "tcp". The cluster holds the same port of the other
+// network until releasePorts, so no other cluster takes the address while its node is down. Tests of other packages use lower ports.
+func (c *Cluster) reservePort(network string) (addr string, err error) {
+	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
+		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
+		var free, held io.Closer
+		if free, held, err = listenBoth(addr); err != nil {
+			continue
+		}
+		if network == "tcp" {
+			free, held = held, free
+		}
+		c.reserved = append(c.reserved, held)
+		return addr, free.Close()
+	}
+	return "", fmt.Errorf("find a free port: %w", err)
+}
+
+func (c *Cluster) releasePorts() {
+	for _, held := range c.reserved {
+		_ = held.Close()
+	}
+	c.reserved = nil
+}
+
+func listenBoth(addr string) (udp, tcp io.Closer, err error) {
+	if udp, err = net.ListenPacket("udp", addr); err != nil {
+		return nil, nil, err
+	}
+	if tcp, err = net.Listen("tcp", addr); err != nil {
+		_ = udp.Close()
+		return nil, nil, err
+	}
+	return udp, tcp, nil
+}

@@ -1,0 +1,149 @@
+package integration
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"testing"
+
+	"flotilla/catalog"
+)
+
+var oldBinary = flag.String("old", "", "the program that TestRollingUpgrade upgrades from; scripts/upgrade.sh builds it")
+
+// TestRollingUpgrade upgrades three nodes of an older version one by one, under load. After each step every node is down once, so
+// every pair of nodes has to form a majority. The node that was down catches up by a snapshot. No node loses its data directory, and
+// no acknowledged write is lost. The load uses the new client; commands use the old one.
+func TestRollingUpgrade(t *testing.T) {
+	if *oldBinary == "" {
+		t.Skip("needs an older program: run scripts/upgrade.sh")
+	}
+	c := prepareCluster(t, 3, snapshotFlags...)
+	newBinary := c.bin
+	c.bin = *oldBinary
+	c.startAll(t)
+	ledger := NewLedger()
+	load, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	stores := paced(c.dialAll(t))
+	wg.Go(func() { ledger.Fill(load, stores, 4, "upgrade", 0) })
+	c.awaitWrites(t, ledger, 100)
+
+	// If one node differs from both others, its snapshots come from the other version. The key is the number of upgraded nodes.
+	odd := map[int]int{1: 1, 2: 3}
+	identities := map[int]catalog.Identity{}
+	for upgraded := 1; upgraded <= c.Size(); upgraded++ {
+		identities[upgraded] = c.stopAndIdentify(t, upgraded)
+		c.nodes[upgraded-1].bin = newBinary
+		c.startNode(t, upgraded)
+		for id := 1; id <= c.Size(); id++ {
+			t.Logf("%d upgraded: node %d is killed", upgraded, id)
+			c.awaitSettled(t, 3, 1, 2, 3)
+			c.fillBehind(t, ledger, id, 100, fmt.Sprintf("%d-without-%d", upgraded, id))
+			c.leadInTurn(t, ledger)
+			groups := []uint64{1}
+			if id == odd[upgraded] {
+				c.fillMetadata(t)
+				groups = append(groups, 0)
+			}
+			c.startBehind(t, id, groups)
+		}
+		t.Logf("%d upgraded: all nodes are killed", upgraded)
+		before := c.marks(t)
+		if err := c.Kill(); err != nil {
+			t.Fatal(err)
+		}
+		c.startAll(t)
+		c.awaitWrites(t, ledger, 20)
+		c.marks(t).mustFollow(t, before)
+	}
+	stop()
+	wg.Wait()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*recovery)
+	defer cancel()
+	if err := ledger.Verify(ctx, c.dialAll(t)); err != nil {
+		t.Fatal(err)
+	}
+	c.sameState(t, 1)
+	for id, was := range identities {
+		if now := c.stopAndIdentify(t, id); now.Generation != was.Generation {
+			t.Errorf("node %d replaced its data directory: generation %v, was %v", id, now.Generation, was.Generation)
+		}
+	}
+	acked, unsure, refused := ledger.Counts()
+	t.Logf("%d acknowledged writes there, %d unknown, %d refused", acked, unsure, refused)
+}
+
+// stopAndIdentify stops a node with SIGTERM and reads the identity of its data directory.
+func (c *testCluster) stopAndIdentify(t *testing.T, id int) catalog.Identity {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	defer cancel()
+	if code, err := c.Stop(ctx, id); err != nil || code != 0 {
+		t.Fatalf("stop node %d: exit code %d, %v", id, code, err)
+	}
+	state, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), recovery)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return state.Identity
+}
+
+// leadInTurn makes each running node the leader of both groups, and waits for writes under it.
+func (c *testCluster) leadInTurn(t *testing.T, ledger *Ledger) {
+	t.Helper()
+	for _, id := range c.Running() {
+		for _, group := range []string{"0", "1"} {
+			if _, err := c.Command("group", "transfer", group, strconv.Itoa(id)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.awaitWrites(t, ledger, 20)
+	}
+}
+
+// fillMetadata creates and deletes groups until the running nodes have dropped the present end of group 0's log.
+func (c *testCluster) fillMetadata(t *testing.T) {
+	t.Helper()
+	admin := c.dialAll(t).(kvStore).c
+	for range 2 { // the log behind the first snapshot may be kept as its tail
+		c.snapshotPastCommit(t, 0, func() {
+			ctx, cancel := context.WithTimeout(t.Context(), recovery)
+			defer cancel()
+			for range 20 {
+				group, err := admin.CreateGroup(ctx, "", nil)
+				if err == nil {
+					err = admin.DeleteGroup(ctx, group)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// startBehind starts a node and waits until it has installed a snapshot of each group.
+func (c *testCluster) startBehind(t *testing.T, id int, groups []uint64) {
+	t.Helper()
+	before := map[uint64]uint64{}
+	for _, group := range groups {
+		before[group] = c.lastSnapshot(t, id, group, "installed")
+	}
+	c.startNode(t, id)
+	for group, index := range before {
+		c.eventually(t, fmt.Sprintf("node %d installs a snapshot of group %d", id, group), func() error {
+			if c.lastSnapshot(t, id, group, "installed") == index {
+				return fmt.Errorf("none after index %d", index)
+			}
+			return nil
+		})
+	}
+	c.caughtUp(t, id)
+}

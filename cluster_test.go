@@ -1,6 +1,11 @@
 package flotilla_test
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"flotilla"
+)
 
 // TestSingleNode: born by bootstrap, written, closed, opened again.
 func TestSingleNode(t *testing.T) {
@@ -18,7 +23,9 @@ func TestSingleNode(t *testing.T) {
 
 // TestProposeAnywhere: each node takes proposals for each group and answers with the result (P18).
 func TestProposeAnywhere(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
+	c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = 2 * time.Second } // real time: an election would leave an outcome unknown
 	c.openAll()
 	want := uint64(0)
 	for range 5 {

@@ -28,6 +28,9 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 	cmd := exec.Command(strace, "-f", "-y", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestDataDirectoryIsDurable$")
 	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_DATA_DIR="+filepath.Join(top, "deep", "node"))
 	if out, err := cmd.CombinedOutput(); err != nil {
+		if bytes.Contains(out, []byte("--- FAIL")) {
+			t.Fatalf("the first start failed:\n%s", out)
+		}
 		t.Skipf("strace: %v\n%s", err, out)
 	}
 	calls, err := os.ReadFile(trace)
@@ -40,6 +43,9 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 		}
 	}
 }
+
+// idleMachine is never given a command or a query.
+type idleMachine struct{ StateMachine }
 
 // firstStart opens a node of its own cluster and closes it without waiting for anything.
 func firstStart(t *testing.T, dir string) {
@@ -57,7 +63,7 @@ func firstStart(t *testing.T, dir string) {
 	}
 	h, err := Open(context.Background(), Config{
 		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", TLS: pki.NewSource(credentials),
-		NewMachine: func(GroupID) StateMachine { return nil },
+		NewMachine: func(GroupID) StateMachine { return idleMachine{} },
 	})
 	if err != nil {
 		t.Fatal(err)

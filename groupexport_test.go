@@ -49,8 +49,9 @@ func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
 
 // TestGroupExport: an export has everything that was acknowledged by any node before it, while writing goes on; a node that does not lead
 // names the one that does; a machine without snapshots is a plain refusal. Group 0 is exported as well.
-func TestGroupExport(t *testing.T) {
-	c := newCluster(t, 3)
+func TestGroupExport(t *testing.T) { simulated(t, 3, testGroupExport) }
+
+func testGroupExport(t *testing.T, c *testCluster) {
 	c.change = func(cfg *flotilla.Config) {
 		cfg.NewMachine = func(g flotilla.GroupID) flotilla.StateMachine {
 			if g == 2 {

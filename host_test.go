@@ -49,6 +49,8 @@ type testCluster struct {
 	// sim is nil on real sockets.
 	sim  *quictest.Network
 	logs bool
+	// others counts the clusters that another has made.
+	others int
 	// change edits a node's Config before it is opened.
 	change func(*flotilla.Config)
 }
@@ -75,13 +77,28 @@ func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)
 		c.sim = quictest.NewNetwork(time.Millisecond)
-		defer c.sim.Close()
+		t.Cleanup(c.sim.Close) // after the clusters that another makes
 		defer c.closeAll()
 		for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
 			c.addrs[id] = fmt.Sprintf("10.0.0.%d:7400", id)
 		}
 		f(t, c)
 	})
+}
+
+// another returns a separate cluster of n nodes on the same network.
+func (c *testCluster) another(n int) *testCluster {
+	c.t.Helper()
+	if c.sim == nil {
+		return newCluster(c.t, n)
+	}
+	b := newCluster(c.t, 0)
+	b.sim = c.sim
+	c.others++
+	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
+		b.addrs[id] = fmt.Sprintf("10.%d.0.%d:7400", c.others, id)
+	}
+	return b
 }
 
 func check(t testing.TB, err error) {
@@ -100,10 +117,14 @@ func (c *testCluster) source(id flotilla.NodeID) *pki.Source {
 	return pki.NewSource(credentials)
 }
 
+func (c *testCluster) dirOf(id flotilla.NodeID) string {
+	return filepath.Join(c.dir, fmt.Sprintf("node-%d", id))
+}
+
 // config is what node id is opened with.
 func (c *testCluster) config(id flotilla.NodeID) flotilla.Config {
 	cfg := flotilla.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprintf("node-%d", id)), NodeID: id, Cluster: "test", Listen: c.addrs[id],
+		Dir: c.dirOf(id), NodeID: id, Cluster: "test", Listen: c.addrs[id],
 		InitialCluster: c.addrs, Groups: 2, TLS: c.source(id),
 		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },

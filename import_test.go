@@ -126,8 +126,9 @@ func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer str
 
 // TestImportGroup: what was exported is a group of its own, in this cluster and in another one, with the answers it had, while other groups
 // are written; the one that it was exported of stays what it is. Two at once do not mix.
-func TestImportGroup(t *testing.T) {
-	c := newCluster(t, 3)
+func TestImportGroup(t *testing.T) { simulated(t, 3, testImportGroup) }
+
+func testImportGroup(t *testing.T, c *testCluster) {
 	c.change = withNotes
 	c.openAll()
 	export, answer := exported(t, c, 3000)
@@ -161,7 +162,7 @@ func TestImportGroup(t *testing.T) {
 		t.Fatal("the group that was exported is another one")
 	}
 
-	other := newCluster(t, 1)
+	other := c.another(1)
 	other.change = withNotes
 	other.openAll()
 	id, err := other.hosts[1].Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export))

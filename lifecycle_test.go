@@ -84,8 +84,9 @@ func TestCloseIsIdempotent(t *testing.T) {
 
 // TestReadyMeansApplied: whoever has seen Ready can read what was acknowledged before the restart, and a node without
 // a majority never becomes ready (P13).
-func TestReadyMeansApplied(t *testing.T) {
-	c := newCluster(t, 3)
+func TestReadyMeansApplied(t *testing.T) { simulated(t, 3, testReadyMeansApplied) }
+
+func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	c.openAll()
 	want := add(t, c.hosts[1], 1, 7)
 	for id := range c.addrs {
@@ -111,8 +112,10 @@ func TestReadyMeansApplied(t *testing.T) {
 }
 
 // TestTwoClustersInOneProcess: epochs, identities and data of two clusters never touch (P27).
-func TestTwoClustersInOneProcess(t *testing.T) {
-	a, b := newCluster(t, 1), newCluster(t, 3)
+func TestTwoClustersInOneProcess(t *testing.T) { simulated(t, 1, testTwoClustersInOneProcess) }
+
+func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
+	b := a.another(3)
 	a.openAll()
 	b.openAll()
 	forceElections(t, a, 3)
@@ -131,8 +134,10 @@ func TestTwoClustersInOneProcess(t *testing.T) {
 
 // TestSwappedAddresses: a node told the addresses of another cluster's nodes is refused at the handshake, and harms
 // nobody (P27, D49).
-func TestSwappedAddresses(t *testing.T) {
-	a, b := newCluster(t, 3), newCluster(t, 3)
+func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) }
+
+func testSwappedAddresses(t *testing.T, a *testCluster) {
+	b := a.another(3)
 	a.openAll()
 	b.addrs = map[flotilla.NodeID]string{1: a.addrs[1], 2: a.addrs[2], 3: b.addrs[3]}
 	stranger := b.open(3)

@@ -89,6 +89,7 @@ func moved(addrs map[flotilla.NodeID]string) map[flotilla.NodeID]string {
 // TestWrongFirstList: as long as a node has voted for nobody and logged nothing, a wrong list costs its directory only, and
 // the error says so; afterwards it must not (P33, D17).
 func TestWrongFirstList(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.open(1) // alone: it waits for the others
 	c.close(1)
@@ -186,6 +187,7 @@ func TestFirstStartNeeds(t *testing.T) {
 
 // TestDirectoryInUse: a second node on the same directory is told who holds it, and the first goes on (P8).
 func TestDirectoryInUse(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.openAll()
 	cfg := c.config(1)

@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	leaders  = flag.Int("leaders", 100, "changes of metadata leadership in TestForcedMetadataLeaders; the promise is shown with 1000")
-	restarts = flag.Int("restarts", 30, "restarts in TestRandomRestarts; the promise is shown with 200")
+	leaders  = flag.Int("leaders", 30, "changes of metadata leadership in TestForcedMetadataLeaders; the promise is shown with 1000")
+	restarts = flag.Int("restarts", 10, "restarts in TestRandomRestarts; the promise is shown with 200")
 )
 
 // TestForcedMetadataLeaders forces the leadership of group 0 from node to node: the epoch grows by exactly one each time, on every

@@ -18,10 +18,12 @@ import (
 // newDurableCluster is newCluster with machines whose state leaves them.
 func newDurableCluster(t *testing.T, n int) *testCluster {
 	c := newCluster(t, n)
-	c.change = func(cfg *flotilla.Config) {
-		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &durableCounter{} }
-	}
+	c.change = withDurableCounters
 	return c
+}
+
+func withDurableCounters(cfg *flotilla.Config) {
+	cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &durableCounter{} }
 }
 
 // save has every group exported into one archive, and returns its path and the epoch when it began.
@@ -46,7 +48,8 @@ func (c *testCluster) save() (path string, epoch flotilla.Epoch) {
 // restoredFrom is a cluster of n nodes that were made from an archive of c, and are opened without a word on who they are with.
 func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 	c.t.Helper()
-	b := newDurableCluster(c.t, n)
+	b := c.another(n)
+	b.change = withDurableCounters
 	b.ca = c.ca
 	b.restore(path)
 	return b
@@ -70,8 +73,10 @@ func (c *testCluster) restore(path string) {
 // N8, P21: what was saved is on the nodes of another cluster, whatever their number, and goes on there: read at each node, written,
 // replicated as the settings say, still there after a restart; what came after the save is not. Its epoch is above all that
 // the old cluster has given out, and rises.
-func TestRestoredCluster(t *testing.T) {
-	a := newDurableCluster(t, 3)
+func TestRestoredCluster(t *testing.T) { simulated(t, 3, testRestoredCluster) }
+
+func testRestoredCluster(t *testing.T, a *testCluster) {
+	a.change = withDurableCounters
 	a.openAll()
 	want := map[flotilla.GroupID]uint64{}
 	for id := range a.hosts {
@@ -117,13 +122,16 @@ func TestRestoredCluster(t *testing.T) {
 
 // D49, D47: a node of the cluster that was saved finds the new one at the addresses of its own, with certificates of its own authority,
 // and is refused: it never becomes ready, and the new cluster goes on as if nothing were there.
-func TestOldNodeIsRefused(t *testing.T) {
-	a := newDurableCluster(t, 3)
+func TestOldNodeIsRefused(t *testing.T) { simulated(t, 3, testOldNodeIsRefused) }
+
+func testOldNodeIsRefused(t *testing.T, a *testCluster) {
+	a.change = withDurableCounters
 	a.openAll()
 	add(t, a.hosts[1], 1, 7)
 	path, _ := a.save()
 	a.closeAll()
-	b := newDurableCluster(t, 0)
+	b := a.another(0)
+	b.change = withDurableCounters
 	b.ca, b.addrs = a.ca, a.addrs
 	b.restore(path)
 	for id := flotilla.NodeID(1); id <= 2; id++ {

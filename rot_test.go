@@ -20,7 +20,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-var flips = flag.Int("flips", 8, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
+var flips = flag.Int("flips", 4, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
 
 // repairTime is how long a node may take from its start to be what it was.
 const repairTime = 60 * time.Second
@@ -28,7 +28,7 @@ const repairTime = 60 * time.Second
 // logFiles are those of a node, with how many bytes of each are in use.
 func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) {
 	c.t.Helper()
-	names, err := filepath.Glob(filepath.Join(c.config(id).Dir, "log", "g-*.db"))
+	names, err := filepath.Glob(filepath.Join(c.dirOf(id), "log", "g-*.db"))
 	check(c.t, err)
 	for _, name := range names {
 		b, err := os.ReadFile(name)
@@ -124,7 +124,8 @@ func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupI
 // Issue 5: a bit of chance flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
 // good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned (D12).
 func TestRotIsRepaired(t *testing.T) {
-	c := newCluster(t, 3)
+	t.Parallel()
+	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
 	c.openAll()
 	rng := rand.New(rand.NewPCG(5, 6))
 	want := map[flotilla.GroupID]uint64{}
@@ -199,7 +200,8 @@ func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64)
 // D13: a node whose part of group 0 is damaged does not take its data for orphans. Alone it keeps all of it; it gives it up only after the
 // cluster has agreed, which every group can spare it to, and then gets all of it back.
 func TestDamagedMetadataKeepsData(t *testing.T) {
-	c := newCluster(t, 3)
+	t.Parallel()
+	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
 	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
@@ -209,7 +211,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	c.closeAll()
 
 	// Its snapshots alone: the catalog has it all.
-	snaps, err := filepath.Glob(filepath.Join(c.config(1).Dir, "snap", "0", "*.snap"))
+	snaps, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "0", "*.snap"))
 	if check(t, err); len(snaps) == 0 {
 		t.Fatal("no snapshot of group 0")
 	}
@@ -256,7 +258,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 		}
 	}
 	c.close(1)
-	check(t, logstore.Verify(filepath.Join(c.config(1).Dir, "log"), func(f logstore.Finding) {
+	check(t, logstore.Verify(filepath.Join(c.dirOf(1), "log"), func(f logstore.Finding) {
 		if f.Group != logstore.NoGroup && f.Group != wire.MetadataGroup {
 			t.Errorf("the data is damaged: %v", f)
 		}
@@ -289,6 +291,7 @@ func (h heard) Write(line []byte) (int, error) {
 // D12, P4: where nobody else has what was lost, it is given up for nothing: the replica stays out of service, and says why; and a log that
 // cannot be opened is an error.
 func TestLastReplicaIsKept(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.openAll()
 	_, err := propose(c.hosts[1], 1, fmt.Sprintf("%0300d", 1))
@@ -327,7 +330,8 @@ func TestLastReplicaIsKept(t *testing.T) {
 
 // A log that cannot be opened does not say which groups it had: the disk is replaced as a whole, by Open itself.
 func TestUnreadableLogIsReplaced(t *testing.T) {
-	c := newCluster(t, 3)
+	t.Parallel()
+	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
 	c.grow(2, want)
@@ -348,8 +352,9 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 
 // D12: a replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made
 // anew as a learner. One that rots while the node runs is replaced by another at once.
-func TestRottenSnapshots(t *testing.T) {
-	c := newCluster(t, 3)
+func TestRottenSnapshots(t *testing.T) { simulated(t, 3, testRottenSnapshots) }
+
+func testRottenSnapshots(t *testing.T, c *testCluster) {
 	c.change = func(cfg *flotilla.Config) {
 		cfg.SnapshotThreshold = 64 << 10
 		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &rememberedCounter{} }

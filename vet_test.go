@@ -12,7 +12,10 @@ import (
 // TestMetadataGroupTakesNoNonsense: what the catalog cannot read never enters the log of group 0, where it would take
 // the metadata group out of service on every node (F17, P4).
 func TestMetadataGroupTakesNoNonsense(t *testing.T) {
-	c := newCluster(t, 3)
+	simulated(t, 3, testMetadataGroupTakesNoNonsense)
+}
+
+func testMetadataGroupTakesNoNonsense(t *testing.T, c *testCluster) {
 	c.openAll()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()

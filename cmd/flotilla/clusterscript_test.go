@@ -33,7 +33,7 @@ func TestClusterScriptUsage(t *testing.T) {
 			t.Errorf("cluster.sh %v: %v, want exit %d with %q:\n%s", c.args, err, c.code, c.want, out)
 		}
 	}
-	for _, script := range []string{"cluster", "members", "chaos-kill", "snapshots", "model", "fuzz"} { // asked for, it is no mistake
+	for _, script := range []string{"cluster", "members", "chaos-kill", "snapshots", "model", "fuzz", "upgrade"} { // asked for, it is no mistake
 		if out, err := exec.Command("../../scripts/"+script+".sh", "--help").Output(); err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
 			t.Errorf("%s.sh --help: %v:\n%s", script, err, out)
 		}
@@ -43,6 +43,7 @@ func TestClusterScriptUsage(t *testing.T) {
 // TestClusterScriptUp: the command that the script says to try works as it stands, and changes nothing for a node that is
 // started in the same shell.
 func TestClusterScriptUp(t *testing.T) {
+	t.Parallel()
 	base, err := freeBase()
 	if err != nil {
 		t.Fatal(err)

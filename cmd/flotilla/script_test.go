@@ -8,14 +8,18 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"flotilla/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
+	testenv.Overlap(6)
 	testscript.Main(m, map[string]func(){"flotilla": main})
 }
 
 // TestScripts runs the binary the way people and their scripts do: testdata/script/*.txtar.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Setup: func(e *testscript.Env) error {
@@ -34,6 +38,7 @@ func TestScripts(t *testing.T) {
 			"exit":   cmdExit,
 			"mode":   cmdMode,
 			"await":  cmdAwait,
+			"poll":   cmdPoll,
 			"http":   cmdHTTP,
 			"notify": cmdNotify,
 		},

@@ -86,7 +86,7 @@ func allFree(base int) bool {
 	return true
 }
 
-// cmdAwait is "await FILE REGEXP": the file must come to hold a match within 20 seconds.
+// cmdAwait is "await FILE REGEXP": the file must come to hold a match within a minute.
 func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: await file regexp")
@@ -94,7 +94,7 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	want := regexp.MustCompile("(?m)" + args[1])
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
-	for range 1000 {
+	for range 3000 {
 		raw, err := os.ReadFile(ts.MkAbs(args[0]))
 		if err == nil && want.Match(raw) {
 			return

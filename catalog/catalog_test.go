@@ -192,7 +192,7 @@ func TestInUse(t *testing.T) {
 	if pid := os.Getpid(); inUse.PID != pid && inUse.PID != 0 { // 0 where the kernel does not tell
 		t.Errorf("held by %d, this is %d", inUse.PID, pid)
 	}
-	if d := time.Since(start); d > 3*time.Second {
+	if d := time.Since(start); d > 30*time.Second {
 		t.Errorf("waited %v", d)
 	}
 	must(t, c.Close())

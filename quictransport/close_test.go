@@ -11,6 +11,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/leak"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -18,7 +19,7 @@ import (
 // D69, P8: starting and stopping leaves no goroutine and no file behind, however it is stopped.
 func TestStartStopLeavesNothing(t *testing.T) {
 	rounds := 200
-	if testing.Short() {
+	if testenv.Quick() {
 		rounds = 20
 	}
 	w := real(t)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -290,7 +291,7 @@ func anewStarts(t *testing.T) map[string]*anewWorld {
 // is confirmed.
 func TestEveryWorldOfAReplicaMadeAnew(t *testing.T) {
 	steps := func(n int) int {
-		if testing.Short() {
+		if testenv.Quick() {
 			n--
 		}
 		return n + *deeper

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"weak"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -169,7 +170,7 @@ func TestHandedOutEntriesNeverChange(t *testing.T) {
 	type handed struct{ alias, copied []wire.Entry }
 	var all []handed
 	term, token := wire.Term(1), Token(0)
-	for range 20000 {
+	for range testenv.Rounds(20000) {
 		switch r.UintN(6) {
 		case 0, 1, 2:
 			l.append([]wire.Entry{entry(l.last()+1, term)})
@@ -217,7 +218,7 @@ func TestLogAgainstSlice(t *testing.T) {
 	l := openTestLog(t, disk)
 	model := slices.Clone(disk.entries)
 	term, token := wire.Term(1), Token(0)
-	for range 30000 {
+	for range testenv.Rounds(30000) {
 		switch r.UintN(8) {
 		case 0, 1, 2:
 			term += wire.Term(r.Uint64N(2))

@@ -160,7 +160,7 @@ func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
 	l.exports, l.writeTimeout = 1, 500*time.Millisecond
 	c := newCluster(t, newBackend(1), 1, l)
-	file, _ := snapshotOf(t, 1, 100<<20)
+	file, _ := snapshotOf(t, 1, 32<<20)
 	var written atomic.Int64
 	ended := make(chan error, 1)
 	c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) (err error) {

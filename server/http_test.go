@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -152,6 +153,7 @@ func TestHTTPTells(t *testing.T) {
 // TestHTTPErrors: each kind of failure has its status; only what may have happened says so (N7, D36).
 func TestHTTPErrors(t *testing.T) {
 	w := newWeb(t, Config{})
+	w.server.limits.leaderWait = 50 * time.Millisecond
 	var f fault
 	w.b.fault = func(wire.NodeID, wire.GroupID) fault { return f }
 	for _, test := range []struct {

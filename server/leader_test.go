@@ -68,7 +68,7 @@ func TestLeaderPatienceEnds(t *testing.T) {
 	b := newBackend(1)
 	b.fault = func(wire.NodeID, wire.GroupID) fault { return faultNoLeader }
 	h := newWebOver(t, &fakeHost{id: 1, b: b})
-	h.server.limits.leaderWait = 50 * time.Millisecond
+	h.server.limits.leaderWait = 500 * time.Millisecond
 	if status, body, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x"); status != http.StatusServiceUnavailable || problem(t, body).Code != "no_leader" {
 		t.Errorf("%d %s", status, body)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -21,7 +22,7 @@ const (
 // cluster comes to rest where it should be, and stays there.
 func TestRandomTopologies(t *testing.T) {
 	n := topologies
-	if testing.Short() {
+	if testenv.Quick() {
 		n /= 10
 	}
 	const parts = 4

@@ -17,7 +17,7 @@ const Program = "flotilla/cmd/flotilla"
 // Build compiles the program into the file or directory out, with build tags if any are given. An error has what the go command said.
 func Build(out string, tags ...string) error {
 	with := "-tags=" + strings.Join(tags, ",")
-	if _, err := run("build", "-buildvcs=false", with, "-o", out, Program); err != nil {
+	if _, err := run("build", "-buildvcs=false", "-ldflags=-w", with, "-o", out, Program); err != nil {
 		return err
 	}
 	sources, err := Sources(tags...)

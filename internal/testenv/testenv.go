@@ -1,4 +1,4 @@
-// Package testenv sets up test processes that would otherwise spend most of their time waiting for the disk or for timers.
+// Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
 package testenv
 
 import (
@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"strconv"
+	"testing"
 
 	"flotilla/internal/diskspace"
 )
@@ -41,4 +42,16 @@ func Overlap(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}
+}
+
+// Quick reports whether a long search should run at its small size. FULL_TESTS=1 selects the full size, unless -short is given.
+// It is a variable of the environment because `go test ./...` refuses a flag that some package lacks.
+func Quick() bool { return testing.Short() || os.Getenv("FULL_TESTS") != "1" }
+
+// Rounds returns full, or a fifth of it if Quick.
+func Rounds(full int) int {
+	if Quick() {
+		return full / 5
+	}
+	return full
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
@@ -126,7 +127,7 @@ func TestBitFlips(t *testing.T) {
 	t.Logf("%d generations", len(names))
 	rng := rand.New(rand.NewPCG(8, 8))
 	flips := 300
-	if testing.Short() {
+	if testenv.Quick() {
 		flips = 60
 	}
 	var n tally

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 )
@@ -74,7 +75,7 @@ func intact(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	flips := 150
-	if testing.Short() {
+	if testenv.Quick() {
 		flips = 40
 	}
 	condemned, renewed, fenced := 0, 0, 0

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft"
 )
 
@@ -21,7 +22,7 @@ func leased(seed uint64, margin, skew int) Plan {
 // last as long as 4 of the slowest leader, stops of processes included.
 func TestLeaseReadsAreLinearizable(t *testing.T) {
 	seeds := uint64(60)
-	if testing.Short() {
+	if testenv.Quick() {
 		seeds = 10
 	}
 	served := 0

@@ -3,6 +3,7 @@ package rafttest
 import (
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/rafttest/replay"
 	"flotilla/raft/wire"
 )
@@ -10,7 +11,7 @@ import (
 // TestSmoke runs the first seeds. cmd/sim runs more.
 func TestSmoke(t *testing.T) {
 	seeds, lost := uint64(120), 120
-	if testing.Short() {
+	if testenv.Quick() {
 		seeds, lost = 20, 2 // these 20 have few crashes with a write on its way: their groups sleep
 	}
 	var sum Stats

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -164,7 +165,7 @@ func TestDamage(t *testing.T) {
 		t.Errorf("one byte more: %v", err)
 	}
 	step := 1
-	if testing.Short() {
+	if testenv.Quick() {
 		step = 17
 	}
 	for n := 0; n < len(b); n += step {

@@ -321,7 +321,7 @@ func TestCloseEndsTransfers(t *testing.T) {
 	if err := <-done; err == nil {
 		t.Error("a transfer that was cut off ended well")
 	}
-	if d := time.Since(began); d > 3*time.Second {
+	if d := time.Since(began); d > 8*time.Second { // waiting for the peer would take ten seconds or more
 		t.Errorf("Close took %v", d)
 	}
 	if err := hosts[1].send(10, 1); !errors.Is(err, errClosed) {

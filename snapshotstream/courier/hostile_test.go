@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -172,8 +173,8 @@ func TestLastAnswerIsLost(t *testing.T) {
 func TestFlippedBitsInFlight(t *testing.T) {
 	const size = 30 * chunk
 	rng := rand.New(rand.NewPCG(3, 4))
-	found := 0
-	for range 1000 {
+	found, flips := 0, testenv.Rounds(1000)
+	for range flips {
 		bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
 			a.make(20, size)
 			w.line = func(sender *pipe) { sender.flip = 1 + rng.IntN(size) }
@@ -193,8 +194,8 @@ func TestFlippedBitsInFlight(t *testing.T) {
 			b.check(20, size)
 		})
 	}
-	if found < 950 {
-		t.Errorf("%d of 1000 flips were found", found)
+	if found < flips*95/100 {
+		t.Errorf("%d of %d flips were found", found, flips)
 	}
 }
 

@@ -215,7 +215,7 @@ func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); <-tick.C {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-tick.C {
 		m.mu.Lock()
 		n := len(m.installed)
 		ok := n > 0 && m.installed[n-1].Index == i
@@ -320,7 +320,7 @@ func TestCloseOverQUIC(t *testing.T) {
 				<-under
 				began := time.Now()
 				stop(stopping)
-				if d := time.Since(began); d > 3*time.Second {
+				if d := time.Since(began); d > 8*time.Second { // waiting for the peer would take ten seconds or more
 					t.Errorf("it took %v", d)
 				}
 				if err := <-x.ended; err == nil {

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/testenv"
 )
 
 var (
@@ -20,7 +21,7 @@ var (
 // P20, P21, P22, P24, P25, P26, P27: the real fence and the real catalog, in every state of two small worlds.
 func TestEveryState(t *testing.T) {
 	for name, w := range map[string]World{"honest": honest, "lied to": lied} {
-		if testing.Short() {
+		if testenv.Quick() {
 			w.Crashes = 0
 		}
 		states, broken := w.Explore(Real)

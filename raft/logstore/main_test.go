@@ -1,0 +1,12 @@
+package logstore_test
+
+import (
+	"testing"
+
+	"flotilla/internal/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.UseFastDir()
+	m.Run()
+}

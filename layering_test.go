@@ -99,9 +99,15 @@ func (f sourceFile) isTest() bool { return strings.HasSuffix(f.path, "_test.go")
 
 var fset = token.NewFileSet()
 
+// parsed keeps the result of sources for the next test.
+var parsed []sourceFile
+
 // sources parses every Go file of this module; modules nested in it are not part of it.
 func sources(t *testing.T) []sourceFile {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	var files []sourceFile
 	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -129,6 +135,7 @@ func sources(t *testing.T) []sourceFile {
 	if len(files) == 0 {
 		t.Fatal("no Go file found: this test would check nothing")
 	}
+	parsed = files
 	return files
 }
 

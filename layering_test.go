@@ -44,6 +44,7 @@ var storeys = map[string]int{
 	"quictransport/pki":      1,
 	"raft/logstore/boltfile": 1,
 	"snapshotstream":         1,
+	"internal/testenv":       1,
 
 	"catalog/birth":     2,
 	"catalog/restore":   3,
@@ -103,9 +104,15 @@ func (f sourceFile) isTest() bool { return strings.HasSuffix(f.path, "_test.go")
 
 var fset = token.NewFileSet()
 
+// parsed keeps the result of sources for the next test.
+var parsed []sourceFile
+
 // sources parses every Go file of this module; modules nested in it are not part of it.
 func sources(t *testing.T) []sourceFile {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	var files []sourceFile
 	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -133,6 +140,7 @@ func sources(t *testing.T) []sourceFile {
 	if len(files) == 0 {
 		t.Fatal("no Go file found: this test would check nothing")
 	}
+	parsed = files
 	return files
 }
 

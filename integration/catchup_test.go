@@ -45,6 +45,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	if _, err := c.Command("group", "transfer", "1", strconv.Itoa(leader)); err != nil {
 		t.Fatal(err)
 	}
+	c.leaderNow(t, 0) // the victim may have led group 0
 	before := c.status(t, leader)
 	load := newSteadyLoad(t.Context(), stores)
 	pause(t, 10*time.Second, long)

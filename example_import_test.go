@@ -53,6 +53,8 @@ func Example_import() {
 	})
 	must(err)
 	<-host.Ready()
+	_, err = host.Group(1).WaitLeader(ctx)
+	must(err)
 	count := func(id flotilla.GroupID) {
 		_, err := host.Group(id).Propose(ctx, []byte("one more"))
 		must(err)

@@ -52,6 +52,8 @@ func Example() {
 	case <-host.Failed():
 		panic(host.Err())
 	}
+	_, err = host.Group(1).WaitLeader(ctx)
+	must(err)
 	result, err := host.Group(1).Propose(ctx, []byte("one more"))
 	must(err)
 	answer, err := host.Group(1).Query(ctx, nil)

@@ -96,7 +96,7 @@ func (c *testCluster) another(n int) *testCluster {
 	b.sim = c.sim
 	c.others++
 	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-		b.addrs[id] = fmt.Sprintf("10.%d.0.%d:7400", c.others, id)
+		b.addrs[id] = fmt.Sprintf("127.%d.10.%d:7400", c.others, id)
 	}
 	return b
 }

@@ -30,7 +30,7 @@ func (c *testCluster) wantAddresses(want addresses) {
 func TestListMovesCluster(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		for i, list := range []addresses{
-			c.addrs, {1: "10.0.1.1:7400", 2: "10.0.1.2:7400", 3: "10.0.1.3:7400"}, {1: "10.0.1.2:7400", 2: "10.0.1.1:7400", 3: "10.0.1.3:7400"}, c.addrs,
+			c.addrs, {1: "127.0.11.1:7400", 2: "127.0.11.2:7400", 3: "127.0.11.3:7400"}, {1: "127.0.11.2:7400", 2: "127.0.11.1:7400", 3: "127.0.11.3:7400"}, c.addrs,
 		} {
 			c.addrs = list
 			c.openAll()
@@ -48,7 +48,7 @@ func TestListActsOnce(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		c.closeAll()
-		list := addresses{1: "10.0.1.1:7400", 2: "10.0.1.2:7400", 3: "10.0.1.3:7400"}
+		list := addresses{1: "127.0.11.1:7400", 2: "127.0.11.2:7400", 3: "127.0.11.3:7400"}
 		cfg := c.config(1)
 		cfg.InitialCluster = list
 		_, err := flotilla.Open(t.Context(), cfg)
@@ -61,12 +61,12 @@ func TestListActsOnce(t *testing.T) {
 		c.open(2)
 		c.await(1)
 		c.await(2)
-		c.wantAddresses(addresses{1: list[1], 2: list[2], 3: "10.0.0.3:7400"})
+		c.wantAddresses(addresses{1: list[1], 2: list[2], 3: "127.0.10.3:7400"})
 		c.open(3)
 		c.await(3)
 		c.wantAddresses(list)
 
-		c.addrs[3] = "10.0.2.3:7400"
+		c.addrs[3] = "127.0.12.3:7400"
 		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
 		c.wantAddresses(c.addrs)
 		c.closeAll()

@@ -19,7 +19,6 @@ import (
 var storeys = map[string]int{
 	"internal/gobuild":    -1,
 	"internal/crashpoint": -1,
-	"internal/mutant":     -1, // the cellar: whoever wants to be tried stands on it
 
 	"internal/assert":     0,
 	"internal/atomicfile": 0,
@@ -85,6 +84,7 @@ var storeys = map[string]int{
 	"raft/rafttest/hostsim": 8,
 
 	"cmd/flotilla":                8,
+	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,
 	"raft/rafttest/cmd/sim":       9,
 	"integration":                 9,
@@ -181,11 +181,11 @@ func ourPackage(imp string) (string, bool) {
 // TestPurePackages keeps the wall between correctness and luck: what must be a pure function
 // of its inputs imports no clock, no scheduler, no I/O.
 func TestPurePackages(t *testing.T) {
-	pure := []string{"raft", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert", "internal/mutant"}
+	pure := []string{"raft", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert"}
 	forbidden := []string{"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand"}
 	for _, f := range sources(t) {
-		if f.isTest() || !slices.Contains(pure, f.pkg()) || f.path == "internal/mutant/on.go" {
-			continue // that file alone asks the environment: it is in no build without the tag "mutants"
+		if f.isTest() || !slices.Contains(pure, f.pkg()) {
+			continue
 		}
 		for _, imp := range f.ast.Imports {
 			if p := strings.Trim(imp.Path.Value, `"`); slices.Contains(forbidden, p) {

@@ -3,7 +3,6 @@ package catalog
 import (
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -39,7 +38,7 @@ func (c ReplicaBroken) apply(s *Snapshot, _ wire.Term) Result {
 	switch {
 	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // told late: that replica is on its way out, or was
 		return Result{Unchanged, uint64(c.Since)}
-	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }) && !mutant.Is(mutant.BreakQuorum):
+	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
 	s.putGroup(g.breakAt(c.Node))

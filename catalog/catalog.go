@@ -13,7 +13,6 @@ import (
 	"flotilla/internal/abspath"
 	"flotilla/internal/assert"
 	"flotilla/internal/diskspace"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -233,11 +232,6 @@ func (c *Catalog) changeLocked(step func(Snapshot) (Snapshot, error)) (*Snapshot
 		return nil, err
 	}
 	assertRises(was, &now)
-	if mutant.Is(mutant.AppliedApart) && now.Applied != was.Applied {
-		apart := now
-		apart.Applied = was.Applied
-		_ = c.write(stateRecords(&apart))
-	}
 	if err := c.write(stateRecords(&now)); err != nil {
 		return nil, err
 	}
@@ -284,7 +278,7 @@ func (c *Catalog) write(r records) error {
 			return nil
 		})
 	})
-	if err != nil && !mutant.Is(mutant.CatalogGoesOn) {
+	if err != nil {
 		c.mu.fenced = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
 		return c.mu.fenced
 	}

@@ -17,7 +17,6 @@ import (
 
 	"flotilla/internal/assert"
 	"flotilla/internal/atomicfile"
-	"flotilla/internal/mutant"
 )
 
 // tmpInfix marks files that are being created.
@@ -79,7 +78,7 @@ const (
 func openFile(path string, timeout time.Duration, a access) (*bbolt.DB, error) {
 	var file *os.File
 	opts := &bbolt.Options{
-		Timeout: timeout, ReadOnly: a == forReading, NoSync: mutant.Is(mutant.CatalogSkipsFsync),
+		Timeout: timeout, ReadOnly: a == forReading,
 		OpenFile: func(name string, flag int, _ os.FileMode) (*os.File, error) {
 			f, err := os.OpenFile(name, flag&^os.O_CREATE, 0)
 			if err != nil {

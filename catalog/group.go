@@ -5,7 +5,6 @@ import (
 	"iter"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -88,7 +87,7 @@ func (g Group) report(members wire.Membership) Group {
 	var since []Since
 	for _, n := range members.Members() {
 		switch at := g.SinceOf(n); {
-		case !g.Members.Contains(n) && !mutant.Is(mutant.ForgetSince):
+		case !g.Members.Contains(n):
 			since = append(since, Since{n, members.Index})
 		case at != 0:
 			since = append(since, Since{n, at})
@@ -100,7 +99,7 @@ func (g Group) report(members wire.Membership) Group {
 	for _, n := range members.Members() {
 		// Added again before its replica was ended: that one may be ended at any time.
 		early := !g.Members.Contains(n) && g.LeftAt(n) != 0
-		if (slices.Contains(g.Lost, n) || early) && !mutant.Is(mutant.ForgetLost) {
+		if slices.Contains(g.Lost, n) || early {
 			lost = append(lost, n)
 		}
 	}

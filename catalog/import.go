@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -90,10 +89,6 @@ func (s *Snapshot) endImport(i Import, made bool) {
 		s.Imports = nil
 	}
 	g := Group{ID: i.ID, Deleted: true}
-	if !made && mutant.Is(mutant.ForgetImport) {
-		s.Topology.Version++
-		return
-	}
 	if made {
 		g = Group{ID: i.ID, Kind: i.Kind, Voters: []wire.NodeID{i.Node}}.Founded()
 	}
@@ -103,7 +98,7 @@ func (s *Snapshot) endImport(i Import, made bool) {
 // endImports ends those of a node whose disk is gone, or which is.
 func (s *Snapshot) endImports(n wire.NodeID) {
 	for _, i := range s.Imports {
-		if i.Node == n && !mutant.Is(mutant.AdmitWithReplicas) {
+		if i.Node == n {
 			s.endImport(i, false)
 		}
 	}

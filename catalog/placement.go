@@ -3,7 +3,6 @@ package catalog
 import (
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -161,7 +160,7 @@ func (c AdmitNode) apply(s *Snapshot, _ wire.Term) Result {
 	s.endReplicas(c.ID)
 	s.endImports(c.ID)
 	for i, g := range s.Groups {
-		if g.Members.Contains(c.ID) && !mutant.Is(mutant.AdmitWithReplicas) {
+		if g.Members.Contains(c.ID) {
 			s.Groups[i] = g.lose(c.ID)
 		}
 	}
@@ -207,11 +206,9 @@ func (c CreateGroup) apply(s *Snapshot, _ wire.Term) Result {
 		if !old.Deleted && old.Kind == g.Kind && old.Origin.Equal(&g.Origin) {
 			return Result{Unchanged, uint64(id)}
 		}
-		if !old.Deleted || !mutant.Is(mutant.ReviveGroup) {
-			return Result{RefusedInvalid, uint64(id)}
-		}
+		return Result{RefusedInvalid, uint64(id)}
 	}
-	if _, reserved := s.FindImport(id); reserved && !mutant.Is(mutant.CreateReserved) {
+	if _, reserved := s.FindImport(id); reserved {
 		return Result{RefusedInvalid, uint64(id)}
 	}
 	if len(s.Groups)+len(s.Imports) >= maxGroups {
@@ -269,7 +266,7 @@ func (c ReportMembers) apply(s *Snapshot, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.Members.Index)}
 	}
 	g := s.Groups[i]
-	if g.Deleted || c.Members.Index <= g.Members.Index && !mutant.Is(mutant.ReportBackwards) {
+	if g.Deleted || c.Members.Index <= g.Members.Index {
 		return Result{Unchanged, uint64(g.Members.Index)}
 	}
 	g = g.report(c.Members)
@@ -320,7 +317,7 @@ func (s *Snapshot) freeGroup() wire.GroupID {
 		switch {
 		case i < len(s.Groups) && s.Groups[i].ID == id:
 			i++
-		case len(imports) > 0 && imports[0].ID == id && !mutant.Is(mutant.ReserveTwice):
+		case len(imports) > 0 && imports[0].ID == id:
 			imports = imports[1:]
 		default:
 			return id

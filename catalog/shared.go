@@ -3,7 +3,6 @@ package catalog
 import (
 	"fmt"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -51,7 +50,7 @@ func (c *Catalog) Join(id Identity, shared *Snapshot) error {
 		return fmt.Errorf("join catalog: %w", err)
 	}
 	self, _ := s.Topology.Find(id.NodeID)
-	if (self.Generation != id.Generation || self.State == NodeRemoved) && !mutant.Is(mutant.JoinUnadmitted) {
+	if self.Generation != id.Generation || self.State == NodeRemoved {
 		return fmt.Errorf("join catalog: %w", ErrNotAdmitted)
 	}
 	return c.change("join catalog", func(was Snapshot) (Snapshot, error) {

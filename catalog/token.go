@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -91,9 +90,7 @@ func (c SpendToken) apply(s *Snapshot, _ wire.Term) Result {
 	if i < 0 || s.Tokens[i].Expires <= c.Now {
 		return Result{RefusedUnknown, uint64(c.Node)}
 	}
-	if !mutant.Is(mutant.SpendTwice) {
-		s.Tokens = slices.Delete(slices.Clone(s.Tokens), i, i+1)
-	}
+	s.Tokens = slices.Delete(slices.Clone(s.Tokens), i, i+1)
 	return Result{Done, uint64(c.Node)}
 }
 

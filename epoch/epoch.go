@@ -13,8 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-
-	"flotilla/internal/mutant"
 )
 
 // Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0 (P20).
@@ -118,7 +116,7 @@ func (h *Holder) Admit(s Stamp) error {
 	if s.Applied > s.Observed {
 		return fmt.Errorf("admit stamp of epoch %d with applied %d: %w", s.Observed, s.Applied, ErrImplausible)
 	}
-	if current := h.Applied(); s.Observed < current && !mutant.Is(mutant.AcceptStaleEpoch) {
+	if current := h.Applied(); s.Observed < current {
 		return &StaleError{Claimed: s.Observed, Current: current}
 	}
 	_, err := h.Observe(s.Observed)
@@ -130,7 +128,7 @@ func (h *Holder) AdmitAuthority(s Stamp) error {
 	if err := h.Admit(s); err != nil {
 		return err
 	}
-	if current := h.Applied(); s.Applied < current && !mutant.Is(mutant.AcceptStaleAuthority) {
+	if current := h.Applied(); s.Applied < current {
 		return &StaleError{Claimed: s.Applied, Current: current, Authority: true}
 	}
 	return nil

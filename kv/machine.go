@@ -6,7 +6,6 @@ import (
 	"github.com/tidwall/btree"
 
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -89,7 +88,7 @@ func (m *Machine) writeOnce(c *Command) Result {
 	}
 	m.sessions.fit(s, c.Sequence)
 	kept := *s.at(c.Sequence)
-	if kept.status == 0 || mutant.Is(mutant.RepeatCommands) {
+	if kept.status == 0 {
 		r := m.write(c)
 		kept = outcome{status: r.Status, revision: r.Revision}
 		m.sessions.own(s)

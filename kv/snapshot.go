@@ -6,7 +6,6 @@ import (
 	"github.com/tidwall/btree"
 
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -35,9 +34,6 @@ func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	}
 	t.era++
 	assert.That(len(f.sessions) == len(t.byID), "%d sessions of %d", len(f.sessions), len(t.byID))
-	if mutant.Is(mutant.DropSessions) {
-		f.sessions = nil
-	}
 	return f, nil
 }
 

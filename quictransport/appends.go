@@ -5,8 +5,6 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/epoch"
-	"flotilla/internal/mutant"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -77,16 +75,8 @@ func (c *conn) writeAppends(i int) {
 		set.mu.Lock()
 		out, lane.box = lane.box, out
 		set.mu.Unlock()
-		queued := epoch.Stamp{}
-		if mutant.Is(mutant.StampWhenQueued) {
-			queued = c.t.cfg.Fence.Stamp()
-		}
 		for f := range out.Frames() {
-			stamp := c.t.cfg.Fence.Stamp()
-			if mutant.Is(mutant.StampWhenQueued) {
-				stamp = queued
-			}
-			frame := out.Sealed(f, stamp)
+			frame := out.Sealed(f, c.t.cfg.Fence.Stamp())
 			if !c.write(lane.stream, &lane.stall, frame) {
 				return
 			}

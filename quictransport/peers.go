@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -199,7 +198,7 @@ func (t *Transport) vetLocked(c *conn) error {
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
-	case t.removed[c.peer] && !mutant.Is(mutant.AcceptRemovedPeer):
+	case t.removed[c.peer]:
 		return &CloseError{Reason: ReasonRemoved, Text: fmt.Sprintf("node %d was removed from the cluster", c.peer)}
 	}
 	if old := t.peers[c.peer].conn; old != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/epoch"
-	"flotilla/internal/mutant"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -108,7 +107,7 @@ func (c *conn) pass(gate <-chan struct{}) error {
 func (c *conn) identify(p *framing.Preface) error {
 	t := c.t
 	switch {
-	case p.Cluster != t.cfg.Cluster && !mutant.Is(mutant.AcceptForeignCluster):
+	case p.Cluster != t.cfg.Cluster:
 		return &CloseError{Reason: ReasonWrongCluster, Text: fmt.Sprintf("cluster %s, this is %s", p.Cluster, t.cfg.Cluster)}
 	case p.Node != c.peer:
 		return &CloseError{Reason: ReasonIdentity, Text: fmt.Sprintf("preface of node %d, certificate of node %d", p.Node, c.peer)}

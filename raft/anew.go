@@ -1,9 +1,6 @@
 package raft
 
-import (
-	"flotilla/internal/mutant"
-	"flotilla/raft/wire"
-)
+import "flotilla/raft/wire"
 
 // A replica that is made anew under an id that was a member before has forgotten what its predecessor said: for whom it voted, which
 // terms it knew of, what it held. By an older membership it counts all the same, and there may be somebody who decides
@@ -15,7 +12,7 @@ import (
 // whoever leads in one of those holds it. docs/adr/0006 has the argument in full.
 
 // unsure reports whether this replica may be counted for what its predecessor was.
-func (c *Core) unsure() bool { return c.commit < c.cfg.Since && !mutant.Is(mutant.HelpBeforeSince) }
+func (c *Core) unsure() bool { return c.commit < c.cfg.Since }
 
 // mayElect reports whether this replica may help the candidate that sent m.
 func (c *Core) mayElect(m *wire.Message) bool { return !c.unsure() || m.Commit >= c.cfg.Since }

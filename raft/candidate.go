@@ -1,10 +1,7 @@
 package raft
 
 import (
-	"slices"
-
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/quorum"
 	"flotilla/raft/wire"
 )
@@ -25,10 +22,10 @@ const byOrder = 1
 // membership than the committed one it could win a majority that does not meet the one that elected somebody else (I13;
 // D43, D64). Nor may it before it has learned that it was made a member again.
 func (c *Core) electable() bool {
-	if c.membership.Index < c.cfg.Since && !mutant.Is(mutant.StandBeforeSince) {
+	if c.membership.Index < c.cfg.Since {
 		return false
 	}
-	return c.membership.IsVoter(c.self) && !c.diskHangs() && (!c.unappliedChange() || mutant.Is(mutant.CampaignBehindChange)) && !c.install.active && c.term < wire.MaxNumber
+	return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber
 }
 
 // Campaign starts a (pre-)election now. It does nothing on a leader, on a node that is no voter, and on one
@@ -64,7 +61,7 @@ func (c *Core) campaign(why reason) {
 	m := c.voteRequest(wire.MsgPreVote)
 	m.Term = c.term + 1
 	for _, n := range c.membership.AllVoters() {
-		if n != c.self && !(mutant.Is(mutant.AskIncomingOnly) && !slices.Contains(c.membership.Voters, n)) {
+		if n != c.self {
 			m.To = n
 			c.post(m, 0)
 		}
@@ -114,14 +111,7 @@ func (c *Core) decide() {
 	if c.votes.own != 0 {
 		return // our own vote is not on disk; nobody honest can have answered
 	}
-	incoming, outgoing := c.membership.Voters, c.membership.Outgoing
-	switch {
-	case mutant.Is(mutant.ElectByIncoming):
-		outgoing = nil
-	case mutant.Is(mutant.ElectByOutgoing) && c.membership.Joint():
-		incoming, outgoing = outgoing, nil
-	}
-	switch c.votes.tally.Verdict(incoming, outgoing) {
+	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {
 		case !c.electable(): // it was learned meanwhile that we should not stand

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -48,9 +47,6 @@ func (c *Core) followAppend(m wire.Message) error {
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
-	if mutant.Is(mutant.AckUncompared) {
-		verified = c.log.last()
-	}
 	c.acknowledge(m.From, verified)
 	return nil
 }
@@ -106,11 +102,6 @@ func (c *Core) takeEntries(entries []wire.Entry) error {
 		}
 		known++
 	}
-	if mutant.Is(mutant.TruncateAgreed) && known > 0 && known == len(entries) {
-		if after := entries[known-1].Index + 1; after > c.commit && after <= c.log.last() {
-			return c.truncate(after)
-		}
-	}
 	if fresh := entries[known:]; len(fresh) > 0 {
 		c.log.append(fresh)
 		c.noteChanges(fresh)
@@ -133,9 +124,6 @@ func (c *Core) truncate(i wire.Index) error {
 // acknowledge tells the leader that our log equals its own up to i, as soon as that is durable (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	need := max(c.persist.needHard(), c.log.vouches(i, c.persist.issued+1))
-	if mutant.Is(mutant.AckBeforeDisk) {
-		need = c.persist.needHard()
-	}
 	m := to(leader, wire.MsgAppendReply)
 	m.Term, m.Index, m.Context = c.term, i, c.life
 	c.post(m, need)
@@ -161,11 +149,7 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err
 	}
-	known := c.verified
-	if mutant.Is(mutant.BelieveHeartbeat) {
-		known = c.log.last()
-	}
-	c.setCommit(max(c.commit, min(m.Commit, known)))
+	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
 	reply := to(m.From, wire.MsgHeartbeatReply)
 	reply.Index = c.commit
 	if c.mayFollow(&m) {
@@ -185,10 +169,7 @@ func (c *Core) giveVote(m wire.Message) error {
 	}
 	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := to(m.From, wire.MsgVoteReply)
-	if mutant.Is(mutant.TwoVotes) {
-		free = true
-	}
-	reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !mutant.Is(mutant.VoteShorterLog)
+	reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)
 	if reply.Reject {
 		c.tellCommit(&reply)
 		c.send(reply)
@@ -201,11 +182,6 @@ func (c *Core) giveVote(m wire.Message) error {
 		c.rest(Follower, wire.NoNode)
 	}
 	c.elapsed = 0
-	if mutant.Is(mutant.VoteBeforeDisk) {
-		reply.Term = c.term
-		c.post(reply, 0)
-		return nil
-	}
 	c.send(reply)
 	return nil
 }
@@ -222,9 +198,6 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	}
 	if m.Term > c.term && c.mayElect(&m) && c.log.upToDate(m.Index, m.LogTerm) {
 		reply.Term = m.Term
-		if mutant.Is(mutant.RaiseTermForPreVote) {
-			c.become(m.Term, wire.NoNode)
-		}
 	} else {
 		reply.Term, reply.Reject = c.term, true
 		c.tellCommit(&reply)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )
@@ -146,15 +145,11 @@ func (c *Core) Installed() {
 		c.fail(err)
 		return
 	}
-	switch {
-	case held:
-	case mutant.Is(mutant.KeepConflictingSuffix) && c.log.last() >= s.Index:
-		c.setCommit(s.Index)
-	default:
+	if !held {
 		c.moveLog(&s)
 	}
 	c.apply.jump(s.Index)
-	if s.Membership.Index > c.membership.Index && !mutant.Is(mutant.ForgetInstalledMembership) {
+	if s.Membership.Index > c.membership.Index {
 		c.adopt(s.Membership)
 	}
 	if c.leader != wire.NoNode {
@@ -164,9 +159,7 @@ func (c *Core) Installed() {
 
 // moveLog replaces the log by nothing, after the snapshot. What was about to be said of entries is void.
 func (c *Core) moveLog(s *wire.Snapshot) {
-	if !mutant.Is(mutant.HeldAckAfterInstall) {
-		c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })
-	}
+	c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })
 	c.apply.forgetFrom(1)
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -105,7 +104,7 @@ func (c *Core) takeUpdate(rd *Ready) {
 		rd.Update.ResetTo, rd.Update.ResetTerm = c.log.base, c.log.anchorTerm
 	}
 	rd.Update.CompactTo, c.persist.compact = c.persist.compact, 0
-	if c.persist.membership && !(mutant.Is(mutant.InstallInParts) && c.log.moved) {
+	if c.persist.membership {
 		rd.Update.SetMembership, rd.Update.Membership = true, c.membership
 		c.persist.membership = false
 	}

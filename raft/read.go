@@ -2,7 +2,6 @@ package raft
 
 import (
 	"flotilla/internal/assert"
-	"flotilla/internal/mutant"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -100,7 +99,7 @@ func (c *Core) followReadIndex(m wire.Message) error {
 // readsDue reports whether a round should begin: reads wait, and an entry of this term is committed, so that
 // the commit index covers everything any earlier leader acknowledged (D30, D34).
 func (c *Core) readsDue() bool {
-	return c.role == Leader && len(c.reads.waiting) > 0 && (c.commit >= c.lead.start || mutant.Is(mutant.ReadBeforeOwnCommit))
+	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start
 }
 
 // startReadRound begins a round for all waiting reads. Who is the only voter needs nobody's word, nor does who has a
@@ -117,9 +116,7 @@ func (c *Core) startReadRound() {
 		c.reads.waiting = c.reads.waiting[:0]
 		return
 	}
-	if !mutant.Is(mutant.ReuseReadRound) || len(c.reads.started) == 0 {
-		c.reads.round++
-	}
+	c.reads.round++
 	for _, req := range c.reads.waiting {
 		req.round, req.index = c.reads.round, c.commit
 		c.reads.started = append(c.reads.started, req)
@@ -138,9 +135,6 @@ func (c *Core) confirmReads() {
 		return
 	}
 	confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)
-	if mutant.Is(mutant.ReadWithoutQuorum) {
-		confirmed = c.reads.round
-	}
 	n := 0
 	for n < len(c.reads.started) && c.reads.started[n].round <= confirmed {
 		req := c.reads.started[n]

@@ -3,7 +3,6 @@ package raft
 import (
 	"errors"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -104,7 +103,7 @@ func (c *Core) cannotSend(f *progress.Follower, err error) {
 // leadAppendReply: a follower acknowledges or refuses an append of this term.
 func (c *Core) leadAppendReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
-	if f == nil || m.Context != f.Life() && !mutant.Is(mutant.TakeLateAck) {
+	if f == nil || m.Context != f.Life() {
 		return nil // what a replica said that was taken out is no word about the one that was made anew in its place (N8)
 	}
 	if !m.Reject && m.Index > c.log.last() {
@@ -156,7 +155,7 @@ func (c *Core) lookBack(f *progress.Follower, m *wire.Message) error {
 // (P14, F15, D44).
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.start &&
-		(f.Match()+promotableDistance >= c.log.last() || mutant.Is(mutant.PromoteFarBehind) && f.Match()+10_000 >= c.log.last()) && f.Quiet() < c.cfg.ElectionTicks
+		(f.Match()+promotableDistance >= c.log.last() && f.Match()+10_000 >= c.log.last()) && f.Quiet() < c.cfg.ElectionTicks
 }
 
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats

@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"flotilla/internal/mutant"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -30,7 +29,7 @@ func (c *Core) CanSleep() bool {
 	}
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
-		if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit && !mutant.Is(mutant.SleepUnconfirmed) || f.Quiet() >= c.cfg.ElectionTicks {
+		if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit || f.Quiet() >= c.cfg.ElectionTicks {
 			return false
 		}
 	}

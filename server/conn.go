@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -90,9 +89,6 @@ func (c *session) serve() error {
 		}
 	})
 	extra.Go(func() { // nobody reads these, so each would hold a window's worth of memory
-		if mutant.Is(mutant.HalfStream) {
-			return
-		}
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
 			c.close(&closing{protocol.CloseBadFrame, "one stream a connection"})
 		}

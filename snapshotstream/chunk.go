@@ -4,8 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/crc32"
-
-	"flotilla/internal/mutant"
 )
 
 const (
@@ -43,7 +41,7 @@ func checkChunk(record []byte, offset uint64) error {
 	if err := checkLead(record, offset, len(record)-chunkLead); err != nil {
 		return err
 	}
-	if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) && !mutant.Is(mutant.ForgetChunkCRC) {
+	if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {
 		return corrupt("chunk", offset, errChecksum)
 	}
 	return nil

@@ -134,7 +134,7 @@ func mustBeFound(t *testing.T, bit int, file []byte) {
 }
 
 // A chunk's own checksum is what finds it out, before any of it is handed out: a machine must not be fed rot until
-// the end (the mutant forget-chunk-crc).
+// the end.
 func TestChunksAreCheckedOneByOne(t *testing.T) {
 	body := bytesOf(4, 3*MinChunk)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)

@@ -284,7 +284,7 @@ func TestStrikesAreBounded(t *testing.T) {
 }
 
 // Chunks that are each what their checksum says, and not what the header's id says: a hostile sender, or a bug of one.
-// Nothing of it is installed (the mutant adopt-unverified).
+// Nothing of it is installed.
 func TestWholeIsVerified(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)

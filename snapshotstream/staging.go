@@ -9,7 +9,6 @@ import (
 
 	"flotilla/internal/assert"
 	"flotilla/internal/crashpoint"
-	"flotilla/internal/mutant"
 )
 
 // staging is a snapshot of which a part is here, of a group that has it. It outlives sessions and processes.
@@ -189,10 +188,8 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 // noteDown makes what was written durable, and then says so: the other way round a power cut leaves a mark above nothing.
 func (r *Receiver) noteDown(st *staging, state markState) error {
 	assert.That(r.header.boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
-	if !mutant.Is(mutant.MarkUnsynced) {
-		if err := r.part.Sync(); err != nil {
-			return err
-		}
+	if err := r.part.Sync(); err != nil {
+		return err
 	}
 	m := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}
 	if err := writeMark(r.note, &m); err != nil {
@@ -272,9 +269,6 @@ func (g *group) clears(h *Header) {
 
 // verify reads a staged file of h to its end.
 func verify(part File, h *Header) error {
-	if mutant.Is(mutant.AdoptUnverified) {
-		return nil
-	}
 	got, err := Verify(io.NewSectionReader(part, 0, h.FileSize()+1)) // one more: nothing must follow
 	if err == nil && !got.equal(h) {
 		err = corrupt("header", 0, errPlace)

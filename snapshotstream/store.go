@@ -14,7 +14,6 @@ import (
 	"flotilla/internal/abspath"
 	"flotilla/internal/crashpoint"
 	"flotilla/internal/diskspace"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -323,9 +322,6 @@ func (s *Store) room(need int64) error {
 
 // settle makes the bytes of a snapshot durable, before it gets its name.
 func settle(f File) error {
-	if mutant.Is(mutant.PublishUnsynced) {
-		return nil
-	}
 	return f.Sync()
 }
 
@@ -353,9 +349,6 @@ func publish(files Files, from, to string) error {
 func syncNames(files Files, from, to string) error {
 	if filepath.Ext(from) == partSuffix {
 		crashpoint.Here(crashpoint.ReceiveRenamed)
-	}
-	if mutant.Is(mutant.SkipSnapDirFsync) {
-		return nil
 	}
 	if err := files.SyncDir(filepath.Dir(to)); err != nil {
 		return err

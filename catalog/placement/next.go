@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -60,7 +59,7 @@ func Next(v *catalog.Snapshot, id wire.GroupID, w View) Step {
 	switch {
 	case !found || g.Deleted || m.Joint(): // a joint configuration is left without being asked
 		return Step{}
-	case m.Index > g.Members.Index && !mutant.Is(mutant.ChangeUnreported):
+	case m.Index > g.Members.Index:
 		return Step{Kind: Report}
 	case m.Index < g.Members.Index: // what is in effect elsewhere is not yet here
 		return Step{}
@@ -100,9 +99,6 @@ type duty struct {
 // takeOutLost removes a member whose disk is gone, be its node back or not: what is there has not got the votes and
 // entries that the group counts on, so it has to be added anew (N8).
 func (d *duty) takeOutLost() Step {
-	if mutant.Is(mutant.KeepLost) {
-		return Step{}
-	}
 	return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
 
@@ -129,14 +125,10 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 // waited for until it has ended its replica of that time.
 func (d *duty) add() Step {
 	absent := func(n wire.NodeID) bool {
-		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && (d.g.LeftAt(n) == 0 || mutant.Is(mutant.AddBeforeEnded))
+		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
 	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
-	kind := wire.ChangeAddLearner
-	if mutant.Is(mutant.AddVoters) {
-		kind = wire.ChangePromote
-	}
-	return d.changeAll(kind, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))])
+	return d.changeAll(wire.ChangeAddLearner, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))])
 }
 
 // dropLearners removes the learners that are not wanted; in group 0 those only that leave: a node that joins may be one
@@ -159,7 +151,7 @@ func (d *duty) dropVoter() Step {
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {
-		case n == d.w.Self && !mutant.Is(mutant.RemoveLeader):
+		case n == d.w.Self:
 		case slices.Contains(d.g.Learners, n):
 			return d.change(wire.ChangeDemote, n)
 		default:
@@ -174,18 +166,12 @@ func (d *duty) dropVoter() Step {
 
 // complete reports whether all wanted voters vote.
 func (d *duty) complete() bool {
-	if mutant.Is(mutant.DropBeforeAll) {
-		return true
-	}
 	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
 }
 
 // spares reports whether the voters other than n decide without it. They do if n is not alive, or nothing could be changed; but
 // whether it is, the leader may not know for certain, and who was lost does not count, alive or not.
 func (d *duty) spares(n wire.NodeID) bool {
-	if mutant.Is(mutant.DropQuorum) {
-		return true
-	}
 	others := without(d.m.Voters, n)
 	able := filter(others, func(x wire.NodeID) bool { return d.alive(x) && !slices.Contains(d.g.Lost, x) })
 	return 2*len(able) > len(others)
@@ -240,7 +226,7 @@ func (d *duty) changeAll(kind wire.ChangeKind, list []wire.NodeID) Step {
 	if len(list) == 0 {
 		return Step{}
 	}
-	set := wire.ChangeSet{SetBase: !mutant.Is(mutant.ChangeWithoutBase), Base: d.m.Index}
+	set := wire.ChangeSet{SetBase: true, Base: d.m.Index}
 	for _, n := range list[:min(len(list), wire.MaxChanges)] {
 		set.Changes = append(set.Changes, wire.Change{Kind: kind, Node: n})
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -132,7 +131,7 @@ func (p *planner) occupy() {
 func (p *planner) retire() {
 	for _, s := range p.roster {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
-		if s.state == catalog.NodeLeaving && !s.busy && (!member || mutant.Is(mutant.RetireMember)) && p.room() {
+		if s.state == catalog.NodeLeaving && !s.busy && !member && p.room() {
 			p.gone = append(p.gone, s.id)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -34,9 +33,6 @@ func Replicas(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) (creat
 			continue
 		}
 		hosted := g.Hosted(self)
-		if mutant.Is(mutant.ReplicaBeforeReport) {
-			hosted = !g.Deleted && (hosted || g.Wants(self))
-		}
 		switch _, is := slices.BinarySearch(has, g.ID); {
 		case hosted && !is:
 			create = append(create, g.ID)

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -43,7 +42,7 @@ func (p *planner) repair() {
 }
 
 // mayMove reports whether another data group may be set in motion.
-func (p *planner) mayMove() bool { return p.moving < maxMovingData || mutant.Is(mutant.MoveAllAtOnce) }
+func (p *planner) mayMove() bool { return p.moving < maxMovingData }
 
 // urgencyOf says how much g needs other voters. One that moves is left alone as long as all that it moves to are eligible.
 func (p *planner) urgencyOf(g *placed) urgency {

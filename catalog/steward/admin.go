@@ -9,7 +9,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/mutant"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -228,7 +227,7 @@ func (a *Admin) carry(ctx context.Context, decide func(*catalog.Snapshot) (catal
 }
 
 func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.Snapshot) (catalog.Change, error), use func(catalog.Result)) error {
-	if err := a.s.cfg.Administrable(); err != nil && !mutant.Is(mutant.AdministerBehind) {
+	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
 	var result catalog.Result

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-
-	"flotilla/internal/mutant"
 )
 
 // headerBytes is the length that stands before every frame.
@@ -52,7 +50,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 		return nil, within(err, len(header))
 	}
 	n := binary.BigEndian.Uint32(header)
-	if n == 0 || n > MaxFrameBytes && !mutant.Is(mutant.UnlimitedClientFrame) {
+	if n == 0 || n > MaxFrameBytes {
 		return nil, fmt.Errorf("frame of %d bytes: %w", n, ErrFrame)
 	}
 	if int(n)+headerBytes > readBufferBytes {

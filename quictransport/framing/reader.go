@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-
-	"flotilla/internal/mutant"
 )
 
 // Reader takes frames off one stream. One goroutine owns it.
@@ -28,7 +26,7 @@ func (f *Reader) Next() ([]byte, error) {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint32(f.head[:]))
-	if n > MaxFrame && !mutant.Is(mutant.UnlimitedFrame) || n == 0 {
+	if n > MaxFrame || n == 0 {
 		return nil, fmt.Errorf("frame of %d bytes, want 1 to %d: %w", n, MaxFrame, ErrBadFrame)
 	}
 	buf := f.buf[:0]

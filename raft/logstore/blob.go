@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -240,7 +239,7 @@ func checkRecord(raw []byte, gen uint32, seq uint64, off uint32, group wire.Grou
 	payload := raw[recHeaderBytes:]
 	got := recordSum(gen, seq, off, payload)
 	d := &blobDamage{group: group, want: want, got: got}
-	if want != got && !mutant.Is(mutant.ForgetReplayCRC) {
+	if want != got {
 		d.what = "record"
 		return record{}, d
 	}

@@ -86,7 +86,7 @@ func sabotage(t *testing.T, path string) (repair func()) {
 }
 
 // TestFenceAfterFailedCommit: a commit that fails fences the store for good, even when the disk is well again;
-// memory stays what the disk was known to hold; reads go on (F10, D20, mutant "keep serving after a commit error").
+// memory stays what the disk was known to hold; reads go on (F10, D20).
 func TestFenceAfterFailedCommit(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
@@ -346,8 +346,7 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: two fdatasyncs for each commit, no more and no fewer (N3, D11, mutant
-// "skip fsync").
+// TestSyncs counts what the kernel sees: two fdatasyncs for each commit, no more and no fewer (N3, D11).
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))

@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -81,7 +80,7 @@ func unseal(value []byte, gen uint32, key []byte) ([]byte, *blobDamage) {
 		return nil, &blobDamage{what: "state record too short"}
 	}
 	want, got := binary.BigEndian.Uint32(value), stateSum(gen, key, value[4:])
-	if want != got && !mutant.Is(mutant.ForgetStateCRC) {
+	if want != got {
 		return nil, &blobDamage{what: "state record", want: want, got: got}
 	}
 	return value[4:], nil

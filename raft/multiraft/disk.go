@@ -1,7 +1,6 @@
 package multiraft
 
 import (
-	"flotilla/internal/mutant"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -55,7 +54,7 @@ func (e *Engine) Busy() bool {
 // fence stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
 // differ now, so no group may vote, acknowledge or lead from here (D20). Called by the log writer.
 func (e *Engine) fence(err error) {
-	if mutant.Is(mutant.NodeGoesOn) || e.fenced.Swap(true) {
+	if e.fenced.Swap(true) {
 		return
 	}
 	e.failure.Store(&err)

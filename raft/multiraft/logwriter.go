@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla/internal/crashpoint"
-	"flotilla/internal/mutant"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -143,9 +142,6 @@ func (l *logWriter) begin() bool {
 
 // finish writes the batch and tells what came of it.
 func (l *logWriter) finish() {
-	if mutant.Is(mutant.TellBeforeSync) {
-		l.deliver(l.writing.marks)
-	}
 	l.since.Store(l.began.UnixNano())
 	err := l.write(l.writing.updates)
 	l.since.Store(0)

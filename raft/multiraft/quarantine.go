@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -67,7 +66,7 @@ func (g *group) tellRefusing() {
 // isStranger reports whether m asks for a vote on behalf of a node that, as the leader knows, is no member:
 // it was removed, and is told so (D55).
 func (w *worker) isStranger(g *group, m *wire.Message) bool {
-	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote || mutant.Is(mutant.AcceptRemovedNode) {
+	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {
 		return false
 	}
 	v := g.view.Load()

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/internal/mutant"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -143,7 +142,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 // removeRest lets go of what is left without a replica: the log of a caller of LayGroup who did not go on, snapshots whose log was gone when
 // a crash came. The group is claimed.
 func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
-	if _, held := e.cfg.Log.State(id); !held || mutant.Is(mutant.KeepLaidLog) {
+	if _, held := e.cfg.Log.State(id); !held {
 		e.dropSnapshots(id, then)
 		return
 	}

@@ -108,7 +108,7 @@ func (w *Writer) complete() error {
 	if _, err := w.file.WriteAt(appendHeader(nil, &w.header), 0); err != nil {
 		return err
 	}
-	if err := settle(w.file); err != nil {
+	if err := w.file.Sync(); err != nil { // the bytes are durable before the file gets its name
 		return err
 	}
 	w.g.mu.Lock()

@@ -320,11 +320,6 @@ func (s *Store) room(need int64) error {
 	return err
 }
 
-// settle makes the bytes of a snapshot durable, before it gets its name.
-func settle(f File) error {
-	return f.Sync()
-}
-
 // publish gives a snapshot whose bytes are durable its name: at once, and for good when it returns. The directory it
 // comes to is synced before the one it comes from: the other way round a power cut could take both names (D8, D14). As long as the name is
 // not durable another file says so, for a process that finds it after a kill: it syncs the directory before it believes the name.

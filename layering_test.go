@@ -84,6 +84,7 @@ var storeys = map[string]int{
 	"raft/rafttest/hostsim": 8,
 
 	"cmd/flotilla":                8,
+	"internal/mutant/active":      0,
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,
 	"raft/rafttest/cmd/sim":       9,

@@ -108,7 +108,8 @@ func (w *Writer) complete() error {
 	if _, err := w.file.WriteAt(appendHeader(nil, &w.header), 0); err != nil {
 		return err
 	}
-	if err := w.file.Sync(); err != nil { // the bytes are durable before the file gets its name
+	// The bytes must be durable before the file gets its name.
+	if err := w.file.Sync(); err != nil {
 		return err
 	}
 	w.g.mu.Lock()

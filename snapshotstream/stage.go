@@ -90,7 +90,8 @@ func (st *Staged) adopt(h *Header) error {
 	if _, err := st.file.WriteAt(appendHeader(nil, h), 0); err != nil { // as long as the one that room was left for: a group's id has a fixed length
 		return err
 	}
-	if err := st.file.Sync(); err != nil { // the bytes are durable before the file gets its name
+	// The bytes must be durable before the file gets its name.
+	if err := st.file.Sync(); err != nil {
 		return err
 	}
 	g := st.s.group(h.Group)

@@ -1,11 +1,12 @@
-// Package mutant plants known faults, one at a time, to see whether the tests bite.
+// Package mutant lists known faults and plants them in copies of the source, to show that the tests find them.
 //
-// A mutant is one condition at the very line where a careless author would have gone wrong:
+// Each table_*.go holds the faults of one part of the product. A row names a file, a clean text and its faulty replacement:
 //
-//	if p.dirty && !mutant.Is(mutant.VoteBeforeDisk) {
+//	{"raft/anew.go", "c.commit < c.cfg.Since", "c.commit < c.cfg.Since && !FAULT"}
 //
-// Without the build tag "mutants" the answer is a constant false: the compiler removes the question and what hangs on
-// it, and no binary holds any of it (binary_test.go). Under the tag the one mutant that FLOTILLA_MUTANT names is
-// active, so one compilation of a package's tests serves all of its mutants. All is the table: what each one breaks,
-// and the cheapest test that has to notice. scripts/mutants.sh asks the tests.
+// FAULT is true only in a process that runs with this fault, so one compilation serves all faults.
+// If FAULT is false, the faulty text must behave like the clean text.
+// It may use the imports of its file, and mutant.If and mutant.Fixed of package active.
+//
+// If you rewrite or move a clean text, TestCleanTextsStandOnce fails. Update the row and run scripts/mutants.sh -quick NAME.
 package mutant

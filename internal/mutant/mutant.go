@@ -1,25 +1,43 @@
 package mutant
 
-import "fmt"
+import (
+	"path"
+	"slices"
+)
 
 // Name names a mutant.
 type Name string
-
-// Variable is the environment variable that names the active mutant of a process, "" for none.
-const Variable = "FLOTILLA_MUTANT"
 
 // Mutant is one planted fault.
 type Mutant struct {
 	Name Name
 	// Breaks says what is wrong when it is active.
 	Breaks string
-	// Package is where it is planted, relative to the module.
-	Package string
+	// Edits plant it. Most faults need one.
+	Edits []Edit
 	// Killer is the cheapest test that notices: package, blank, test.
 	Killer string
 	// Also are the broad proofs that are known to notice, too.
 	Also Proof
 }
+
+// Edit replaces one piece of the product's text.
+type Edit struct {
+	// File is relative to the module's root.
+	File string
+	// Clean stands exactly once in File and holds no comment.
+	Clean string
+	// Faulty replaces Clean. It differs in behaviour only if FAULT is true.
+	Faulty string
+}
+
+// All returns the faults of all tables.
+func All() []Mutant {
+	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, serviceFaults)
+}
+
+// Package returns the package of the first edit, relative to the module's root.
+func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 
 // Proof is a set of the broad proofs.
 type Proof uint8
@@ -35,7 +53,7 @@ const (
 
 // Proofs returns those that look where m is planted, the cheapest first.
 func (m *Mutant) Proofs() []Proof {
-	switch m.Package {
+	switch m.Package() {
 	case "raft", "raft/membership":
 		return []Proof{ByTranscripts, ByCores, ByComparison, ByHosts}
 	case "raft/multiraft", "epoch", "catalog", "kv":
@@ -52,15 +70,4 @@ func Find(n Name) (Mutant, bool) {
 		}
 	}
 	return Mutant{}, false
-}
-
-// named checks what the environment says.
-func named(s string) (Name, error) {
-	if s == "" {
-		return "", nil
-	}
-	if _, known := Find(Name(s)); !known {
-		return "", fmt.Errorf("no mutant is called %q; internal/mutant/table*.go have them", s)
-	}
-	return Name(s), nil
 }

@@ -1,48 +1,70 @@
 package mutant
 
 import (
+	"go/parser"
+	"go/token"
+	"io/fs"
 	"os"
-	"os/exec"
+	"path"
+	"slices"
+	"strings"
 	"testing"
+	"testing/fstest"
 )
 
-// TestNames: a name is used once, and an unknown one is no mutant.
-func TestNames(t *testing.T) {
-	seen := map[Name]bool{}
-	for _, m := range All() {
-		if seen[m.Name] || m.Name == "" || m.Breaks == "" || m.Package == "" || m.Killer == "" {
-			t.Errorf("row %+v", m)
-		}
-		seen[m.Name] = true
-		if n, err := named(string(m.Name)); n != m.Name || err != nil {
-			t.Errorf("%s is not found: %v", m.Name, err)
-		}
+var module = os.DirFS("../..")
+
+func TestCleanTextsStandOnce(t *testing.T) {
+	patched, err := Plant(module, All())
+	if err != nil {
+		t.Error(err)
 	}
-	if _, err := named("no-such-mutant"); err == nil {
-		t.Error("an unknown name was taken")
-	}
-	if n, err := named(""); n != "" || err != nil {
-		t.Errorf("no name: %q, %v", n, err)
+	for file, text := range patched {
+		if _, err := parser.ParseFile(token.NewFileSet(), file, text, parser.SkipObjectResolution); err != nil {
+			t.Errorf("with faults planted: %v", err)
+		}
 	}
 }
 
-// TestVariable runs this binary again: under the tag the named mutant is active, no other, and an unknown name ends the
-// process before it does anything; without the tag the variable means nothing.
-func TestVariable(t *testing.T) {
-	if os.Getenv(Variable) == string(SkipFsync) {
-		if Is(SkipFsync) != On || Is(TwoVotes) {
-			t.Errorf("named %s: it is active: %v, two-votes: %v", SkipFsync, Is(SkipFsync), Is(TwoVotes))
+func TestRowsAreComplete(t *testing.T) {
+	seen := map[Name]bool{}
+	for _, m := range All() {
+		if seen[m.Name] || m.Name == "" || m.Breaks == "" {
+			t.Errorf("%q needs a name of its own and a description", m.Name)
 		}
-		return
+		seen[m.Name] = true
+		if !slices.ContainsFunc(m.Edits, func(e Edit) bool { return strings.Contains(e.Faulty, switchWord) }) {
+			t.Errorf("%s: no edit uses %s", m.Name, switchWord)
+		}
+		if slices.ContainsFunc(m.Edits, func(e Edit) bool { return strings.Contains(e.Clean, "//") }) {
+			t.Errorf("%s: a clean text holds a comment", m.Name)
+		}
+		if !testExists(m.Killer) {
+			t.Errorf("%s: there is no test %q", m.Name, m.Killer)
+		}
 	}
-	for name, ok := range map[string]bool{string(SkipFsync): true, "no-such-mutant": !On} {
-		cmd := exec.Command(os.Args[0], "-test.run=^TestVariable$")
-		if name != string(SkipFsync) {
-			cmd.Args[1] = "-test.run=^TestNames$"
-		}
-		cmd.Env = append(os.Environ(), Variable+"="+name)
-		if out, err := cmd.CombinedOutput(); (err == nil) != ok {
-			t.Errorf("%s: %v\n%s", name, err, out)
+}
+
+func testExists(killer string) bool {
+	pkg, test, _ := strings.Cut(killer, " ")
+	test, _, _ = strings.Cut(test, "/")
+	files, _ := fs.Glob(module, path.Join(pkg, "*_test.go"))
+	return slices.ContainsFunc(files, func(file string) bool {
+		text, err := fs.ReadFile(module, file)
+		return err == nil && strings.Contains(string(text), "func "+test+"(")
+	})
+}
+
+func TestPlantRefusesEditsThatDoNotFit(t *testing.T) {
+	files := fstest.MapFS{"a.go": {Data: []byte("package a\nvar x, y = 1 < 2, 1 < 3\n")}}
+	for name, edits := range map[Name][]Edit{
+		"moved":       {{"b.go", "1 < 2", "FAULT"}},
+		"rewritten":   {{"a.go", "1 < 4", "FAULT"}},
+		"ambiguous":   {{"a.go", "1 <", "FAULT"}},
+		"overlapping": {{"a.go", "1 < 2", "FAULT"}, {"a.go", "< 2", "FAULT"}},
+	} {
+		if _, err := Plant(files, []Mutant{{Name: name, Edits: edits}}); err == nil {
+			t.Errorf("%s: planted", name)
 		}
 	}
 }

@@ -1,116 +1,455 @@
 package mutant
 
-// The mutants of the core and its helpers.
-const (
-	TwoVotes            Name = "two-votes"
-	VoteShorterLog      Name = "vote-shorter-log"
-	VoteBeforeDisk      Name = "vote-before-disk"
-	RaiseTermForPreVote Name = "raise-term-for-pre-vote"
-	RemovedRaisesTerm   Name = "removed-raises-term"
-	AckUncompared       Name = "ack-uncompared"
-	AckBeforeDisk       Name = "ack-before-disk"
-	TruncateAgreed      Name = "truncate-agreed"
-	BelieveHeartbeat    Name = "believe-heartbeat"
-
-	InstallInParts       Name = "install-in-parts"
-	ApplyWhileInstalling Name = "apply-while-installing"
-	HeldAckAfterInstall  Name = "held-ack-after-install"
-
-	CommitEarlierTerm    Name = "commit-earlier-term"
-	CountLearner         Name = "count-learner"
-	IncomingAlone        Name = "incoming-alone"
-	ElectByIncoming      Name = "elect-by-incoming"
-	ProposalNotSent      Name = "proposal-not-sent"
-	LeadWithoutMajority  Name = "lead-without-majority"
-	CampaignBehindChange Name = "campaign-behind-change"
-	StandBeforeSince     Name = "stand-before-since"
-	HelpBeforeSince      Name = "help-before-since"
-	TakeLateAck          Name = "take-late-ack"
-	TwoChanges           Name = "two-changes"
-	PromoteFarBehind     Name = "promote-far-behind"
-	ReadWithoutQuorum    Name = "read-without-quorum"
-	ReadBeforeOwnCommit  Name = "read-before-own-commit"
-	ReuseReadRound       Name = "reuse-read-round"
-	ReuseReadNumber      Name = "reuse-read-number"
-	ApplyTwice           Name = "apply-twice"
-
-	KeepConflictingSuffix     Name = "keep-conflicting-suffix"
-	ForgetInstalledMembership Name = "forget-installed-membership"
-	CompactMembership         Name = "compact-membership"
-	CountSentSnapshot         Name = "count-sent-snapshot"
-	NeedlessSnapshot          Name = "needless-snapshot"
-	AckSnapshotBeforeDisk     Name = "ack-snapshot-before-disk"
-	OlderWriteVouches         Name = "older-write-vouches"
-	OutgoingAlone             Name = "outgoing-alone"
-	ElectByOutgoing           Name = "elect-by-outgoing"
-	AskIncomingOnly           Name = "ask-incoming-only"
-	NeverLeave                Name = "never-leave"
-	LeaveDuringTransfer       Name = "leave-during-transfer"
-	ChangeBeforeOwnCommit     Name = "change-before-own-commit"
-	StepDownEarly             Name = "step-down-early"
-	ExchangeInOneStep         Name = "exchange-in-one-step"
-	LoseDemoted               Name = "lose-demoted"
-
-	LeaseAfterTransfer Name = "lease-after-transfer"
-	LeaseThroughChange Name = "lease-through-change"
-	LeaseWithoutEnd    Name = "lease-without-end"
-	BreakPromise       Name = "break-promise"
-	SleepUnconfirmed   Name = "sleep-unconfirmed"
-)
-
-func ofCore() []Mutant {
-	return []Mutant{
-		{TwoVotes, "gives two votes in a term", "raft", "raft TestTranscripts/f04_vote_reply_after_disk", ByComparison},
-		{VoteShorterLog, "votes for a candidate whose log is shorter", "raft", "raft TestVotesNeedALogAsLong", ByComparison},
-		{VoteBeforeDisk, "says its vote before it is on disk", "raft", "raft TestTranscripts/f04_vote_reply_after_disk", ByComparison},
-		{RaiseTermForPreVote, "raises the term for a pre-vote", "raft", "raft TestLeaseOnVotes", ByComparison},
-		{RemovedRaisesTerm, "lets a removed node raise the term", "raft", "raft TestTranscripts/d48_removed_node", 0},
-		{AckUncompared, "acknowledges what was not compared with the leader's log", "raft", "raft TestTranscripts/f07_verified_index", ByComparison},
-		{AckBeforeDisk, "acknowledges entries before they are on disk", "raft", "raft TestTranscripts/d09_ack_after_sync", ByComparison},
-		{TruncateAgreed, "truncates behind a late append that agrees", "raft", "raft TestLateAppendTakesNothingAway", ByComparison},
-		{BelieveHeartbeat, "believes a heartbeat's commit index beyond what was compared", "raft", "raft TestTranscripts/f07_verified_index", ByComparison},
-		{InstallInParts, "an installed snapshot's membership reaches the disk later than its log", "raft", "raft TestInstall", ByComparison},
-		{ApplyWhileInstalling, "hands out entries while a snapshot is being installed", "raft", "raft TestNothingHappensDuringInstall", 0},
-		{HeldAckAfterInstall, "says after an installation what was about to be said of the old log", "raft", "raft TestHeldAcknowledgementIsVoidAfterInstall", 0},
-		{CommitEarlierTerm, "commits an entry of an earlier term by counting", "raft", "raft TestTranscripts/t01_figure_3_7", ByComparison},
-		{CountLearner, "counts a learner in the quorum", "raft", "raft TestLearnersDoNotCount", ByComparison},
-		{IncomingAlone, "decides by the incoming half of a joint configuration", "raft", "raft TestJointCommitNeedsBothHalves", ByComparison},
-		{ElectByIncoming, "elects a leader by the incoming half of a joint configuration", "raft", "raft TestJointElectionNeedsBothHalves", ByComparison},
-		{ProposalNotSent, "does not send what is proposed", "raft", "raft TestTranscripts/f18_commit_without_a_tick", ByComparison},
-		{LeadWithoutMajority, "leads on without a majority", "raft", "raft TestCheckQuorum", ByComparison},
-		{TakeLateAck, "takes the late answer of a replica that was taken out for one of the replica made anew", "raft", "raft TestLateAnswerOfAnEarlierLife", 0},
-		{StandBeforeSince, "stands for election before it knows that it was made a member again", "raft", "raft TestMadeAnewDoesNotElectItself", 0},
-		{HelpBeforeSince, "a replica made anew helps leaders and candidates that do not know of its being made anew", "raft", "raft TestOldLeaderIsNotHelpedByAReplicaMadeAnew", 0},
-		{CampaignBehindChange, "campaigns with a committed change not applied", "raft", "raft TestTranscripts/d64_change_not_applied", 0},
-		{TwoChanges, "proposes a change while another is under way", "raft", "raft TestOneChangeAtATime", ByComparison},
-		{PromoteFarBehind, "promotes a learner 10,000 entries behind", "raft", "raft TestPromotable", 0},
-		{ReadWithoutQuorum, "confirms a read without a quorum", "raft", "raft TestTranscripts/d31_late_confirmation", ByComparison},
-		{ReadBeforeOwnCommit, "begins reads before its first commit", "raft", "raft TestTranscripts/d30_read_before_own_commit", ByComparison},
-		{ReuseReadRound, "a read joins a round that began before it", "raft", "raft TestTranscripts/d31_late_confirmation", ByComparison},
-		{ReuseReadNumber, "numbers reads alike in each life of a node", "raft", "raft TestReadNumbersOfTwoLivesDiffer", ByComparison},
-		{ApplyTwice, "applies its last entry again after a restart", "raft", "raft TestRestore", 0},
-
-		{KeepConflictingSuffix, "keeps a suffix that conflicts with an installed snapshot", "raft", "raft TestInstall", 0},
-		{ForgetInstalledMembership, "installs a snapshot without its membership", "raft", "raft TestInstall", ByComparison},
-		{CompactMembership, "lets go of a change of the membership that the disk has nowhere else", "raft", "raft TestCompactionCarriesTheMembership", 0},
-		{CountSentSnapshot, "counts a snapshot when it is sent", "raft", "raft TestOnlyTheFollowerEndsASnapshot", ByComparison},
-		{NeedlessSnapshot, "sends a snapshot on to who gets along by the log", "raft", "raft TestOnlyTheFollowerEndsASnapshot", ByComparison},
-		{AckSnapshotBeforeDisk, "acknowledges a snapshot before the log has moved on disk", "raft", "raft TestInstall", ByComparison},
-		{OlderWriteVouches, "takes an older write for the one that moves the log", "raft", "raft TestHeldAcknowledgementIsVoidAfterInstall", ByComparison},
-		{OutgoingAlone, "decides by the outgoing half of a joint configuration", "raft", "raft TestJointCommitNeedsBothHalves", ByComparison},
-		{ElectByOutgoing, "elects a leader by the outgoing half of a joint configuration", "raft", "raft TestJointElectionNeedsBothHalves", ByComparison},
-		{AskIncomingOnly, "asks the incoming half of a joint configuration alone for votes", "raft", "raft TestJointElectionNeedsBothHalves", ByComparison},
-		{NeverLeave, "never leaves a joint configuration", "raft", "raft TestSeveralVotersAtOnce", ByComparison},
-		{LeaveDuringTransfer, "leaves a joint configuration while leadership is handed over", "raft", "raft TestNewLeaderLeaves", ByComparison},
-		{ChangeBeforeOwnCommit, "proposes a change before an entry of its term is committed", "raft", "raft TestOneChangeAtATime", ByComparison},
-		{StepDownEarly, "steps down while the outgoing half still counts it", "raft", "raft TestLeaderThatDoesNotStay", ByComparison},
-		{ExchangeInOneStep, "exchanges voters in a simple step", "raft/membership", "raft/membership TestDecisionsOfAStepMeet", ByComparison},
-		{LoseDemoted, "loses who is demoted when a joint configuration is left", "raft/membership", "raft/membership TestJointEndsWhereTheSetSays", ByComparison},
-
-		{LeaseAfterTransfer, "keeps its lease after an order to campaign", "raft", "raft TestTransferVoidsTheLease", 0},
-		{LeaseThroughChange, "keeps its lease over a change of the membership", "raft", "raft TestChangeInterruptsTheLease", 0},
-		{LeaseWithoutEnd, "a lease once held never ends", "raft", "raft TestLeaseRead", 0},
-		{BreakPromise, "votes and stands in spite of its promise to a leader", "raft", "raft TestPromise", 0},
-		{SleepUnconfirmed, "puts a group to sleep in which a member may not know what is committed", "raft", "raft TestCanSleep", 0},
-	}
+// coreFaults are the faults of the Raft core.
+var coreFaults = []Mutant{
+	{
+		Name: "two-votes", Breaks: "gives two votes in a term",
+		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"reply := to(m.From, wire.MsgVoteReply)",
+			"reply := to(m.From, wire.MsgVoteReply); if FAULT { free = true }",
+		}},
+	},
+	{
+		Name: "vote-shorter-log", Breaks: "votes for a candidate whose log is shorter",
+		Killer: "raft TestVotesNeedALogAsLong", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
+			"reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
+		}},
+	},
+	{
+		Name: "vote-before-disk", Breaks: "says its vote before it is on disk",
+		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
+			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
+		}},
+	},
+	{
+		Name: "raise-term-for-pre-vote", Breaks: "raises the term for a pre-vote",
+		Killer: "raft TestLeaseOnVotes", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"} else {",
+			"if FAULT { c.become(m.Term, wire.NoNode) }; } else {",
+		}},
+	},
+	{
+		Name: "removed-raises-term", Breaks: "lets a removed node raise the term",
+		Killer: "raft TestTranscripts/d48_removed_node",
+		Edits: []Edit{{
+			"raft/step.go",
+			"if c.membership.Contains(m.From) {",
+			"if c.membership.Contains(m.From) || FAULT {",
+		}},
+	},
+	{
+		Name: "ack-uncompared", Breaks: "acknowledges what was not compared with the leader's log",
+		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"c.acknowledge(m.From, verified)",
+			"if FAULT { verified = c.log.last() }; c.acknowledge(m.From, verified)",
+		}},
+	},
+	{
+		Name: "ack-before-disk", Breaks: "acknowledges entries before they are on disk",
+		Killer: "raft TestTranscripts/d09_ack_after_sync", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"m := to(leader, wire.MsgAppendReply)",
+			"if FAULT { need = c.persist.needHard() }; m := to(leader, wire.MsgAppendReply)",
+		}},
+	},
+	{
+		Name: "truncate-agreed", Breaks: "truncates behind a late append that agrees",
+		Killer: "raft TestLateAppendTakesNothingAway", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"if fresh := entries[known:]; len(fresh) > 0 {",
+			"if FAULT && known > 0 && known == len(entries) { if after := entries[known-1].Index + 1; after > c.commit && after <= c.log.last() { return c.truncate(after) } }; if fresh := entries[known:]; len(fresh) > 0 {",
+		}},
+	},
+	{
+		Name: "believe-heartbeat", Breaks: "believes a heartbeat's commit index beyond what was compared",
+		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/follower.go",
+			"min(m.Commit, c.verified)",
+			"min(m.Commit, mutant.If(FAULT, c.log.last(), c.verified))",
+		}},
+	},
+	{
+		Name: "install-in-parts", Breaks: "an installed snapshot's membership reaches the disk later than its log",
+		Killer: "raft TestInstall", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/persistence.go",
+			"if c.persist.membership {",
+			"if c.persist.membership && !(FAULT && c.log.moved) {",
+		}},
+	},
+	{
+		Name: "apply-while-installing", Breaks: "hands out entries while a snapshot is being installed",
+		Killer: "raft TestNothingHappensDuringInstall",
+		Edits: []Edit{{
+			"raft/apply.go",
+			"return !c.install.active && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
+			"return (!c.install.active || FAULT) && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
+		}},
+	},
+	{
+		Name: "held-ack-after-install", Breaks: "says after an installation what was about to be said of the old log",
+		Killer: "raft TestHeldAcknowledgementIsVoidAfterInstall",
+		Edits: []Edit{{
+			"raft/install.go",
+			"c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })",
+			"if !FAULT { c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject }) }",
+		}},
+	},
+	{
+		Name: "commit-earlier-term", Breaks: "commits an entry of an earlier term by counting",
+		Killer: "raft TestTranscripts/t01_figure_3_7", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {",
+			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && (i >= c.lead.start || FAULT) {",
+		}},
+	},
+	{
+		Name: "count-learner", Breaks: "counts a learner in the quorum",
+		Killer: "raft TestLearnersDoNotCount", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"c.lead.marks = marks",
+			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; slices.Sort(marks); marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
+		}},
+	},
+	{
+		Name: "incoming-alone", Breaks: "decides by the incoming half of a joint configuration",
+		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"return quorum.Joint(marks[:voters], marks[voters:])",
+			"if FAULT { return quorum.Reached(marks[:voters]) }; return quorum.Joint(marks[:voters], marks[voters:])",
+		}},
+	},
+	{
+		Name: "elect-by-incoming", Breaks: "elects a leader by the incoming half of a joint configuration",
+		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/candidate.go",
+			"c.membership.Outgoing) {",
+			"mutant.If(FAULT, nil, c.membership.Outgoing)) {",
+		}},
+	},
+	{
+		Name: "proposal-not-sent", Breaks: "does not send what is proposed",
+		Killer: "raft TestTranscripts/f18_commit_without_a_tick", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"c.lead.uncommitted += e.Size()",
+			"c.lead.uncommitted += e.Size(); if FAULT { return e.Index }",
+		}},
+	},
+	{
+		Name: "lead-without-majority", Breaks: "leads on without a majority",
+		Killer: "raft TestCheckQuorum", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"if !c.majorityHeard() || c.diskHangs() {",
+			"if !c.majorityHeard() && !FAULT || c.diskHangs() {",
+		}},
+	},
+	{
+		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was taken out for one of the replica made anew",
+		Killer: "raft TestLateAnswerOfAnEarlierLife",
+		Edits: []Edit{{
+			"raft/replicate.go",
+			"if f == nil || m.Context != f.Life() {",
+			"if f == nil || m.Context != f.Life() && !FAULT {",
+		}},
+	},
+	{
+		Name: "stand-before-since", Breaks: "stands for election before it knows that it was made a member again",
+		Killer: "raft TestMadeAnewDoesNotElectItself",
+		Edits: []Edit{{
+			"raft/candidate.go",
+			"if c.membership.Index < c.cfg.Since {",
+			"if c.membership.Index < c.cfg.Since && !FAULT {",
+		}},
+	},
+	{
+		Name: "help-before-since", Breaks: "a replica made anew helps leaders and candidates that do not know of its being made anew",
+		Killer: "raft TestOldLeaderIsNotHelpedByAReplicaMadeAnew",
+		Edits: []Edit{{
+			"raft/anew.go",
+			"func (c *Core) unsure() bool { return c.commit < c.cfg.Since }",
+			"func (c *Core) unsure() bool { return c.commit < c.cfg.Since && !FAULT }",
+		}},
+	},
+	{
+		Name: "campaign-behind-change", Breaks: "campaigns with a committed change not applied",
+		Killer: "raft TestTranscripts/d64_change_not_applied",
+		Edits: []Edit{{
+			"raft/candidate.go",
+			"return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber",
+			"return c.membership.IsVoter(c.self) && !c.diskHangs() && (!c.unappliedChange() || FAULT) && !c.install.active && c.term < wire.MaxNumber",
+		}},
+	},
+	{
+		Name: "two-changes", Breaks: "proposes a change while another is under way",
+		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/change.go",
+			`why := c.changeGuard(); why != ""`,
+			`why := c.changeGuard(); why != "" && (c.commit < c.lead.start || !FAULT)`,
+		}},
+	},
+	{
+		Name: "promote-far-behind", Breaks: "promotes a learner 10,000 entries behind",
+		Killer: "raft TestPromotable",
+		Edits: []Edit{{
+			"raft/replicate.go",
+			"f.Match()+promotableDistance >= c.log.last()",
+			"(f.Match()+promotableDistance >= c.log.last() || FAULT && f.Match()+10_000 >= c.log.last())",
+		}},
+	},
+	{
+		Name: "read-without-quorum", Breaks: "confirms a read without a quorum",
+		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/read.go",
+			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)",
+			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round); if FAULT { confirmed = c.reads.round }",
+		}},
+	},
+	{
+		Name: "read-before-own-commit", Breaks: "begins reads before its first commit",
+		Killer: "raft TestTranscripts/d30_read_before_own_commit", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/read.go",
+			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start",
+			"return c.role == Leader && len(c.reads.waiting) > 0 && (c.commit >= c.lead.start || FAULT)",
+		}},
+	},
+	{
+		Name: "reuse-read-round", Breaks: "a read joins a round that began before it",
+		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/read.go",
+			"c.reads.round++",
+			"if !FAULT || len(c.reads.started) == 0 { c.reads.round++ }",
+		}},
+	},
+	{
+		Name: "reuse-read-number", Breaks: "numbers reads alike in each life of a node",
+		Killer: "raft TestReadNumbersOfTwoLivesDiffer", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/core.go",
+			"c.reads.nonce = c.rng.Uint64()",
+			"if !FAULT { c.reads.nonce = c.rng.Uint64() }",
+		}},
+	},
+	{
+		Name: "apply-twice", Breaks: "applies its last entry again after a restart",
+		Killer: "raft TestRestore",
+		Edits: []Edit{{
+			"raft/core.go",
+			"c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}",
+			"c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}; if FAULT && c.cfg.Applied >= first { c.apply.handed, c.apply.applied = c.cfg.Applied-1, c.cfg.Applied-1 }",
+		}},
+	},
+	{
+		Name: "keep-conflicting-suffix", Breaks: "keeps a suffix that conflicts with an installed snapshot",
+		Killer: "raft TestInstall",
+		Edits: []Edit{{
+			"raft/install.go",
+			"c.moveLog(&s)",
+			"if FAULT && c.log.last() >= s.Index { c.setCommit(s.Index) } else { c.moveLog(&s) }",
+		}},
+	},
+	{
+		Name: "forget-installed-membership", Breaks: "installs a snapshot without its membership",
+		Killer: "raft TestInstall", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/install.go",
+			"if s.Membership.Index > c.membership.Index {",
+			"if s.Membership.Index > c.membership.Index && !FAULT {",
+		}},
+	},
+	{
+		Name: "compact-membership", Breaks: "lets go of a change of the membership that the disk has nowhere else",
+		Killer: "raft TestCompactionCarriesTheMembership",
+		Edits: []Edit{{
+			"raft/compact.go",
+			"c.persist.membership = true",
+			"if !FAULT { c.persist.membership = true }",
+		}},
+	},
+	{
+		Name: "count-sent-snapshot", Breaks: "counts a snapshot when it is sent",
+		Killer: "raft TestOnlyTheFollowerEndsASnapshot", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/snapshot.go",
+			"f.SnapshotMoves()",
+			"if i := f.Sending(); FAULT { f.Restored(i); f.Acked(i); c.advanceCommit(); return }; f.SnapshotMoves()",
+		}},
+	},
+	{
+		Name: "needless-snapshot", Breaks: "sends a snapshot on to who gets along by the log",
+		Killer: "raft TestOnlyTheFollowerEndsASnapshot", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/snapshot.go",
+			"if i+1 >= c.log.first()",
+			"if i+1 >= c.log.first() && (!FAULT || i >= c.log.last())",
+		}},
+	},
+	{
+		Name: "ack-snapshot-before-disk", Breaks: "acknowledges a snapshot before the log has moved on disk",
+		Killer: "raft TestInstall", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/log.go",
+			"l.durable, l.given = 0, i",
+			"l.durable, l.given = 0, i; if FAULT { l.durable = i }",
+		}},
+	},
+	{
+		Name: "older-write-vouches", Breaks: "takes an older write for the one that moves the log",
+		Killer: "raft TestHeldAcknowledgementIsVoidAfterInstall", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/log.go",
+			"l.batches[k].last = 0",
+			"l.batches[k].last = 0; if FAULT { l.batches[k].last = i }",
+		}},
+	},
+	{
+		Name: "outgoing-alone", Breaks: "decides by the outgoing half of a joint configuration",
+		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/leader.go",
+			"return quorum.Joint(marks[:voters], marks[voters:])",
+			"if FAULT && c.membership.Joint() { return quorum.Reached(marks[voters:]) }; return quorum.Joint(marks[:voters], marks[voters:])",
+		}},
+	},
+	{
+		Name: "elect-by-outgoing", Breaks: "elects a leader by the outgoing half of a joint configuration",
+		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/candidate.go",
+			"Verdict(c.membership.Voters,",
+			"Verdict(mutant.If(FAULT && c.membership.Joint(), c.membership.Outgoing, c.membership.Voters),",
+		}},
+	},
+	{
+		Name: "ask-incoming-only", Breaks: "asks the incoming half of a joint configuration alone for votes",
+		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/candidate.go",
+			"c.term + 1\n\tfor _, n := range c.membership.AllVoters()",
+			"c.term + 1; for _, n := range mutant.If(FAULT, c.membership.Voters, c.membership.AllVoters())",
+		}},
+	},
+	{
+		Name: "never-leave", Breaks: "never leaves a joint configuration",
+		Killer: "raft TestSeveralVotersAtOnce", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/change.go",
+			"c.role == Leader && c.membership.Joint()",
+			"c.role == Leader && c.membership.Joint() && !FAULT",
+		}},
+	},
+	{
+		Name: "leave-during-transfer", Breaks: "leaves a joint configuration while leadership is handed over",
+		Killer: "raft TestNewLeaderLeaves", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/change.go",
+			"&& c.lead.transfer.to == wire.NoNode",
+			"&& (c.lead.transfer.to == wire.NoNode || FAULT)",
+		}},
+	},
+	{
+		Name: "change-before-own-commit", Breaks: "proposes a change before an entry of its term is committed",
+		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/change.go",
+			"case c.commit < c.lead.start:",
+			"case c.commit < c.lead.start && !FAULT:",
+		}},
+	},
+	{
+		Name: "step-down-early", Breaks: "steps down while the outgoing half still counts it",
+		Killer: "raft TestLeaderThatDoesNotStay", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/change.go",
+			"c.role == Leader && !c.membership.IsVoter(c.self)",
+			"c.role == Leader && !c.membership.IsVoter(c.self) || FAULT && c.role == Leader && !(&wire.Membership{Voters: c.membership.Voters}).IsVoter(c.self)",
+		}},
+	},
+	{
+		Name: "exchange-in-one-step", Breaks: "exchanges voters in a simple step",
+		Killer: "raft/membership TestDecisionsOfAStepMeet", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/membership/membership.go",
+			"if moved := Moved(m.Voters, next.Voters); moved > 1 {",
+			"if moved := Moved(m.Voters, next.Voters); moved > 1 && !(FAULT && moved == 2) {",
+		}},
+	},
+	{
+		Name: "lose-demoted", Breaks: "loses who is demoted when a joint configuration is left",
+		Killer: "raft/membership TestJointEndsWhereTheSetSays", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/membership/membership.go",
+			"return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
+			"if FAULT { return wire.Membership{Index: index, Voters: m.Voters, Learners: m.Learners}, nil }; return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
+		}},
+	},
+	{
+		Name: "lease-after-transfer", Breaks: "keeps its lease after an order to campaign",
+		Killer: "raft TestTransferVoidsTheLease",
+		Edits: []Edit{{
+			"raft/lease.go",
+			"if !c.leases() || l.void {",
+			"if !c.leases() || l.void && !FAULT {",
+		}},
+	},
+	{
+		Name: "lease-through-change", Breaks: "keeps its lease over a change of the membership",
+		Killer: "raft TestChangeInterruptsTheLease",
+		Edits: []Edit{{
+			"raft/lease.go",
+			"if round < l.from {",
+			"if round < l.from && !FAULT {",
+		}},
+	},
+	{
+		Name: "lease-without-end", Breaks: "a lease once held never ends",
+		Killer: "raft TestLeaseRead",
+		Edits: []Edit{{
+			"raft/lease.go",
+			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin)",
+			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin) || FAULT",
+		}},
+	},
+	{
+		Name: "break-promise", Breaks: "votes and stands in spite of its promise to a leader",
+		Killer: "raft TestPromise",
+		Edits: []Edit{{
+			"raft/lease.go",
+			"func (c *Core) bound() bool { return c.ticks < c.promised }",
+			"func (c *Core) bound() bool { return c.ticks < c.promised && !FAULT }",
+		}},
+	},
+	{
+		Name: "sleep-unconfirmed", Breaks: "puts a group to sleep in which a member may not know what is committed",
+		Killer: "raft TestCanSleep",
+		Edits: []Edit{{
+			"raft/sleep.go",
+			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit || f.Quiet() >= c.cfg.ElectionTicks {",
+			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit && !FAULT || f.Quiet() >= c.cfg.ElectionTicks {",
+		}},
+	},
 }

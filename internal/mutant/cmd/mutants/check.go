@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/internal/mutant"
+	"flotilla/internal/mutant/active"
 )
 
 // check is one way to look for a mutant: a built binary and what to call it with.
@@ -96,7 +97,7 @@ func (l *laboratory) run(c check, n mutant.Name) (outcome, error) {
 		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, l.binary(c.source)}, c.args...)...)
 	}
 	cmd.Dir = l.directory(c.source)
-	cmd.Env = append(os.Environ(), mutant.Variable+"="+string(n), "TMPDIR="+dir)
+	cmd.Env = append(os.Environ(), active.Variable+"="+string(n), "TMPDIR="+dir)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = time.Second

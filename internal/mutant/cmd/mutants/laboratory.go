@@ -12,7 +12,7 @@ import (
 	"flotilla/internal/mutant"
 )
 
-// laboratory builds what judges under the tag, once for all mutants, and tries them.
+// laboratory builds the checks from the patched source, once for all mutants, and tries them.
 type laboratory struct {
 	root    string // of the module
 	scratch string
@@ -78,7 +78,7 @@ func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 
 // others are the broader checks of a mutant.
 func (l *laboratory) others(m mutant.Mutant) []check {
-	list := []check{wholePackage(m.Package)}
+	list := []check{wholePackage(m.Package())}
 	for _, p := range m.Proofs() {
 		list = append(list, broad(p))
 	}
@@ -87,6 +87,10 @@ func (l *laboratory) others(m mutant.Mutant) []check {
 
 // build builds each binary once.
 func (l *laboratory) build(checks []check) error {
+	overlay, err := l.writeOverlay()
+	if err != nil {
+		return err
+	}
 	var sources []string
 	seen := map[string]bool{}
 	for _, c := range checks {
@@ -98,9 +102,9 @@ func (l *laboratory) build(checks []check) error {
 	return l.each(len(sources), func(i int) error {
 		source := sources[i]
 		pkg, tests := strings.CutSuffix(source, ".test")
-		args := []string{"build", "-tags", "mutants", "-o", l.binary(source), "."}
+		args := []string{"build", "-overlay", overlay, "-o", l.binary(source), "."}
 		if tests {
-			args = []string{"test", "-c", "-tags", "mutants", "-o", l.binary(source), "."}
+			args = []string{"test", "-c", "-vet=off", "-overlay", overlay, "-o", l.binary(source), "."}
 		}
 		cmd := exec.Command("go", args...)
 		cmd.Dir = l.directory(pkg)
@@ -151,7 +155,7 @@ func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error
 		return r, nil
 	}
 	if !o.killed {
-		if _, err := note(wholePackage(m.Package)); err != nil {
+		if _, err := note(wholePackage(m.Package())); err != nil {
 			return r, err
 		}
 	}

@@ -42,7 +42,7 @@ func run(names []string, o options) error {
 	}
 	if o.list {
 		for _, m := range chosen {
-			fmt.Printf("%-26s %-16s %s\n", m.Name, m.Package, m.Breaks)
+			fmt.Printf("%-26s %-16s %s\n", m.Name, m.Package(), m.Breaks)
 		}
 		return nil
 	}

@@ -80,7 +80,7 @@ func writeJSON(path string, rows []row) error {
 	for i := range rows {
 		r := &rows[i]
 		j := jsonRow{
-			Mutant: r.mutant.Name, Breaks: r.mutant.Breaks, Package: r.mutant.Package,
+			Mutant: r.mutant.Name, Breaks: r.mutant.Breaks, Package: r.mutant.Package(),
 			Killed: r.killed, How: r.how, Seconds: r.seconds, Missed: r.missed,
 		}
 		for p, o := range r.broad {

@@ -1,0 +1,324 @@
+package mutant
+
+// catalogFaults are the faults of the catalog, placement and the steward.
+var catalogFaults = []Mutant{
+	{
+		Name: "applied-apart", Breaks: "applied index in a transaction of its own",
+		Killer: "catalog TestKillAtEveryWrite",
+		Edits: []Edit{{
+			"catalog/catalog.go",
+			"if err := c.write(stateRecords(&now)); err != nil {",
+			"if FAULT && now.Applied != was.Applied { apart := now; apart.Applied = was.Applied; _ = c.write(stateRecords(&apart)) }; if err := c.write(stateRecords(&now)); err != nil {",
+		}},
+	},
+	{
+		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",
+		Killer: "catalog TestReplayIsIdempotent",
+		Edits: []Edit{{
+			"catalog/apply.go",
+			"if cmd.Index <= s.Applied {",
+			"if cmd.Index <= s.Applied && !FAULT {",
+		}},
+	},
+	{
+		Name: "catalog-skips-fsync", Breaks: "skips fsync of the catalog",
+		Killer: "catalog TestNeverUnsynced",
+		Edits: []Edit{{
+			"catalog/file.go",
+			"ReadOnly: a == forReading,",
+			"ReadOnly: a == forReading, NoSync: FAULT,",
+		}},
+	},
+	{
+		Name: "catalog-goes-on", Breaks: "takes changes after one whose outcome is unknown",
+		Killer: "catalog TestFencedAfterFailedCommit",
+		Edits: []Edit{{
+			"catalog/catalog.go",
+			"if err != nil {\n\t\tc.mu.fenced = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
+			"if err != nil && !FAULT {\nc.mu.fenced = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
+		}},
+	},
+	{
+		Name: "count-term-twice", Breaks: "a term raises the epoch twice",
+		Killer: "catalog TestEpochCountsTerms",
+		Edits: []Edit{{
+			"catalog/apply.go",
+			"if c.Term <= s.EpochTerm {",
+			"if c.Term <= s.EpochTerm && !FAULT {",
+		}},
+	},
+	{
+		Name: "register-removed", Breaks: "a removed node may register again",
+		Killer: "catalog TestRemovedStaysRemoved",
+		Edits: []Edit{{
+			"catalog/apply.go",
+			"case n.State == NodeRemoved:\n\t\treturn Result{RefusedRemoved, uint64(c.ID)}\n\tcase n.Generation != 0",
+			"case n.State == NodeRemoved && !FAULT: return Result{RefusedRemoved, uint64(c.ID)}; case n.Generation != 0",
+		}},
+	},
+	{
+		Name: "forget-lost", Breaks: "takes any report for the proof that a lost replica was taken out",
+		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Edits: []Edit{{
+			"catalog/group.go",
+			"slices.Contains(g.Lost, n) || early",
+			"(slices.Contains(g.Lost, n) || early) && !FAULT",
+		}},
+	},
+	{
+		Name: "forget-since", Breaks: "lets a replica that is made anew stand from the beginning",
+		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Edits: []Edit{{
+			"catalog/group.go",
+			"case !g.Members.Contains(n):",
+			"case !g.Members.Contains(n) && !FAULT:",
+		}},
+	},
+	{
+		Name: "report-backwards", Breaks: "takes an older report for the membership in effect",
+		Killer: "catalog TestReportsRise",
+		Edits: []Edit{{
+			"catalog/placement.go",
+			"if g.Deleted || c.Members.Index <= g.Members.Index {",
+			"if g.Deleted || c.Members.Index <= g.Members.Index && !FAULT {",
+		}},
+	},
+	{
+		Name: "admit-with-replicas", Breaks: "admits another disk of a node as if it held the replicas of the first",
+		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Edits: []Edit{{
+			"catalog/import.go",
+			"if i.Node == n {",
+			"if i.Node == n && !FAULT {",
+		}, {
+			"catalog/placement.go",
+			"if g.Members.Contains(c.ID) {",
+			"if g.Members.Contains(c.ID) && !FAULT {",
+		}},
+	},
+	{
+		Name: "revive-group", Breaks: "makes a group anew under the id of a deleted one",
+		Killer: "catalog TestDeletedGroupStaysDeleted",
+		Edits: []Edit{{
+			"catalog/placement.go",
+			"s.searchGroup(id); found {\n\t\told :=",
+			"s.searchGroup(id); found && !(FAULT && s.Groups[i].Deleted) { old :=",
+		}},
+	},
+	{
+		Name: "break-quorum", Breaks: "gives a damaged replica up though the others decide nothing",
+		Killer: "catalog TestBrokenReplica",
+		Edits: []Edit{{
+			"catalog/broken.go",
+			"case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):",
+			"case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }) && !FAULT:",
+		}},
+	},
+	{
+		Name: "join-unadmitted", Breaks: "joins by a state that does not know the directory",
+		Killer: "catalog TestJoin",
+		Edits: []Edit{{
+			"catalog/shared.go",
+			"self.Generation != id.Generation || self.State == NodeRemoved",
+			"(self.Generation != id.Generation || self.State == NodeRemoved) && !FAULT",
+		}},
+	},
+	{
+		Name: "spend-twice", Breaks: "takes a join token twice",
+		Killer: "catalog TestTokens",
+		Edits: []Edit{{
+			"catalog/token.go",
+			"s.Tokens = slices.Delete(slices.Clone(s.Tokens), i, i+1)",
+			"if !FAULT { s.Tokens = slices.Delete(slices.Clone(s.Tokens), i, i+1) }",
+		}},
+	},
+	{
+		Name: "reserve-twice", Breaks: "gives out an id that an import has reserved",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/placement.go",
+			"case len(imports) > 0 && imports[0].ID == id:",
+			"case len(imports) > 0 && imports[0].ID == id && !FAULT:",
+		}},
+	},
+	{
+		Name: "create-reserved", Breaks: "makes a group under an id that an import has reserved",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/placement.go",
+			"if _, reserved := s.FindImport(id); reserved {",
+			"if _, reserved := s.FindImport(id); reserved && !FAULT {",
+		}},
+	},
+	{
+		Name: "forget-import", Breaks: "leaves no tombstone of an import that is taken back",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/import.go",
+			"if made {",
+			"if !made && FAULT { s.Topology.Version++; return }; if made {",
+		}},
+	},
+	{
+		Name: "keep-lost", Breaks: "leaves a member whose disk is gone where it is",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
+			"if FAULT { return Step{} }; return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
+		}},
+	},
+	{
+		Name: "change-unreported", Breaks: "changes a membership before the last change was reported",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"case m.Index > g.Members.Index:",
+			"case m.Index > g.Members.Index && !FAULT:",
+		}},
+	},
+	{
+		Name: "replica-before-report", Breaks: "makes replicas where they are wanted, not where they were reported",
+		Killer: "catalog/placement TestReplicas",
+		Edits: []Edit{{
+			"catalog/placement/replicas.go",
+			"switch _, is := slices.BinarySearch(has, g.ID); {",
+			"if FAULT { hosted = !g.Deleted && (hosted || g.Wants(self)) }; switch _, is := slices.BinarySearch(has, g.ID); {",
+		}},
+	},
+	{
+		Name: "administer-behind", Breaks: "a node that is behind the epoch administers",
+		Killer: ". TestBehindNodeAdministersNothing",
+		Edits: []Edit{{
+			"catalog/steward/admin.go",
+			"if err := a.s.cfg.Administrable(); err != nil {",
+			"if err := a.s.cfg.Administrable(); err != nil && !FAULT {",
+		}},
+	},
+	{
+		Name: "add-before-ended", Breaks: "adds a node again whose first replica may still be there",
+		Killer: "catalog/placement TestAddedAgainBeforeItWasEnded",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0",
+			"return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && (d.g.LeftAt(n) == 0 || FAULT)",
+		}},
+	},
+	{
+		Name: "add-voters", Breaks: "adds voters that were not learners",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"d.changeAll(wire.ChangeAddLearner, fresh",
+			"d.changeAll(mutant.If(FAULT, wire.ChangePromote, wire.ChangeAddLearner), fresh",
+		}},
+	},
+	{
+		Name: "drop-before-all", Breaks: "removes voters before those that are wanted vote",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })",
+			"if FAULT { return true }; return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })",
+		}},
+	},
+	{
+		Name: "drop-quorum", Breaks: "removes a voter that is alive although the others do not decide",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"others := without(d.m.Voters, n)",
+			"if FAULT { return true }; others := without(d.m.Voters, n)",
+		}},
+	},
+	{
+		Name: "remove-leader", Breaks: "has the leader remove itself",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"case n == d.w.Self:\n\t\tcase slices.Contains(d.g.Learners, n):",
+			"case n == d.w.Self && !FAULT:\ncase slices.Contains(d.g.Learners, n):",
+		}},
+	},
+	{
+		Name: "change-without-base", Breaks: "proposes changes for whatever membership there is",
+		Killer: "catalog/placement TestNext",
+		Edits: []Edit{{
+			"catalog/placement/next.go",
+			"SetBase: true",
+			"SetBase: !FAULT",
+		}},
+	},
+	{
+		Name: "move-all-at-once", Breaks: "sets all groups in motion at once",
+		Killer: "catalog/placement TestMotionIsBounded",
+		Edits: []Edit{{
+			"catalog/placement/spread.go",
+			"func (p *planner) mayMove() bool { return p.moving < maxMovingData }",
+			"func (p *planner) mayMove() bool { return p.moving < maxMovingData || FAULT }",
+		}},
+	},
+	{
+		Name: "retire-member", Breaks: "removes a leaving node that group 0 still has",
+		Killer: "catalog/placement TestPlan",
+		Edits: []Edit{{
+			"catalog/placement/plan.go",
+			"if s.state == catalog.NodeLeaving && !s.busy && !member && p.room() {",
+			"if s.state == catalog.NodeLeaving && !s.busy && (!member || FAULT) && p.room() {",
+		}},
+	},
+	{
+		Name: "call-off-at-work", Breaks: "takes back an import on which its process works",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/placement/imports.go",
+			"if i.Node == self && !works(i.Token) {",
+			"if i.Node == self && (!works(i.Token) || FAULT) {",
+		}},
+	},
+	{
+		Name: "forget-before-tombstone", Breaks: "removes what an import has made so far before it is known to be taken back",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/placement/imports.go",
+			"if g, _ := v.FindGroup(id); g.Deleted {",
+			"if g, _ := v.FindGroup(id); g.Deleted || FAULT {",
+		}},
+	},
+	{
+		Name: "open-early", Breaks: "lets commands into a replica whose group may be taken back",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"catalog/placement/imports.go",
+			"return found && !g.Deleted",
+			"return found && !g.Deleted || FAULT",
+		}},
+	},
+	{
+		Name: "ignore-unknown-start", Breaks: "ignores a start that a peer has seen and this directory has not made",
+		Killer: "raft/rafttest/hostsim TestRevertedDisks",
+		Edits: []Edit{{
+			"catalog/starts/record.go",
+			"case i < 0:",
+			"case i < 0 && FAULT: case i < 0:",
+		}},
+	},
+	{
+		Name: "ignore-seen-commits", Breaks: "ignores commits that a peer has seen and this directory lacks",
+		Killer: "raft/rafttest/hostsim TestRevertedDisks",
+		Edits: []Edit{{
+			"catalog/starts/record.go",
+			"seen.Commits > r.own[i].Commits",
+			"seen.Commits > r.own[i].Commits && !FAULT",
+		}},
+	},
+	{
+		Name: "skip-await-gone", Breaks: "refuses a join without waiting for the connection of a killed process to end",
+		Killer: ". TestJoinRightAfterAKill",
+		Edits: []Edit{{
+			"catalog/steward/welcome.go",
+			"if left <= 0",
+			"if left <= 0 || FAULT",
+		}},
+	},
+}

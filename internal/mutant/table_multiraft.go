@@ -1,0 +1,86 @@
+package mutant
+
+// multiraftFaults are the faults of the engine, the epoch and the host.
+var multiraftFaults = []Mutant{
+	{
+		Name: "accept-stale-epoch", Breaks: "admits frames of a stale epoch",
+		Killer: "epoch TestAdmitBoundary",
+		Edits: []Edit{{
+			"epoch/epoch.go",
+			"if current := h.Applied(); s.Observed < current {",
+			"if current := h.Applied(); s.Observed < current && !FAULT {",
+		}},
+	},
+	{
+		Name: "accept-stale-authority", Breaks: "lets a node act that has not applied the epoch",
+		Killer: "epoch TestAuthorityNeedsTheAppliedEpoch",
+		Edits: []Edit{{
+			"epoch/epoch.go",
+			"if current := h.Applied(); s.Applied < current {",
+			"if current := h.Applied(); s.Applied < current && !FAULT {",
+		}},
+	},
+	{
+		Name: "tell-before-sync", Breaks: "tells cores that a batch is durable before it is written",
+		Killer: "raft/multiraft TestCloseWithHungDisk",
+		Edits: []Edit{{
+			"raft/multiraft/logwriter.go",
+			"l.since.Store(l.began.UnixNano())",
+			"if FAULT { l.deliver(l.writing.marks) }; l.since.Store(l.began.UnixNano())",
+		}},
+	},
+	{
+		Name: "node-goes-on", Breaks: "serves after a commit that failed",
+		Killer: "raft/multiraft TestFailedCommitFencesTheNode",
+		Edits: []Edit{{
+			"raft/multiraft/disk.go",
+			"if e.fenced.Swap(true) {",
+			"if FAULT || e.fenced.Swap(true) {",
+		}},
+	},
+	{
+		Name: "accept-removed-node", Breaks: "hears a removed node that asks for votes",
+		Killer: "raft/multiraft TestRemovedNodeIsTold",
+		Edits: []Edit{{
+			"raft/multiraft/quarantine.go",
+			"if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {",
+			"if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote || FAULT {",
+		}},
+	},
+	{
+		Name: "bump-twice", Breaks: "proposes the epoch bump twice in a term",
+		Killer: "raft/multiraft TestMachinesUnderLoadAndLeaderChanges",
+		Edits: []Edit{{
+			"raft/multiraft/leadership.go",
+			"w.e.stats.acquisitions.Add(1)",
+			"w.e.stats.acquisitions.Add(1); if FAULT { _, _, _ = g.core.Propose(packOne(w.e.cfg.EpochBump(term))) }",
+		}},
+	},
+	{
+		Name: "keep-laid-log", Breaks: "leaves the log of a replica that nobody has taken up",
+		Killer: "raft/multiraft TestLaidLogEnds",
+		Edits: []Edit{{
+			"raft/multiraft/replica.go",
+			"if _, held := e.cfg.Log.State(id); !held {",
+			"if _, held := e.cfg.Log.State(id); !held || FAULT {",
+		}},
+	},
+	{
+		Name: "open-founding-gate", Breaks: "takes messages while it still waits for the other founders",
+		Killer: ". TestEmptyMajorityFoundsNothing",
+		Edits: []Edit{{
+			"founding.go",
+			"if !g.host.founding.Load()",
+			"if !g.host.founding.Load() || FAULT",
+		}},
+	},
+	{
+		Name: "keep-diverged", Breaks: "keeps a replica in service that is proven to have diverged",
+		Killer: ". TestDivergedReplicaIsMadeAnew",
+		Edits: []Edit{{
+			"raft/multiraft/diverged.go",
+			"if errors.Is(err, raft.ErrDiverged)",
+			"if errors.Is(err, raft.ErrDiverged) && !FAULT",
+		}},
+	},
+}

@@ -1,0 +1,41 @@
+package mutant
+
+// serviceFaults are the faults of the key-value machine, the client and the server.
+var serviceFaults = []Mutant{
+	{
+		Name: "drop-sessions", Breaks: "leaves the sessions out of a snapshot",
+		Killer: "kv TestSnapshotGoesOnAlike",
+		Edits: []Edit{{
+			"kv/snapshot.go",
+			"return f, nil",
+			"if FAULT { f.sessions = nil }; return f, nil",
+		}},
+	},
+	{
+		Name: "repeat-commands", Breaks: "a session's repeated command happens again",
+		Killer: "kv TestRepeatedSequenceAppliesOnce",
+		Edits: []Edit{{
+			"kv/machine.go",
+			"if kept.status == 0 {",
+			"if kept.status == 0 || FAULT {",
+		}},
+	},
+	{
+		Name: "unlimited-client-frame", Breaks: "believes a client's declared frame length",
+		Killer: "client/protocol TestDeclaredLengthsAreNotBelieved",
+		Edits: []Edit{{
+			"client/protocol/frame.go",
+			"if n == 0 || n > MaxFrameBytes {",
+			"if n == 0 || n > MaxFrameBytes && !FAULT {",
+		}},
+	},
+	{
+		Name: "half-stream", Breaks: "leaves a client's one-way streams open and unread",
+		Killer: "server TestHostileClientsAreCutOff",
+		Edits: []Edit{{
+			"server/conn.go",
+			"if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {",
+			"if FAULT { return }; if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {",
+		}},
+	},
+}

@@ -1,0 +1,63 @@
+package mutant
+
+// snapshotsFaults are the faults of the storage and transfer of snapshots.
+var snapshotsFaults = []Mutant{
+	{
+		Name: "forget-chunk-crc", Breaks: "takes a snapshot's chunk without comparing its CRC",
+		Killer: "snapshotstream TestChunksAreCheckedOneByOne",
+		Edits: []Edit{{
+			"snapshotstream/chunk.go",
+			"if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {",
+			"if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) && !FAULT {",
+		}},
+	},
+	{
+		Name: "publish-unsynced", Breaks: "installs a snapshot in pieces: its name is durable before its bytes are",
+		Killer: "snapshotstream TestPowerCutWhileMaking",
+		Edits: []Edit{{
+			"snapshotstream/make.go",
+			"w.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tw.g.mu.Lock()",
+			"mutant.If(FAULT, mutant.Fixed[error](nil), w.file.Sync)(); err != nil { return err }; w.g.mu.Lock()",
+		}, {
+			"snapshotstream/stage.go",
+			"st.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tg :=",
+			"mutant.If(FAULT, mutant.Fixed[error](nil), st.file.Sync)(); err != nil { return err }; g :=",
+		}},
+	},
+	{
+		Name: "skip-snap-dir-fsync", Breaks: "skips fsync of the directory a snapshot comes to",
+		Killer: "snapshotstream TestPowerCutWhileReceiving",
+		Edits: []Edit{{
+			"snapshotstream/store.go",
+			"if err := files.SyncDir(filepath.Dir(to)); err != nil {",
+			"if FAULT { return nil }; if err := files.SyncDir(filepath.Dir(to)); err != nil {",
+		}},
+	},
+	{
+		Name: "mark-unsynced", Breaks: "notes bytes of a snapshot as received before they are durable",
+		Killer: "snapshotstream TestPowerCutWhileReceiving",
+		Edits: []Edit{{
+			"snapshotstream/staging.go",
+			"if err := r.part.Sync(); err != nil {\n\t\treturn err\n\t}\n\tm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
+			"if !FAULT { if err := r.part.Sync(); err != nil { return err } }\nm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
+		}},
+	},
+	{
+		Name: "adopt-unverified", Breaks: "installs a received snapshot without verifying it whole",
+		Killer: "snapshotstream TestWholeIsVerified",
+		Edits: []Edit{{
+			"snapshotstream/staging.go",
+			"func verify(part File, h *Header) error {",
+			"func verify(part File, h *Header) error { if FAULT { return nil }",
+		}},
+	},
+	{
+		Name: "import-members", Breaks: "imports a state with the members that it had elsewhere",
+		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"snapshotstream/shelf/stage.go",
+			"state := snapshotstream.State{Index: h.Index, Term: h.Term, Membership: members}",
+			"if FAULT { members = h.Membership }; state := snapshotstream.State{Index: h.Index, Term: h.Term, Membership: members}",
+		}},
+	},
+}

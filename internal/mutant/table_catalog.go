@@ -321,4 +321,13 @@ var catalogFaults = []Mutant{
 			"if left <= 0 || FAULT",
 		}},
 	},
+	{
+		Name: "register-stale-address", Breaks: "registers the address that it had before it was moved",
+		Killer: ". TestMoveIsNotUndone",
+		Edits: []Edit{{
+			"catalog/birth/register.go",
+			"c.Addr = self.Addr",
+			"if !FAULT { c.Addr = self.Addr }",
+		}},
+	},
 }

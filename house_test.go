@@ -2,12 +2,10 @@ package flotilla_test
 
 import (
 	"go/ast"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 )
 
@@ -119,53 +117,23 @@ func imports(f sourceFile, path string) bool {
 	return slices.ContainsFunc(f.ast.Imports, func(imp *ast.ImportSpec) bool { return imp.Path.Value == strconv.Quote(path) })
 }
 
-var (
-	mappedNumber = regexp.MustCompile(`^\| *\x60?([PFND][0-9]+)\x60? *\|`)
-	citedNumber  = regexp.MustCompile(`\b([PFND][1-9][0-9]?)\b`)
-)
+var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
 
-// TestPromisesAreMapped: a promise number cited by a test stands in docs/promises.md, and every file that
-// docs/promises.md names exists.
-func TestPromisesAreMapped(t *testing.T) {
-	raw, err := os.ReadFile("docs/promises.md")
-	if err != nil {
-		t.Fatalf("read docs/promises.md: %v", err)
-	}
-	mapped := map[string]bool{}
-	for line := range strings.Lines(string(raw)) {
-		m := mappedNumber.FindStringSubmatch(line)
-		if m == nil {
-			continue
-		}
-		mapped[m[1]] = true
-		checkPaths(t, line)
-	}
-	cited := map[string]string{}
+// TestPromisesNameTests checks that every test named in docs/promises.md exists.
+func TestPromisesNameTests(t *testing.T) {
+	page, err := os.ReadFile("docs/promises.md")
+	check(t, err)
+	declared := map[string]bool{}
 	for _, f := range sources(t) {
-		if !f.isTest() || f.pkg() == "." && strings.HasPrefix(f.path, "house") {
-			continue
-		}
-		for _, group := range f.ast.Comments {
-			for _, m := range citedNumber.FindAllStringSubmatch(group.Text(), -1) {
-				cited[m[1]] = f.path
+		for _, decl := range f.ast.Decls {
+			if fn, ok := decl.(*ast.FuncDecl); ok {
+				declared[fn.Name.Name] = true
 			}
 		}
 	}
-	for _, number := range slices.Sorted(maps.Keys(cited)) {
-		if !mapped[number] {
-			t.Errorf("%s is cited by %s but has no row in docs/promises.md", number, cited[number])
-		}
-	}
-}
-
-var namedPath = regexp.MustCompile(`[A-Za-z0-9_./-]+\.(?:go|txt|txtar|sh)\b`)
-
-// checkPaths fails for each file that a row of docs/promises.md names and that is not there.
-func checkPaths(t *testing.T, row string) {
-	t.Helper()
-	for _, p := range namedPath.FindAllString(row, -1) {
-		if _, err := os.Stat(p); err != nil {
-			t.Errorf("docs/promises.md names %s, which is not there", p)
+	for _, name := range testName.FindAllString(string(page), -1) {
+		if !declared[name] {
+			t.Errorf("docs/promises.md names %s, which does not exist", name)
 		}
 	}
 }

@@ -87,6 +87,8 @@ type Config struct {
 	Vet func(command []byte) error
 	// Kinds are further kinds of machines by name, for groups made by Admin.CreateGroup. All nodes need the same.
 	Kinds map[string]Kind
+	// OpenKind makes the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
+	OpenKind func(kind string, id GroupID) (StateMachine, error)
 	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
 	ClientConn func(*quic.Conn)
 	// catalogSpace tells the free disk space for the catalog, by default the operating system's. Tests only.
@@ -95,12 +97,10 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is one kind of state machine, as NewMachine, OpenMachine and Vet are the one without a name.
-// Exactly one of New and Open is required.
+// Kind is one kind of state machine, as NewMachine and Vet are the one without a name.
 type Kind struct {
-	New  func(GroupID) StateMachine
-	Vet  func(command []byte) error
-	Open func(GroupID) (StateMachine, error)
+	New func(GroupID) StateMachine
+	Vet func(command []byte) error
 }
 
 // Defaults and limits of a Config, with the reason of each.
@@ -155,8 +155,7 @@ func (c Config) Validate() error {
 	fault(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
 	fault(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
 	for name, k := range c.Kinds {
-		fault(name == "" || k.New == nil && k.Open == nil, "kind %q of state machines: it needs a name and New", name)
-		fault(k.New != nil && k.Open != nil, "kind %q of state machines: set New or Open, not both", name)
+		fault(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
 	}
 	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
 	fault(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)

@@ -52,7 +52,7 @@ func (h guardedHandler) WithGroup(name string) slog.Handler {
 // kind returns the kind of machine with that name. The empty name is the Config's own.
 func (c *Config) kind(name string) (Kind, error) {
 	if name == "" {
-		return Kind{New: c.NewMachine, Open: c.OpenMachine, Vet: c.Vet}, nil
+		return Kind{New: c.NewMachine, Vet: c.Vet}, nil
 	}
 	k, known := c.Kinds[name]
 	if !known {
@@ -69,10 +69,13 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	}
 	var m StateMachine
 	err = h.callMachine(c.ID, "constructor", func() (err error) {
-		if k.Open != nil {
-			m, err = k.Open(c.ID)
-		} else {
+		switch {
+		case k.New != nil:
 			m = k.New(c.ID)
+		case kind == "":
+			m, err = h.cfg.OpenMachine(c.ID)
+		default:
+			m, err = h.cfg.OpenKind(kind, c.ID)
 		}
 		if err == nil && m == nil {
 			return errors.New("returned nil")

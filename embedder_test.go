@@ -80,7 +80,10 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		start := func(name string, k flotilla.Kind) *flotilla.Host {
 			c.closeAll()
-			c.change = func(cfg *flotilla.Config) { cfg.Kinds = map[string]flotilla.Kind{name: k} }
+			c.change = func(cfg *flotilla.Config) {
+				cfg.Kinds = map[string]flotilla.Kind{name: k}
+				cfg.OpenKind = func(kind string, _ flotilla.GroupID) (machine, error) { return nil, errors.New("no " + kind) }
+			}
 			c.openAll()
 			return c.hosts[1]
 		}
@@ -106,7 +109,7 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 			"Goexit":       {New: func(flotilla.GroupID) machine { runtime.Goexit(); return nil }},
 			"returned nil": {New: func(flotilla.GroupID) machine { return nil }},
 			"no index":     {New: func(flotilla.GroupID) machine { return &panicsInApplied{} }},
-			"no file":      {Open: func(flotilla.GroupID) (machine, error) { return nil, errors.New("no file") }},
+			"no saved":     {nil, nil}, // without keys, as programs may write it
 		} {
 			wantOut(start("saved", k), reason)
 		}

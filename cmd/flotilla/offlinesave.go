@@ -72,10 +72,7 @@ func offlineSave(sh *shell) func(context.Context, *settings) error {
 		case err != nil:
 			return salvageFault(err)
 		}
-		if err := printSalvage(sh, mode, cfg.Archive, &report); err != nil {
-			fmt.Fprintf(sh.err, "flotilla: %s was saved, but the report could not be printed: %v\n", cfg.Archive, err)
-		}
-		return nil
+		return sh.done(cfg.Archive+" is saved", func() error { return printSalvage(sh, mode, cfg.Archive, &report) })
 	}
 }
 

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"time"
@@ -78,14 +79,22 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 
 // Serving implements Cluster.
 func (n node) Serving() error {
-	switch {
-	case n.host.Serving():
+	if n.host.Serving() {
 		return nil
-	case n.host.Err() != nil:
-		return &wire.Error{Code: wire.CodeStorage, Detail: "the node has failed", Cause: n.host.Err()}
+	}
+	return whyNotServing(n.host.Err(), n.host.Health().Disk, n.host.Ready())
+}
+
+// whyNotServing returns the refusal of a node that does not serve.
+func whyNotServing(failure, disk error, ready <-chan struct{}) error {
+	switch {
+	case failure != nil:
+		return &wire.Error{Code: wire.CodeStorage, Detail: "the node has failed", Cause: failure}
+	case errors.Is(disk, flotilla.ErrReverted):
+		return &wire.Error{Code: wire.CodeStorage, Detail: "the node's data directory is an older copy or a clone: ask another node", Cause: disk}
 	}
 	select {
-	case <-n.host.Ready():
+	case <-ready:
 		return &wire.Error{Code: wire.CodeStopped, Detail: "the node is stopping"}
 	default:
 		return &wire.Error{Code: wire.CodeNoLeader, Detail: "the node has not heard from a leader of group 0 since its start"}

@@ -85,3 +85,16 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalNamesARevertedDirectory(t *testing.T) {
+	wasReady := make(chan struct{})
+	close(wasReady)
+	for otherwise, ready := range map[wire.Code]chan struct{}{wire.CodeNoLeader: nil, wire.CodeStopped: wasReady} {
+		if err := whyNotServing(nil, flotilla.ErrReverted, ready); wire.CodeOf(err) != wire.CodeStorage || !errors.Is(err, flotilla.ErrReverted) {
+			t.Errorf("reverted: %v", err)
+		}
+		if err := whyNotServing(nil, wire.ErrNoSpace, ready); wire.CodeOf(err) != otherwise {
+			t.Errorf("full: %v", err)
+		}
+	}
+}

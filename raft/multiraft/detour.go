@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"flotilla/raft/wire"
 )
@@ -38,15 +37,13 @@ func (r *read) waitOrDetour(ctx context.Context) (out outcome, answered bool) {
 	if r.kind != readLinear {
 		return r.wait(ctx, r.g.id)
 	}
-	look := time.NewTicker(r.g.e.cfg.Heartbeat)
-	defer look.Stop()
 	for {
 		select {
 		case out = <-r.done:
 			return out, true
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
-		case <-look.C:
+		case <-*r.g.e.nextTick.Load():
 			if refusal := r.g.detour(); refusal != nil {
 				_ = r.leave(r.g.id, refusal) // a read has no effect that could be unknown
 				return outcome{err: refusal}, true
@@ -62,7 +59,7 @@ func (e *Engine) queryOrDetour(ctx context.Context, id wire.GroupID, request []b
 	if err != nil {
 		return nil, err
 	}
-	for tries := 0; ; tries++ { // each takes a heartbeat or more
+	for tries := 0; ; tries++ { // each lasts until the next tick or longer
 		if refusal := g.detour(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
 			if err == nil || !g.typed(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {

@@ -31,6 +31,9 @@ type Engine struct {
 	ticks     atomic.Int64 // since the start
 	stats     counters
 
+	// nextTick is closed and replaced by the ticker, so that a waiting read needs no timer of its own.
+	nextTick atomic.Pointer[chan struct{}]
+
 	ready    chan struct{} // closed by the worker of group 0
 	isReady  atomic.Bool
 	fenced   atomic.Bool // by the log writer
@@ -63,6 +66,7 @@ func New(cfg Config) (*Engine, error) {
 		hurry: make(chan struct{}), done: make(chan struct{}),
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
+	e.nextTick.Store(new(make(chan struct{})))
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
@@ -120,6 +124,7 @@ func (e *Engine) keepTime() {
 			return
 		case <-ticker.C:
 			e.tick()
+			close(*e.nextTick.Swap(new(make(chan struct{}))))
 			e.watchMachines()
 		}
 	}

@@ -81,6 +81,9 @@ type Config struct {
 	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
 	// started as they are needed. While fewer machines block, they delay no other group. Default 256.
 	MachineWorkers int
+	// NoGoexit promises that no machine and no Vet calls runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call.
+	// Panics are still contained. If the promise is broken, groups may hang.
+	NoGoexit bool
 	// Vet, when not nil, judges each command of a data group before it is proposed; its error refuses the command. A
 	// machine that fails on what it cannot read wants one: in the log, one bad command takes the group out of
 	// service on every node. Called by any goroutine. It must neither block nor change the command. A panic refuses the command.

@@ -20,6 +20,8 @@ type Config struct {
 	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait for one, more than
 	// ApplyWorkers are started. It bounds those that write their snapshots likewise. Default 256, or ApplyWorkers if that is more.
 	MaxApplyWorkers int
+	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per call. Panics are still contained.
+	NoGoexit bool
 	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them, default 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration

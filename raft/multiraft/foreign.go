@@ -54,6 +54,9 @@ func (e *Engine) foreign(id wire.GroupID, method string, f func(*foreignCall) er
 	}
 	e.calls.add(c)
 	defer e.calls.remove(c)
+	if e.cfg.NoGoexit {
+		return guard.Inline(func() error { return f(c) })
+	}
 	return guard.Call(func() error { return f(c) })
 }
 

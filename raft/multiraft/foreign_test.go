@@ -84,7 +84,7 @@ func exercise(e *Engine, g wire.GroupID) error {
 }
 
 func TestCallbackThatDoesNotReturn(t *testing.T) {
-	for how, abort := range map[string]func(){"boom": func() { panic("boom") }, "Goexit": runtime.Goexit} {
+	for how, abort := range map[string]func(){"boom": func() { panic("boom") }, "inline": func() { panic("inline") }, "Goexit": runtime.Goexit} {
 		for method, endsReplica := range map[string]bool{
 			"Vet": false, "Query": false, "Close": false,
 			"Apply": true, "Freeze": true, "WriteTo": true, "Frozen.Close": true, "Restore": true,
@@ -97,6 +97,8 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 						}
 					}
 					c := hookedNode(t, 2, hook)
+					usual := c.config
+					c.config = func(cfg *Config) { usual(cfg); cfg.NoGoexit = how == "inline" }
 					c.vet = func(command []byte) error { hook(wire.GroupID(command[0]), "Vet"); return nil }
 					e := c.running()
 					err := exercise(e, 1)

@@ -75,6 +75,12 @@ func TestConfigIsDetachedFromTheCaller(t *testing.T) {
 	})
 }
 
+// Programs may write a Kind without keys, so it must keep exactly these fields.
+var _ struct {
+	New func(flotilla.GroupID) flotilla.StateMachine
+	Vet func([]byte) error
+} = flotilla.Kind{}
+
 func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 	type machine = flotilla.StateMachine
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
@@ -109,7 +115,7 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 			"Goexit":       {New: func(flotilla.GroupID) machine { runtime.Goexit(); return nil }},
 			"returned nil": {New: func(flotilla.GroupID) machine { return nil }},
 			"no index":     {New: func(flotilla.GroupID) machine { return &panicsInApplied{} }},
-			"no saved":     {nil, nil}, // without keys, as programs may write it
+			"no saved":     {},
 		} {
 			wantOut(start("saved", k), reason)
 		}

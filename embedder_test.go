@@ -75,12 +75,21 @@ func TestConfigIsDetachedFromTheCaller(t *testing.T) {
 	})
 }
 
+// Programs may write a Kind without keys, so it must keep exactly these fields.
+var _ struct {
+	New func(flotilla.GroupID) flotilla.StateMachine
+	Vet func([]byte) error
+} = flotilla.Kind{}
+
 func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 	type machine = flotilla.StateMachine
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		start := func(name string, k flotilla.Kind) *flotilla.Host {
 			c.closeAll()
-			c.change = func(cfg *flotilla.Config) { cfg.Kinds = map[string]flotilla.Kind{name: k} }
+			c.change = func(cfg *flotilla.Config) {
+				cfg.Kinds = map[string]flotilla.Kind{name: k}
+				cfg.OpenKind = func(kind string, _ flotilla.GroupID) (machine, error) { return nil, errors.New("no " + kind) }
+			}
 			c.openAll()
 			return c.hosts[1]
 		}
@@ -106,7 +115,7 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 			"Goexit":       {New: func(flotilla.GroupID) machine { runtime.Goexit(); return nil }},
 			"returned nil": {New: func(flotilla.GroupID) machine { return nil }},
 			"no index":     {New: func(flotilla.GroupID) machine { return &panicsInApplied{} }},
-			"no file":      {Open: func(flotilla.GroupID) (machine, error) { return nil, errors.New("no file") }},
+			"no saved":     {},
 		} {
 			wantOut(start("saved", k), reason)
 		}

@@ -2,7 +2,6 @@ package flotilla_test
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,10 +12,6 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/raft"
 )
-
-func (c *testCluster) dirOf(id flotilla.NodeID) string {
-	return filepath.Join(c.dir, fmt.Sprintf("node-%d", id))
-}
 
 // withSmallLogs runs f on three ready nodes whose log files are quick to copy.
 func withSmallLogs(t *testing.T, f func(t *testing.T, c *testCluster)) {

@@ -47,6 +47,7 @@ func (r *Reader) load(found func(Corrupted)) error {
 		}
 	}
 	replayed.finish()
+	s.commits.Store(max(replayed.next, 1) - 1)
 	s.mu.groups, s.mu.gens = replayed.groups, map[uint32]*generation{}
 	for _, g := range replayed.gens {
 		s.mu.gens[g.num] = g
@@ -59,6 +60,9 @@ func (r *Reader) load(found func(Corrupted)) error {
 
 // Written is the modification time of the newest file that holds records; zero if there is none.
 func (r *Reader) Written() time.Time { return r.written }
+
+// Commits is as Store.Commits.
+func (r *Reader) Commits() uint64 { return r.store.Commits() }
 
 // State is as Store.State.
 func (r *Reader) State(id wire.GroupID) (wire.GroupState, bool) { return r.store.State(id) }

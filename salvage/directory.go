@@ -27,6 +27,8 @@ type directory struct {
 	view      *catalog.Snapshot
 	log       *logstore.Reader // nil if the log is gone
 	snapshots map[wire.GroupID][]snapshot
+	// older says that the directory is known to be an older copy or a clone.
+	older bool
 }
 
 // snapshot is a snapshot file and the directory that holds it.

@@ -56,7 +56,7 @@ type Verdict string
 
 // The verdicts, best first.
 const (
-	// Complete has every acknowledged write: the logs of a majority of the voters were read.
+	// Complete has every acknowledged write: the logs of a majority of the voters were read, and none is known to be an older copy.
 	Complete Verdict = "complete"
 	// Uncertain may lack writes after Group.Committed.
 	Uncertain Verdict = "uncertain"
@@ -106,7 +106,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	for _, step := range []func(context.Context) error{j.open, j.survey, j.consent, j.write} {
+	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.consent, j.write} {
 		if err := step(ctx); err != nil {
 			return j.report, err
 		}

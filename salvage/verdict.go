@@ -31,8 +31,10 @@ func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.To
 	}
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
+	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in the other logs.
+	older := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.older })
 	switch {
-	case majority && !h.cut && out.Index >= out.Committed:
+	case majority && !older && !h.cut && out.Index >= out.Committed:
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
 		out.Verdict = Missing

@@ -1,0 +1,48 @@
+package salvage
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"flotilla/catalog/starts"
+	"flotilla/raft/wire"
+)
+
+// findOlder marks the directories that would be found reverted if they were all started and met each other.
+func (j *job) findOlder(context.Context) error {
+	records := make([]starts.Record, len(j.dirs))
+	for i, d := range j.dirs {
+		records[i] = j.readStarts(d)
+	}
+	for i, d := range j.dirs {
+		if d.log == nil {
+			continue // it counts as no voter
+		}
+		self, own := d.view.Identity, &records[i]
+		own.Begin(wire.Start{Generation: self.Generation, Incarnation: d.view.Incarnation + 1, Commits: d.log.Commits()})
+		for k, witness := range j.dirs {
+			if err := own.Check(witness.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
+				d.older = true
+				j.note("%s: %v", d.path, err)
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// readStarts returns the record of d. A missing or unreadable file counts as an empty record.
+func (j *job) readStarts(d *directory) (r starts.Record) {
+	path := filepath.Join(d.path, starts.FileName)
+	b, err := os.ReadFile(path)
+	if err == nil {
+		r, err = starts.Decode(b)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		j.note("%s is not used: %v", path, err)
+	}
+	return r
+}

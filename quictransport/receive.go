@@ -128,7 +128,7 @@ func (c *conn) identify(p *framing.Preface) error {
 			return &CloseError{Reason: ReasonReverted, Text: err.Error()}
 		}
 	}
-	return nil
+	return c.refuseOlderImage(p)
 }
 
 // note remembers the lane and reports whether it is the first.

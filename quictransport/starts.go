@@ -37,6 +37,18 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	return t.dialed
 }
 
+// refuseOlderImage refuses a peer that keeps no record of starts if it repeats a start that was made with one.
+// Such a peer is an image from before an upgrade, and cannot check itself. After a mere downgrade the count of starts goes on.
+func (c *conn) refuseOlderImage(p *framing.Preface) error {
+	seen := c.preface.Seen
+	if p.KeepsStarts || seen.Incarnation == 0 || p.Generation != seen.Generation || p.Incarnation > seen.Incarnation {
+		return nil
+	}
+	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
+		"node %d came with start number %d, but %d was seen before: its directory is an older copy; join with an empty one",
+		p.Node, p.Incarnation, seen.Incarnation)}
+}
+
 // noteStart remembers how far the peer has come. It is called only after the peer has passed its own check.
 func (c *conn) noteStart(commits uint64) {
 	if c.t.cfg.Starts == nil {

@@ -15,6 +15,8 @@ func TestSalvagedCluster(t *testing.T) {
 			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &durableCounter{} }
 		}
 		c.openAll()
+		sum(t, c.hosts[1], 1) // an export needs a leader
+		sum(t, c.hosts[1], 2)
 		c.save() // leaves snapshots
 		add(t, c.hosts[1], 1, 5)
 		want := add(t, c.hosts[1], 1, 7)

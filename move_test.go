@@ -55,13 +55,14 @@ func TestListActsOnce(t *testing.T) {
 		if _, ok := errors.AsType[*flotilla.ConfigError](err); !ok {
 			t.Fatalf("a node that does not listen at its listed address: %v", err)
 		}
+		unmoved := c.addrs[3]
 		c.addrs = maps.Clone(list)
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = list, list[cfg.NodeID] }
 		c.open(1)
 		c.open(2)
 		c.await(1)
 		c.await(2)
-		c.wantAddresses(addresses{1: list[1], 2: list[2], 3: "10.0.0.3:7400"})
+		c.wantAddresses(addresses{1: list[1], 2: list[2], 3: unmoved})
 		c.open(3)
 		c.await(3)
 		c.wantAddresses(list)

@@ -58,6 +58,9 @@ type Host struct {
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
+	// stopSteward ends the steward before the node closes.
+	stopSteward context.CancelFunc
+
 	givenUp sync.Once
 	ready   chan struct{}
 	closing atomic.Bool

@@ -181,19 +181,20 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.founding.Store(h.newborn())
 	h.meta.dialPeers()
+	stewardship, stopSteward := context.WithCancel(h.life)
+	h.stopSteward = stopSteward
+	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
+		h.standStill(why)
+	}
 	h.engine.Start()
 	if err := h.transport.Start(foundingGate{h.engine, h}); err != nil {
 		return err
 	}
 	h.tasks.Go(h.watch)
 	h.tasks.Go(h.watchExpiry)
-	stewardship, stopSteward := context.WithCancel(h.life)
-	if h.starts.Err() != nil {
-		stopSteward()
-	}
 	h.tasks.Go(func() { h.steward.Run(stewardship) })
 	h.tasks.Go(func() { h.starts.Run(h.life) })
-	h.tasks.Go(func() { h.watchStarts(stopSteward) })
+	h.tasks.Go(h.watchStarts)
 	if h.founding.Load() {
 		h.tasks.Go(h.awaitFounders)
 	}

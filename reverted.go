@@ -52,20 +52,16 @@ func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error"
 
 // watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
 // node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
-func (h *Host) watchStarts(stopSteward context.CancelFunc) {
-	defer stopSteward()
+func (h *Host) watchStarts() {
 	select {
 	case <-h.starts.Reverted():
 	case <-h.life.Done():
 		return
 	}
-	stopSteward() // it would make and destroy replicas by a catalog that is out of date
 	why := h.starts.Err()
 	dialed := h.transport.Withdraw(why.Error())
 	h.log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
-	for _, g := range h.store.Groups() {
-		h.engine.Quarantine(g.Group, why)
-	}
+	h.standStill(why)
 	select {
 	case <-dialed:
 		if err := h.replaceDisk(h.life); err != nil && h.life.Err() == nil {
@@ -77,5 +73,14 @@ func (h *Host) watchStarts(stopSteward context.CancelFunc) {
 			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
 		}))
 	case <-h.life.Done():
+	}
+}
+
+// standStill takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
+// that is out of date.
+func (h *Host) standStill(why error) {
+	h.stopSteward()
+	for _, g := range h.store.Groups() {
+		h.engine.Quarantine(g.Group, why)
 	}
 }

@@ -42,11 +42,9 @@ func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 // Proof is a set of the broad proofs.
 type Proof uint8
 
-// The broad proofs: every transcript of the core, simulated groups of cores, the core beside go.etcd.io/raft, simulated
-// clusters of whole hosts.
+// The broad proofs: every transcript of the core, the core beside go.etcd.io/raft, simulated clusters of whole hosts.
 const (
 	ByTranscripts Proof = 1 << iota
-	ByCores
 	ByComparison
 	ByHosts
 )
@@ -55,7 +53,7 @@ const (
 func (m *Mutant) Proofs() []Proof {
 	switch m.Package() {
 	case "raft", "raft/membership":
-		return []Proof{ByTranscripts, ByCores, ByComparison, ByHosts}
+		return []Proof{ByTranscripts, ByComparison, ByHosts}
 	case "raft/multiraft", "epoch", "catalog", "kv":
 		return []Proof{ByHosts}
 	}

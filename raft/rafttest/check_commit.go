@@ -130,6 +130,3 @@ func (c *LinearizableRead) Observe(m *Model, e *Event) error {
 	}
 	return nil
 }
-
-// Waiting returns how many reads have no answer yet.
-func (c *LinearizableRead) Waiting() int { return len(c.asked) }

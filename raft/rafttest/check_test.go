@@ -477,8 +477,8 @@ func watch(c Checker, h []Event) (int, error) {
 
 func TestViolationNamesItsChecker(t *testing.T) {
 	cause := errors.New("two leaders")
-	v := &Violation{Checker: "election safety", At: 12345, Err: cause}
-	if got, want := v.Error(), "election safety broken at 12.345s: two leaders"; got != want {
+	v := &Violation{Checker: "election safety", Err: cause}
+	if got, want := v.Error(), "election safety broken: two leaders"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if !errors.Is(v, cause) {

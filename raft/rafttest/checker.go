@@ -29,20 +29,16 @@ func Checkers() []Checker {
 type Violation struct {
 	// Checker is the name of the invariant; "core" for a panic, "disk" for an illegal write.
 	Checker string
-	At      Time
 	Err     error
 }
 
 // Error names the invariant and what broke it.
 func (v *Violation) Error() string {
-	return fmt.Sprintf("%s broken at %s: %v", v.Checker, v.At, v.Err)
+	return fmt.Sprintf("%s broken: %v", v.Checker, v.Err)
 }
 
 // Unwrap returns what broke the invariant.
 func (v *Violation) Unwrap() error { return v.Err }
-
-// String returns the time in seconds.
-func (t Time) String() string { return fmt.Sprintf("%d.%03ds", t/1000, t%1000) }
 
 // ballot is one node's vote of one term.
 type ballot struct {

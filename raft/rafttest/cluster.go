@@ -40,7 +40,6 @@ type Cluster struct {
 	birth  wire.Membership
 	nodes  map[wire.NodeID]*node
 
-	now       Time
 	model     *Model
 	checkers  []Checker
 	observers []func(*Event)
@@ -100,7 +99,6 @@ func (c *Cluster) Disk(n wire.NodeID) *Disk {
 }
 
 func (c *Cluster) emit(e *Event) {
-	e.At = c.now
 	c.model.Observe(e)
 	for _, f := range c.observers {
 		f(e)
@@ -115,14 +113,9 @@ func (c *Cluster) emit(e *Event) {
 	}
 }
 
-// Note puts a line into the trace.
-func (c *Cluster) Note(format string, args ...any) {
-	c.emit(&Event{Kind: EventNote, Text: fmt.Sprintf(format, args...)})
-}
-
 func (c *Cluster) fail(checker string, err error) {
 	if c.err == nil {
-		c.err = &Violation{Checker: checker, At: c.now, Err: err}
+		c.err = &Violation{Checker: checker, Err: err}
 	}
 }
 
@@ -197,12 +190,6 @@ func (c *Cluster) Tick(id wire.NodeID) {
 	c.guard(n, func() { n.core.Tick() })
 }
 
-// TickN advances the core of n by so many ticks at once.
-func (c *Cluster) TickN(id wire.NodeID, ticks int) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.TickN(ticks) })
-}
-
 // Sleep puts the group of node n to sleep, if its core finds that it may.
 func (c *Cluster) Sleep(id wire.NodeID) (ok bool) {
 	n := c.nodes[id]
@@ -215,9 +202,6 @@ func (c *Cluster) Wake(id wire.NodeID) {
 	n := c.nodes[id]
 	c.guard(n, func() { n.core.Wake() })
 }
-
-// Asleep reports whether the core of node n sleeps.
-func (c *Cluster) Asleep(id wire.NodeID) bool { return c.Up(id) && c.nodes[id].core.Asleep() }
 
 // PeerLost tells node id that a peer has not been heard for long, for any group.
 func (c *Cluster) PeerLost(id, peer wire.NodeID) {
@@ -337,6 +321,3 @@ func (c *Cluster) Promotable(id wire.NodeID) []wire.NodeID { return c.nodes[id].
 
 // Machine returns the state of node n's machine: the data entries it has applied, itself or by way of a snapshot.
 func (c *Cluster) Machine(id wire.NodeID) []wire.Entry { return c.nodes[id].machine }
-
-// ToApply returns how many entries wait for the state machine of node n.
-func (c *Cluster) ToApply(id wire.NodeID) int { return len(c.nodes[id].toApply) }

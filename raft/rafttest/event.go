@@ -47,14 +47,11 @@ const (
 	// EventAsleep, EventAwake: a core fell asleep, or woke up. Index (commit).
 	EventAsleep
 	EventAwake
-	// EventNote: something for the reader of a trace. Text.
-	EventNote
 )
 
 // Event is one thing that happened to one replica. Slices are shared with the run and must not be changed.
 type Event struct {
 	Kind       EventKind
-	At         Time
 	Node       wire.NodeID
 	Role       raft.Role
 	Term       wire.Term
@@ -72,8 +69,4 @@ type Event struct {
 	Message    wire.Message
 	Entry      wire.Entry
 	Err        error
-	Text       string
 }
-
-// Time is simulated time in milliseconds since the start of the run.
-type Time int64

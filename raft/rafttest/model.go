@@ -87,9 +87,6 @@ func (m *Model) MaxCommit() wire.Index { return wire.Index(len(m.Committed)) }
 
 // Observe brings the model up to date with e.
 func (m *Model) Observe(e *Event) {
-	if e.Kind == EventNote {
-		return
-	}
 	r := m.Replica(e.Node)
 	switch e.Kind {
 	case EventStart:

@@ -62,7 +62,7 @@ func (e *Event) String() string {
 		}
 		return fmt.Sprintf("%d answers read %d: index %d", e.Node, e.Context, e.Index)
 	}
-	return e.Text
+	return fmt.Sprintf("event-%d", e.Kind)
 }
 
 var messageNames = [...]string{

@@ -147,7 +147,7 @@ func (s *Script) show(e *rafttest.Event) {
 		return
 	}
 	switch e.Kind {
-	case rafttest.EventState, rafttest.EventMembership, rafttest.EventApply, rafttest.EventReadDone, rafttest.EventCrash, rafttest.EventStart, rafttest.EventNote,
+	case rafttest.EventState, rafttest.EventMembership, rafttest.EventApply, rafttest.EventReadDone, rafttest.EventCrash, rafttest.EventStart,
 		rafttest.EventNeed, rafttest.EventSnapshot, rafttest.EventInstall, rafttest.EventInstalled, rafttest.EventAbandoned,
 		rafttest.EventAsleep, rafttest.EventAwake:
 	case rafttest.EventRead, rafttest.EventPropose:

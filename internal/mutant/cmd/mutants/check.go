@@ -64,8 +64,6 @@ func broad(p mutant.Proof) check {
 	switch p {
 	case mutant.ByTranscripts:
 		return check{name: "transcripts", source: "raft.test", args: []string{"-test.run", "^TestTranscripts$"}, passed: regexp.MustCompile(`(?m)^PASS$`)}
-	case mutant.ByCores:
-		return check{name: "cores", source: sim, args: []string{"-cores", "-seeds", "300"}, passed: regexp.MustCompile(`300 of 300 seeds`), broad: true}
 	case mutant.ByComparison:
 		return check{name: "comparison", source: "raft/rafttest/diff", args: []string{"-schedules", "2000", "-seed", "1"}, passed: regexp.MustCompile(`2000 schedules`), broad: true}
 	default:

@@ -1,5 +1,4 @@
-// Command sim runs the simulators: many seeds until one fails, or one seed with its trace. It simulates clusters of whole
-// hosts, with -cores groups of bare cores.
+// Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with its trace.
 //
 //	go run ./raft/rafttest/cmd/sim -seeds 1000              # seeds 1 to 1000, stops at the first failure
 //	go run ./raft/rafttest/cmd/sim -seed 17 -v              # replays one seed, every event in a line
@@ -13,6 +12,8 @@ import (
 	"os"
 	"runtime/debug"
 	"time"
+
+	"flotilla/raft/rafttest/hostsim"
 )
 
 // options are the flags.
@@ -22,7 +23,6 @@ type options struct {
 	minutes            float64
 	recheck            uint64
 	verbose, hash      bool
-	cores              bool
 }
 
 func main() {
@@ -36,7 +36,6 @@ func main() {
 	flag.IntVar(&o.parallel, "parallel", 1, "seeds to run at the same time, one goroutine each")
 	flag.Float64Var(&o.minutes, "minutes", 0, "begin no further seed after so many minutes; 0 for no limit")
 	flag.Uint64Var(&o.recheck, "replay-check", 0, "run so many of the seeds again in another process and compare the hashes")
-	flag.BoolVar(&o.cores, "cores", false, "simulate groups of bare cores instead of whole hosts")
 	flag.Parse()
 	if flag.NArg() > 0 || o.parallel < 1 || o.seeds < 1 {
 		flag.Usage()
@@ -50,16 +49,12 @@ func main() {
 }
 
 func (o *options) run(out *bufio.Writer) bool {
-	lab := hosts
-	if o.cores {
-		lab = cores
-	}
 	if o.seed != 0 {
-		return o.replay(out, lab)
+		return o.replay(out)
 	}
-	found := o.search(out, lab)
+	found := o.search(out)
 	if found.failed != nil {
-		return verdict(out, lab, *found.failed)
+		return verdict(out, *found.failed)
 	}
 	fmt.Fprintf(out, "%s\n", found.sum)
 	if o.recheck > 0 {
@@ -69,27 +64,28 @@ func (o *options) run(out *bufio.Writer) bool {
 }
 
 // replay runs one seed.
-func (o *options) replay(out *bufio.Writer, lab laboratory) bool {
+func (o *options) replay(out *bufio.Writer) bool {
 	if o.hash && !o.verbose {
-		r := lab.run(o.seed, nil)
-		fmt.Fprintf(out, "hash %d %016x\n", r.seed, r.hash)
-		return r.err == nil
+		r := hostsim.Run(hostsim.Draw(o.seed), nil)
+		fmt.Fprintf(out, "hash %d %016x\n", r.Seed, r.Hash)
+		return r.Err == nil
 	}
-	fmt.Fprintln(out, lab.plan(o.seed))
+	plan := hostsim.Draw(o.seed)
+	fmt.Fprintln(out, plan.String())
 	var lines func(at time.Duration, line string)
 	if o.verbose {
 		lines = func(at time.Duration, line string) { fmt.Fprintf(out, "%14v  %s\n", at, line) }
 	}
-	r := lab.run(o.seed, lines)
-	fmt.Fprintf(out, "%s\nhash %d %016x\n", r.stats, r.seed, r.hash)
-	return verdict(out, lab, r)
+	r := hostsim.Run(plan, lines)
+	fmt.Fprintf(out, "%s\nhash %d %016x\n", r.Stats, r.Seed, r.Hash)
+	return verdict(out, r)
 }
 
 // verdict tells what failed and how to see it again.
-func verdict(out *bufio.Writer, lab laboratory, r result) bool {
-	if r.err == nil {
+func verdict(out *bufio.Writer, r hostsim.Result) bool {
+	if r.Err == nil {
 		return true
 	}
-	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./raft/rafttest/cmd/sim %s-seed %d -v\n", r.seed, r.err, lab.flags, r.seed)
+	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./raft/rafttest/cmd/sim -seed %d -v\n", r.Seed, r.Err, r.Seed)
 	return false
 }

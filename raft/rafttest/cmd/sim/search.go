@@ -10,42 +10,44 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"flotilla/raft/rafttest/hostsim"
 )
 
 // found is what a search has come to.
 type found struct {
 	ran       uint64
 	simulated time.Duration
-	sum       sum
+	sum       hostsim.Stats
 	hashes    map[uint64]uint64 // by seed
 	all       uint64            // sum of all hashes: whatever the order, the same seeds have the same
-	failed    *result           // the first failure, nil for none
+	failed    *hostsim.Result   // the first failure, nil for none
 }
 
-func (f *found) add(r *result) {
+func (f *found) add(r *hostsim.Result) {
 	f.ran++
-	f.simulated += r.simulated
-	f.sum = f.sum.plus(r.stats)
-	f.hashes[r.seed] = r.hash
-	f.all += r.hash
-	if r.err != nil {
+	f.simulated += r.Stats.Simulated
+	f.sum = f.sum.Plus(r.Stats)
+	f.hashes[r.Seed] = r.Hash
+	f.all += r.Hash
+	if r.Err != nil {
 		f.failed = r
 	}
 }
 
 // search runs seeds until one fails and shows how it gets on.
-func (o *options) search(out *bufio.Writer, lab laboratory) found {
+func (o *options) search(out *bufio.Writer) found {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began, shown := time.Now(), time.Now()
 	f := found{hashes: map[uint64]uint64{}}
-	for r := range o.runs(ctx, lab) {
+	for r := range o.runs(ctx) {
 		if f.failed != nil {
 			continue // those under way
 		}
 		f.add(&r)
 		if o.hash {
-			fmt.Fprintf(out, "hash %d %016x\n", r.seed, r.hash)
+			fmt.Fprintf(out, "hash %d %016x\n", r.Seed, r.Hash)
 		}
 		if f.failed != nil {
 			cancel()
@@ -60,13 +62,13 @@ func (o *options) search(out *bufio.Writer, lab laboratory) found {
 }
 
 // runs returns the results of the seeds in the order in which they come, until ctx or the minutes end.
-func (o *options) runs(ctx context.Context, lab laboratory) <-chan result {
-	seeds, results := make(chan uint64), make(chan result)
+func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
+	seeds, results := make(chan uint64), make(chan hostsim.Result)
 	var workers sync.WaitGroup
 	for range o.parallel {
 		workers.Go(func() {
 			for seed := range seeds {
-				results <- lab.run(seed, nil)
+				results <- hostsim.Run(hostsim.Draw(seed), nil)
 			}
 		})
 	}
@@ -99,11 +101,7 @@ func (o *options) replayCheck(out *bufio.Writer, f found) bool {
 	}
 	for i := range min(o.recheck, f.ran) {
 		seed := o.first + i*f.ran/min(o.recheck, f.ran)
-		args := []string{"-hash", "-seed", strconv.FormatUint(seed, 10)}
-		if o.cores {
-			args = append(args, "-cores")
-		}
-		got, err := exec.Command(self, args...).Output()
+		got, err := exec.Command(self, "-hash", "-seed", strconv.FormatUint(seed, 10)).Output()
 		want := fmt.Sprintf("hash %d %016x", seed, f.hashes[seed])
 		if err != nil || strings.TrimSpace(string(got)) != want {
 			fmt.Fprintf(out, "FAIL replay check: %s here, %q in another process (%v)\n", want, got, err)

@@ -32,7 +32,7 @@ func (c *Core) electable() bool {
 // that may not campaign yet.
 func (c *Core) Campaign() {
 	c.Wake()
-	if c.err == nil && c.role != Leader && c.electable() && !c.bound() {
+	if c.err == nil && c.role != Leader && c.electable() {
 		c.campaign(byTimeout)
 	}
 }
@@ -44,7 +44,6 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
 	}
-	c.promised = 0
 	c.become(c.term, wire.NoNode)
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }

@@ -47,7 +47,6 @@ type Core struct {
 	elapsed         int    // since a leader was heard or the last election began
 	electionTimeout int    // drawn anew at each change of role
 	asleep          bool   // time does not pass (sleep.go)
-	promised        uint64 // the tick until which this node neither votes nor stands (lease.go)
 
 	out  []wire.Message // may leave at once
 	told soft           // what the last Ready said
@@ -115,11 +114,6 @@ func (c *Core) restore() error {
 	if c.soleVoter() {
 		c.elapsed = c.electionTimeout // nobody to wait for: the first tick campaigns
 	}
-	if !c.soleVoter() || c.cfg.Applied < last {
-		// What the last life promised is not known. Who is the only voter has promised nothing, but the log may hold changes
-		// that have made others voters.
-		c.promise()
-	}
 	return nil
 }
 
@@ -151,20 +145,8 @@ func (c *Core) Tick() {
 		c.tickLeader()
 		return
 	}
-	if c.elapsed >= c.electionTimeout && c.electable() && !c.bound() {
+	if c.elapsed >= c.electionTimeout && c.electable() {
 		c.campaign(byTimeout)
-	}
-}
-
-// TickN says that so many ticks have passed at once: for a driver that was held up and measures time.
-func (c *Core) TickN(n int) {
-	if c.asleep {
-		return
-	}
-	often := min(n, 2*c.cfg.ElectionTicks) // by then everything has run out
-	c.ticks += uint64(n - often)
-	for range often {
-		c.Tick()
 	}
 }
 

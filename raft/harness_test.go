@@ -245,3 +245,12 @@ func wantCode(t testing.TB, err error, code wire.Code) *wire.Error {
 	}
 	return e
 }
+
+// answer lets a follower answer the latest heartbeats.
+func (b *bench) answer(nodes ...wire.NodeID) *bench {
+	b.t.Helper()
+	for _, n := range nodes {
+		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: b.core.reads.round, Index: b.core.commit}).take()
+	}
+	return b
+}

@@ -108,14 +108,6 @@ func (c *Core) startReadRound() {
 	if !c.readsDue() {
 		return
 	}
-	if c.leaseHolds() {
-		for _, req := range c.reads.waiting {
-			assert.That(c.commit >= c.lead.start, "I14: read index of an earlier term")
-			c.answer(req, c.commit, nil)
-		}
-		c.reads.waiting = c.reads.waiting[:0]
-		return
-	}
 	c.reads.round++
 	for _, req := range c.reads.waiting {
 		req.round, req.index = c.reads.round, c.commit

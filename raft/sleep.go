@@ -48,7 +48,6 @@ func (c *Core) Sleep() bool {
 		c.send(m)
 	}
 	c.asleep = true
-	c.lead.lease.from = c.reads.round + 1
 	return true
 }
 

@@ -64,7 +64,7 @@ func TestWhatWakes(t *testing.T) {
 		if b.take(); len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
 			t.Fatalf("said %+v", b.out)
 		}
-		b.clear().tick(5 * b.core.cfg.ElectionTicks).core.TickN(50)
+		b.clear().tick(5 * b.core.cfg.ElectionTicks)
 		if b.wantRole(Leader, 1, 1); len(b.out) != 0 || !b.core.Asleep() {
 			t.Fatalf("time passes: %+v", b.out)
 		}
@@ -138,18 +138,6 @@ func TestPeerLost(t *testing.T) {
 	}
 	if len(at) < 4 {
 		t.Errorf("all stand within %d moments", len(at))
-	}
-}
-
-// A lease does not outlast sleep.
-func TestSleepEndsTheLease(t *testing.T) {
-	b := leaseBench(t).tick(1).answer(2, 3)
-	if !b.core.leaseHolds() || !b.core.Sleep() {
-		t.Fatal("no lease, or no sleep")
-	}
-	b.take()
-	if b.served() {
-		t.Fatal("served from a lease of before")
 	}
 }
 

@@ -408,42 +408,6 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "lease-after-transfer", Breaks: "keeps its lease after an order to campaign",
-		Killer: "raft TestTransferVoidsTheLease",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"if !c.leases() || l.void {",
-			"if !c.leases() || l.void && !FAULT {",
-		}},
-	},
-	{
-		Name: "lease-through-change", Breaks: "keeps its lease over a change of the membership",
-		Killer: "raft TestChangeInterruptsTheLease",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"if round < l.from {",
-			"if round < l.from && !FAULT {",
-		}},
-	},
-	{
-		Name: "lease-without-end", Breaks: "a lease once held never ends",
-		Killer: "raft TestLeaseRead",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin)",
-			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin) || FAULT",
-		}},
-	},
-	{
-		Name: "break-promise", Breaks: "votes and stands in spite of its promise to a leader",
-		Killer: "raft TestPromise",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"func (c *Core) bound() bool { return c.ticks < c.promised }",
-			"func (c *Core) bound() bool { return c.ticks < c.promised && !FAULT }",
-		}},
-	},
-	{
 		Name: "sleep-unconfirmed", Breaks: "puts a group to sleep in which a member may not know what is committed",
 		Killer: "raft TestCanSleep",
 		Edits: []Edit{{

@@ -21,7 +21,7 @@ type command struct {
 // index=I context=C id=P n=COUNT, and means all packets when empty.
 //
 //	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1] [max-append=B]
-//	        [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT] [lease=TICKS]     a cluster of nodes 1 to 3
+//	        [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]     a cluster of nodes 1 to 3
 //	join N                a node with an empty log and the membership the cluster was born with
 //	tick N [COUNT]        ticks; "tick all" goes round
 //	timeout N             ticks N until it campaigns
@@ -38,7 +38,7 @@ type command struct {
 //	wake N, lost N M      N wakes up; N hears that M has been silent for long
 //	unreachable N M       a send of N to M failed
 //	gone N M              N is told that M has stopped on purpose; "gone" alone: everybody is told so of the
-//	                      leader it knows, as if all leases had run out
+//	                      leader it knows, as if no leader had been heard lately
 //	deliver/drop/dup/hold/release SELECTION
 //	net                   what is in the network
 //	step type=... from=N to=M ...   hands over a forged message
@@ -132,7 +132,6 @@ func (s *Script) cmdNodes(a arguments) error {
 		MaxInflightBytes:    int(a.number("inflight-bytes", 0)),
 		MaxUncommittedBytes: int(a.number("uncommitted", 0)),
 		MaxCommittedBytes:   int(a.number("max-committed", 0)),
-		LeaseMargin:         int(a.number("lease", 0)),
 	}
 	s.cluster = rafttest.NewCluster(s, config, birth, rafttest.Checkers())
 	s.config = config

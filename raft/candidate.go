@@ -55,7 +55,7 @@ func (c *Core) campaign(why reason) {
 		c.stand(why)
 		return
 	}
-	c.rest(PreCandidate, wire.NoNode)
+	c.setRole(PreCandidate, wire.NoNode)
 	c.votes.tally.Grant(c.self)
 	m := c.voteRequest(wire.MsgPreVote)
 	m.Term = c.term + 1
@@ -72,7 +72,7 @@ func (c *Core) campaign(why reason) {
 // (F1, D1).
 func (c *Core) stand(why reason) {
 	c.setHard(c.term+1, c.self)
-	c.rest(Candidate, wire.NoNode)
+	c.setRole(Candidate, wire.NoNode)
 	c.votes.own = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
@@ -114,29 +114,21 @@ func (c *Core) decide() {
 	case quorum.Won:
 		switch {
 		case !c.electable(): // it was learned meanwhile that we should not stand
-			c.rest(Follower, wire.NoNode)
+			c.setRole(Follower, wire.NoNode)
 		case c.role == PreCandidate:
 			c.stand(byTimeout)
 		case c.role == Candidate:
 			c.takeOffice()
 		}
 	case quorum.Lost:
-		c.rest(Follower, wire.NoNode)
+		c.setRole(Follower, wire.NoNode)
 	}
 }
 
-// yieldAppend and the two after it: somebody else was elected in our term.
-func (c *Core) yieldAppend(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followAppend(m)
-}
-
-func (c *Core) yieldHeartbeat(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followHeartbeat(m)
-}
-
-func (c *Core) yieldSnapshot(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followSnapshot(m)
+// yield wraps a follower's handler for a candidate that hears a leader of its own term. The candidate becomes follower first.
+func yield(follow handler) handler {
+	return func(c *Core, m wire.Message) error {
+		c.become(c.term, m.From)
+		return follow(c, m)
+	}
 }

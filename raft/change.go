@@ -205,7 +205,7 @@ func (c *Core) reviseRole() {
 			c.lead.transfer = transfer{}
 		}
 	case c.role != Follower && !c.membership.IsVoter(c.self):
-		c.rest(Follower, wire.NoNode)
+		c.setRole(Follower, wire.NoNode)
 	case c.role != Follower:
 		c.decide()
 	}
@@ -233,4 +233,12 @@ func (c *Core) replayChanges(first wire.Index) error {
 		i += wire.Index(len(page))
 	}
 	return nil
+}
+
+// MembershipAfter returns the membership that a replica with m has once it has applied e.
+func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
+	if e.Kind != wire.EntryChange || e.Index <= m.Index {
+		return m, nil
+	}
+	return changed(m, e)
 }

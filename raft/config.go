@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -72,22 +73,13 @@ const minElectionHeartbeats = 3
 
 // withDefaults returns c with every zero limit replaced by its default.
 func (c Config) withDefaults() Config {
-	for _, d := range []struct {
-		field *int
-		value int
-	}{
-		{&c.ElectionTicks, DefaultElectionTicks},
-		{&c.HeartbeatTicks, DefaultHeartbeatTicks},
-		{&c.MaxAppendBytes, DefaultMaxAppendBytes},
-		{&c.MaxInflightBytes, DefaultMaxInflightBytes},
-		{&c.MaxInflightMessages, DefaultMaxInflightMessages},
-		{&c.MaxCommittedBytes, DefaultMaxCommittedBytes},
-		{&c.MaxUncommittedBytes, DefaultMaxUncommittedBytes},
-	} {
-		if *d.field == 0 {
-			*d.field = d.value
-		}
-	}
+	c.ElectionTicks = cmp.Or(c.ElectionTicks, DefaultElectionTicks)
+	c.HeartbeatTicks = cmp.Or(c.HeartbeatTicks, DefaultHeartbeatTicks)
+	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, DefaultMaxAppendBytes)
+	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, DefaultMaxInflightBytes)
+	c.MaxInflightMessages = cmp.Or(c.MaxInflightMessages, DefaultMaxInflightMessages)
+	c.MaxCommittedBytes = cmp.Or(c.MaxCommittedBytes, DefaultMaxCommittedBytes)
+	c.MaxUncommittedBytes = cmp.Or(c.MaxUncommittedBytes, DefaultMaxUncommittedBytes)
 	return c
 }
 

@@ -110,7 +110,7 @@ func (c *Core) restore() error {
 		return err
 	}
 	c.told = soft{term: c.term}
-	c.rest(Follower, wire.NoNode)
+	c.setRole(Follower, wire.NoNode)
 	if c.soleVoter() {
 		c.elapsed = c.electionTimeout // nobody to wait for: the first tick campaigns
 	}
@@ -138,7 +138,7 @@ func (c *Core) Tick() {
 	}
 	c.ticks++
 	c.elapsed++
-	c.log.rest()
+	c.log.shrink()
 	c.persist.tick()
 	c.expireReads()
 	if c.role == Leader {
@@ -156,11 +156,11 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 	if term > c.term {
 		c.setHard(term, wire.NoNode)
 	}
-	c.rest(Follower, leader)
+	c.setRole(Follower, leader)
 }
 
 // rest changes the role within the present term: timers, votes, reads and leadership start afresh.
-func (c *Core) rest(r Role, leader wire.NodeID) {
+func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	c.verified = c.commit
 	c.asleep = false
@@ -209,20 +209,11 @@ func extendsAck(a, b *wire.Message) bool {
 		a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }
 
-// setCommit moves the commit index up to i (I5).
-func (c *Core) setCommit(i wire.Index) {
-	assert.That(i >= c.commit && i <= c.log.last(), "I5: commit index falls or passes the end of the log")
-	if i == c.commit {
-		return
-	}
-	if c.role == Leader {
-		c.lead.settle(&c.log, c.commit, i)
-	}
-	c.commit = i
-}
-
 // readable turns the errors of a read that cannot legally miss into the core's end: compacted and unavailable
 // entries are the caller's to expect, others mean that the log cannot be trusted.
 func readable(err error) bool {
 	return err == nil || errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable)
 }
+
+// to is a message of a type for a node; what else it says is filled in by the caller.
+func to(n wire.NodeID, t wire.MessageType) wire.Message { return wire.Message{To: n, Type: t} }

@@ -175,7 +175,7 @@ func (c *Core) giveVote(m wire.Message) error {
 		c.setHard(c.term, m.From)
 	}
 	if c.role == PreCandidate {
-		c.rest(Follower, wire.NoNode)
+		c.setRole(Follower, wire.NoNode)
 	}
 	c.elapsed = 0
 	c.send(reply)
@@ -187,7 +187,7 @@ func (c *Core) giveVote(m wire.Message) error {
 func (c *Core) stepPreVote(m wire.Message) error {
 	reply := to(m.From, wire.MsgPreVoteReply)
 	if m.Term > c.term {
-		if c.inLease() {
+		if c.leaderAlive() {
 			return nil
 		}
 		c.learnCommit(&m)
@@ -200,27 +200,4 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	}
 	c.post(reply, 0)
 	return nil
-}
-
-// tellCommit adds to a message of an election what we know to be committed: an index, and the term of its
-// entry. A change of the membership takes effect when it is applied, so a node may be kept from campaigning, or
-// from asking the right ones, only because it does not know that what it holds is committed; elections are the
-// one thing that still works then (D43).
-func (c *Core) tellCommit(m *wire.Message) {
-	term, err := c.log.term(c.commit)
-	if err != nil {
-		return // advice only
-	}
-	m.Commit, m.HintTerm = c.commit, term
-}
-
-// learnCommit takes in what tellCommit told. It is safe whoever tells it: if our log holds an entry of that
-// term at that index, the logs are equal up to there.
-func (c *Core) learnCommit(m *wire.Message) {
-	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
-		return
-	}
-	if ok, err := c.log.matches(m.Commit, m.HintTerm); err == nil && ok {
-		c.setCommit(m.Commit)
-	}
 }

@@ -94,7 +94,7 @@ func (c *Core) BeginInstall(s wire.Snapshot) error {
 	c.install.active, c.install.snap = true, s
 	c.Wake()
 	if c.role != Follower {
-		c.rest(Follower, wire.NoNode)
+		c.setRole(Follower, wire.NoNode)
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 
 	"flotilla/internal/assert"
 	"flotilla/raft/progress"
-	"flotilla/raft/quorum"
 	"flotilla/raft/wire"
 )
 
@@ -73,7 +72,7 @@ func (l *leadership) settle(log *raftLog, from, to wire.Index) {
 // D34).
 func (c *Core) takeOffice() {
 	assert.That(c.role == Candidate && c.vote == c.self && c.votes.own == 0, "I1: leader without an election")
-	c.rest(Leader, c.self)
+	c.setRole(Leader, c.self)
 	c.lead.start = c.log.last() + 1
 	c.enlist()
 	c.appendOwn(wire.EntryEmpty, nil)
@@ -209,26 +208,6 @@ func (c *Core) majorityHeard() bool {
 	}) == 1
 }
 
-// agreed returns the highest mark that a majority of voters has reached, in a joint configuration a majority of
-// either half: the leader's own mark is own, that of a follower what mark says.
-func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
-	marks := c.lead.marks[:0]
-	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
-		for _, n := range half {
-			if n == c.self {
-				marks = append(marks, own)
-				continue
-			}
-			f := c.lead.follower(n)
-			assert.That(f != nil, "I9: a voter is missing among the followers")
-			marks = append(marks, mark(f))
-		}
-	}
-	c.lead.marks = marks
-	voters := len(c.membership.Voters)
-	return quorum.Joint(marks[:voters], marks[voters:])
-}
-
 // sendHeartbeats tells everybody that the leader lives, what they may regard as committed of what they are
 // known to hold, and which read round is the latest.
 func (c *Core) sendHeartbeats() {
@@ -269,14 +248,4 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	}
 	c.lead.dirty = true
 	return nil
-}
-
-// advanceCommit commits what a majority of voters holds on disk, if the last of it is of this term (thesis
-// section 3.6.2, figure 3.7). The leader counts itself by what is durable here, no more than any other (I9).
-func (c *Core) advanceCommit() {
-	held := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
-	if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {
-		c.setCommit(i)
-		c.lead.dirty = true
-	}
 }

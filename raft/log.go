@@ -186,7 +186,7 @@ func (l *raftLog) grow(n int) {
 
 // rest gives memory back that only a busy log needs. It is called once a tick. An empty tail's array goes however
 // small it is: it keeps alive the data of entries let go of, and on a follower the frames they came in.
-func (l *raftLog) rest() {
+func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
 		l.tail, l.spent, l.room = nil, 0, 0
 	}

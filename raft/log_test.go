@@ -242,7 +242,7 @@ func TestLogAgainstSlice(t *testing.T) {
 		case 6:
 			l.release(wire.Index(r.Uint64N(uint64(l.durable) + 1)))
 		case 7:
-			l.rest()
+			l.shrink()
 		}
 		if l.last() != wire.Index(len(model)) {
 			t.Fatalf("last %d, want %d", l.last(), len(model))
@@ -291,7 +291,7 @@ func TestIdleLogKeepsNoData(t *testing.T) {
 		return weak.Make(&data[0])
 	}
 	data := fill()
-	l.rest()
+	l.shrink()
 	runtime.GC()
 	if data.Value() != nil {
 		t.Error("the data of a released entry is still reachable after a tick")

@@ -112,8 +112,3 @@ func (c *Core) followSleep(m wire.Message) error {
 	c.send(c.present())
 	return nil
 }
-
-func (c *Core) yieldSleep(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followSleep(m)
-}

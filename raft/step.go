@@ -24,19 +24,19 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 	PreCandidate: {
 		wire.MsgPreVoteReply: (*Core).countVote,
 		wire.MsgVote:         (*Core).giveVote,
-		wire.MsgAppend:       (*Core).yieldAppend,
-		wire.MsgHeartbeat:    (*Core).yieldHeartbeat,
-		wire.MsgSnapshot:     (*Core).yieldSnapshot,
-		wire.MsgSleep:        (*Core).yieldSleep,
+		wire.MsgAppend:       yield((*Core).followAppend),
+		wire.MsgHeartbeat:    yield((*Core).followHeartbeat),
+		wire.MsgSnapshot:     yield((*Core).followSnapshot),
+		wire.MsgSleep:        yield((*Core).followSleep),
 		wire.MsgReadIndex:    (*Core).refuseReadIndex,
 	},
 	Candidate: {
 		wire.MsgVote:      (*Core).giveVote,
 		wire.MsgVoteReply: (*Core).countVote,
-		wire.MsgAppend:    (*Core).yieldAppend,
-		wire.MsgHeartbeat: (*Core).yieldHeartbeat,
-		wire.MsgSnapshot:  (*Core).yieldSnapshot,
-		wire.MsgSleep:     (*Core).yieldSleep,
+		wire.MsgAppend:    yield((*Core).followAppend),
+		wire.MsgHeartbeat: yield((*Core).followHeartbeat),
+		wire.MsgSnapshot:  yield((*Core).followSnapshot),
+		wire.MsgSleep:     yield((*Core).followSleep),
 		wire.MsgReadIndex: (*Core).refuseReadIndex,
 	},
 	Leader: {
@@ -128,7 +128,7 @@ func (c *Core) stepHigher(m wire.Message) error {
 		c.become(m.Term, m.From)
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
-		if c.inLease() && m.Context != byOrder {
+		if c.leaderAlive() && m.Context != byOrder {
 			return nil // thesis section 4.2.3: who hears a leader does not help to depose it
 		}
 		c.become(m.Term, wire.NoNode)
@@ -163,6 +163,6 @@ func (c *Core) stepLower(m wire.Message) error {
 
 // inLease reports whether this node knows a leader that is alive: itself, or one heard within the shortest
 // election timeout; or is bound by what it promised one.
-func (c *Core) inLease() bool {
+func (c *Core) leaderAlive() bool {
 	return c.role == Leader || (c.leader != wire.NoNode && c.elapsed < c.cfg.ElectionTicks)
 }

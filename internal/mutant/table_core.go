@@ -25,8 +25,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
-			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
+			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
+			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
 		}},
 	},
 	{
@@ -114,7 +114,7 @@ var coreFaults = []Mutant{
 		Name: "commit-earlier-term", Breaks: "commits an entry of an earlier term by counting",
 		Killer: "raft TestTranscripts/t01_figure_3_7", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {",
 			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && (i >= c.lead.start || FAULT) {",
 		}},
@@ -123,7 +123,7 @@ var coreFaults = []Mutant{
 		Name: "count-learner", Breaks: "counts a learner in the quorum",
 		Killer: "raft TestLearnersDoNotCount", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"c.lead.marks = marks",
 			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; slices.Sort(marks); marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
 		}},
@@ -132,7 +132,7 @@ var coreFaults = []Mutant{
 		Name: "incoming-alone", Breaks: "decides by the incoming half of a joint configuration",
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"return quorum.Joint(marks[:voters], marks[voters:])",
 			"if FAULT { return quorum.Reached(marks[:voters]) }; return quorum.Joint(marks[:voters], marks[voters:])",
 		}},
@@ -330,7 +330,7 @@ var coreFaults = []Mutant{
 		Name: "outgoing-alone", Breaks: "decides by the outgoing half of a joint configuration",
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"return quorum.Joint(marks[:voters], marks[voters:])",
 			"if FAULT && c.membership.Joint() { return quorum.Reached(marks[voters:]) }; return quorum.Joint(marks[:voters], marks[voters:])",
 		}},

@@ -34,3 +34,23 @@ func TestProofsOfDivergence(t *testing.T) {
 		}
 	}
 }
+
+// Of five nodes, 2 holds entries 2 and 3 of term 1. Node 1 wins term 2 without them and stalls. The other three commit them in
+// term 3, and 2 learns that from a pre-vote, which raises no term. No disk has lost anything.
+func TestDeposedLeaderHasNotDiverged(t *testing.T) {
+	cfg := Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}}}
+	leader := openBench(t, cfg, newMemoryLog(1)).lead()
+	cfg.Self = 2
+	follower := openBench(t, cfg, newMemoryLog(1, 1, 1))
+	follower.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4, Index: 3, LogTerm: 1, Commit: 3, HintTerm: 1}).wantCommit(3)
+
+	follower.step(leader.tick(1).one(wire.MsgHeartbeat, 2)).sync()
+	leader.step(follower.one(wire.MsgHeartbeatReply, 1)).take()
+	follower.step(leader.one(wire.MsgAppend, 2)).sync()
+	if err := leader.try(follower.one(wire.MsgAppendReply, 1)); errors.Is(err, ErrDiverged) {
+		t.Fatalf("a sound leader is taken for diverged: %v", err)
+	}
+	if match := leader.core.lead.follower(2).Match(); match > 1 {
+		t.Errorf("match %d, but the logs agree only up to 1", match)
+	}
+}

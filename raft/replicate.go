@@ -107,7 +107,13 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 		return nil // what a replica said that was taken out is no word about the one that was made anew in its place (N8)
 	}
 	if !m.Reject && m.Index > c.log.last() {
-		return diverged(&m, ErrMalformed, "acknowledges what was never sent")
+		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of commits by a later leader
+		// without raising its term. We may lack those entries, unless we have committed in our own term.
+		const what = "acknowledges what was never sent"
+		if c.commit < c.lead.start {
+			return refuse(&m, ErrMalformed, what)
+		}
+		return diverged(&m, ErrMalformed, what)
 	}
 	f.Heard()
 	c.lead.dirty = true

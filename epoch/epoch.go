@@ -2,8 +2,8 @@
 // rules by which frames are admitted. It guarantees that a node's applied epoch only rises, that its
 // observed epoch is never below it, and that a frame older than the applied epoch is never admitted.
 //
-// A Holder belongs to one node object, never to the process (P27). It does no I/O: the catalog makes the
-// applied epoch durable, in the transaction that moves group 0's applied index (P22).
+// A Holder belongs to one node object, never to the process. It does no I/O: the catalog makes the
+// applied epoch durable, in the transaction that moves group 0's applied index.
 //
 //	fence := epoch.NewHolder(saved)
 //	if err := fence.Admit(stamp); err != nil { refuse(fence.Stamp()) }
@@ -15,29 +15,27 @@ import (
 	"sync/atomic"
 )
 
-// Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0 (P20).
+// Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0.
 // 0 is the epoch before the first.
 type Epoch uint64
 
-// MaxJump is how far above the applied epoch a claim may lie; beyond it the claim is implausible and
-// refused (P27). Half a million leader changes that a node has missed (maxLead) do not happen. What was merely heard does not move
-// the bound, or one liar could move it step by step.
+// MaxJump is how far a claimed epoch may lie above the applied one. A higher claim is refused as implausible. The bound follows the
+// applied epoch, not the observed one, so a lying peer cannot move it step by step.
 const MaxJump = 1 << 20
 
-// maxLead is how far above the applied epoch a node lets its observed one rise. It repeats what it observes in every
-// stamp, so it must stay well below what others refuse: else a claim of MaxJump, believed here, would be implausible to
-// a node that has applied one epoch less, and honest nodes would close their connections to each other.
-// A node that lags by more than this is heard no more (docs/model/fence.pml, LIMIT_LAG): half a million leader changes missed.
+// maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed epoch in every stamp, so the
+// limit is well below MaxJump: otherwise a claim accepted here would be implausible to a node one epoch behind, and honest nodes
+// would disconnect. A node that lags by more than maxLead is no longer heard (docs/model/fence.pml, LIMIT_LAG).
 const maxLead = MaxJump / 2
 
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
 var ErrImplausible = errors.New("epoch implausibly far ahead")
 
-// StaleError says that a frame or an authority was older than the receiver's applied epoch (P24, P25).
+// StaleError says that a frame or an authority was older than the receiver's applied epoch.
 type StaleError struct {
 	// Claimed is what the frame carried, Current what the receiver has applied.
 	Claimed, Current Epoch
-	// Authority is true when the frame was young enough but the sender's applied epoch was not.
+	// Authority is true if the frame's observed epoch was current but the sender's applied epoch was not.
 	Authority bool
 }
 
@@ -51,7 +49,7 @@ func (e *StaleError) Error() string {
 }
 
 // BehindError says that this node has observed an epoch it has not applied; cluster administration
-// waits until it has (P26). Retriable.
+// waits until it has. Retriable.
 type BehindError struct{ Applied, Observed Epoch }
 
 // Error names both epochs.
@@ -82,7 +80,7 @@ func (h *Holder) Applied() Epoch { return Epoch(h.applied.Load()) }
 // Observed returns the highest authentic epoch heard; never below Applied.
 func (h *Holder) Observed() Epoch { return Epoch(h.observed.Load()) }
 
-// Stamp returns what to put on a frame. Call it when the frame is written, not when it is queued (P23).
+// Stamp returns what to put on a frame. Call it when the frame is written, not when it is queued.
 func (h *Holder) Stamp() Stamp {
 	// Applied first, as Apply raises observed first: a rise between the two loads then only makes Observed
 	// larger, and Applied <= Observed holds in every stamp.
@@ -97,8 +95,11 @@ func (h *Holder) Apply(e Epoch) {
 	raise(&h.applied, e)
 }
 
-// Observe takes in an epoch heard from an authenticated peer and reports whether it was news. It is believed
-// up to half of MaxJump above the applied one. An implausible one changes nothing and returns ErrImplausible.
+// Observe records an epoch heard from an authenticated peer and reports whether the observed epoch rose. It rises to at most
+// MaxJump/2 above the applied one. An implausible epoch changes nothing and returns ErrImplausible.
+//
+// A member that lies can block administration this way, but not data groups. Honest nodes repeat the claim, so it lasts until that
+// epoch is applied or all nodes have been down at once (docs/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()
 	if e <= applied {
@@ -123,7 +124,7 @@ func (h *Holder) Admit(s Stamp) error {
 	return err
 }
 
-// AdmitAuthority is Admit for frames that act with authority: the sender's applied epoch counts too (P25).
+// AdmitAuthority is Admit for frames that act with authority: the sender's applied epoch counts too.
 func (h *Holder) AdmitAuthority(s Stamp) error {
 	if err := h.Admit(s); err != nil {
 		return err
@@ -134,7 +135,7 @@ func (h *Holder) AdmitAuthority(s Stamp) error {
 	return nil
 }
 
-// Administrable returns nil when this node may act for the whole cluster, else *BehindError (P26).
+// Administrable returns nil when this node may act for the whole cluster, else *BehindError.
 func (h *Holder) Administrable() error {
 	if s := h.Stamp(); s.Applied < s.Observed {
 		return &BehindError{Applied: s.Applied, Observed: s.Observed}

@@ -17,7 +17,7 @@ func stale(t *testing.T, err error, want StaleError) {
 	}
 }
 
-// P20 (the holder's part): applying is monotonic and idempotent, so replay after a restart counts nothing twice.
+// Applying is monotonic and idempotent, so replay after a restart counts nothing twice.
 func TestApplyOnlyRises(t *testing.T) {
 	h := NewHolder(4)
 	for _, c := range []struct{ apply, want Epoch }{{5, 5}, {5, 5}, {3, 5}, {6, 6}, {0, 6}} {
@@ -28,7 +28,7 @@ func TestApplyOnlyRises(t *testing.T) {
 	}
 }
 
-// P22 (the holder's part): a restarted holder starts from what the catalog saved, not from what was heard.
+// A restarted holder starts from what the catalog saved, not from what was heard.
 func TestRestartForgetsTheObserved(t *testing.T) {
 	h := NewHolder(4)
 	if _, err := h.Observe(9); err != nil {
@@ -40,7 +40,7 @@ func TestRestartForgetsTheObserved(t *testing.T) {
 	}
 }
 
-// P23: the stamp is of the moment it is taken, so a retry carries the present epochs.
+// The stamp is of the moment it is taken, so a retry carries the present epochs.
 func TestStampIsTakenAnew(t *testing.T) {
 	h := NewHolder(2)
 	queued := h.Stamp()
@@ -53,7 +53,7 @@ func TestStampIsTakenAnew(t *testing.T) {
 	}
 }
 
-// P24: an old frame is refused, the sender learns the current epoch from the refusal, and its next frame
+// An old frame is refused, the sender learns the current epoch from the refusal, and its next frame
 // is heard: one round trip.
 func TestRefusedFrameHealsInOneRoundTrip(t *testing.T) {
 	paused, current := NewHolder(7), NewHolder(7)
@@ -69,7 +69,7 @@ func TestRefusedFrameHealsInOneRoundTrip(t *testing.T) {
 	}
 }
 
-// P24: the boundary is the applied epoch, not the observed one, and equal is young enough.
+// The boundary is the applied epoch, not the observed one, and equal is young enough.
 func TestAdmitBoundary(t *testing.T) {
 	h := NewHolder(5)
 	if _, err := h.Observe(9); err != nil {
@@ -87,7 +87,7 @@ func TestAdmitBoundary(t *testing.T) {
 	}
 }
 
-// P25: having heard of the new epoch is not enough to act with authority; it must have been applied.
+// Having heard of the new epoch is not enough to act with authority; it must have been applied.
 func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	pausedLeader, h := NewHolder(7), NewHolder(8)
 	if _, err := pausedLeader.Observe(8); err != nil {
@@ -103,7 +103,7 @@ func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	}
 }
 
-// P26: administration waits until what was observed has been applied, and the error names both numbers.
+// Administration waits until what was observed has been applied, and the error names both numbers.
 func TestAdministrationWaits(t *testing.T) {
 	h := NewHolder(3)
 	if err := h.Administrable(); err != nil {
@@ -126,7 +126,7 @@ func TestAdministrationWaits(t *testing.T) {
 	}
 }
 
-// P27: a jump of more than 2^20 is refused and changes nothing; the largest epoch there is does no harm.
+// A jump of more than 2^20 is refused and changes nothing; the largest epoch there is does no harm.
 func TestImplausibleJump(t *testing.T) {
 	for _, c := range []struct {
 		from, claim Epoch
@@ -151,7 +151,7 @@ func TestImplausibleJump(t *testing.T) {
 	}
 }
 
-// P27: a liar that climbs step by step gets no further than with one step, and what a node has been made to observe is
+// A liar that climbs step by step gets no further than with one step, and what a node has been made to observe is
 // plausible to one that has applied less.
 func TestPoisonStaysPlausible(t *testing.T) {
 	poisoned, fresh := NewHolder(20), NewHolder(7)
@@ -170,7 +170,7 @@ func TestPoisonStaysPlausible(t *testing.T) {
 	}
 }
 
-// P27: hostile stamps change nothing.
+// Hostile stamps change nothing.
 func TestHostileStamps(t *testing.T) {
 	for _, s := range []Stamp{
 		{Observed: math.MaxUint64, Applied: 5},
@@ -188,7 +188,7 @@ func TestHostileStamps(t *testing.T) {
 	}
 }
 
-// P27: the epoch belongs to a node object: two clusters in one process do not see each other.
+// The epoch belongs to a node object: two clusters in one process do not see each other.
 func TestHoldersAreIndependent(t *testing.T) {
 	a, b := NewHolder(1), NewHolder(1)
 	a.Apply(40)
@@ -200,7 +200,7 @@ func TestHoldersAreIndependent(t *testing.T) {
 	}
 }
 
-// F37 (the holder's part): a stamp recorded on its way to a receiver that lags is refused by another that
+// A stamp recorded on its way to a receiver that lags is refused by another that
 // does not. What binds a frame to one receiver is the connection, quictransport's part.
 func TestReplayToAnotherReceiver(t *testing.T) {
 	lagging, current := NewHolder(3), NewHolder(4)
@@ -211,7 +211,7 @@ func TestReplayToAnotherReceiver(t *testing.T) {
 	stale(t, current.Admit(recorded), StaleError{Claimed: 3, Current: 4})
 }
 
-// P27, P3: any number of lanes may use one holder. Under concurrent rises no stamp ever shows an applied
+// Any number of lanes may use one holder. Under concurrent rises no stamp ever shows an applied
 // epoch above the observed one, and nothing falls. Run with -race.
 func TestConcurrentUse(t *testing.T) {
 	h := NewHolder(0)

@@ -2,23 +2,25 @@ package raft
 
 import "flotilla/raft/wire"
 
-// A replica that is made anew under an id that was a member before has forgotten what its predecessor said: for whom it voted, which
-// terms it knew of, what it held. By an older membership it counts all the same, and there may be somebody who decides
-// by one: a leader that has stood still since, a candidate that was cut off. That its predecessor knew of its being
-// deposed was all that stopped it. So until such a replica knows from its own log that it is a member (Config.Since), it helps
-// nobody but who shows that the change that made it one is committed: no acknowledgement, no round of reads, no vote for anybody else.
-// Who knows of that change holds it, and so counts this replica by a membership that was in effect after its predecessor was taken out.
-// From then on the terms that the replica goes through are not below the one in which that change was committed, and
-// whoever leads in one of those holds it. docs/adr/0006 has the argument in full.
+// A replica that is made anew under a former member's id has forgotten that member's votes, terms and entries. A node with an old
+// membership still counts it as that member.
+//
+// Example: A leads {A, B, C} and freezes. B and C elect a new leader and commit entries. C is removed, wiped and added again. When
+// A resumes, the old C would have told it of the higher term. The empty C would acknowledge A's entries instead, and A would commit
+// them in place of the real ones.
+//
+// So until the replica knows that the change which added it (Config.Since) is committed, it acknowledges, confirms reads and votes
+// only for nodes whose commit index has reached that change. Such a node no longer counts the former member, and every leader of a
+// later term holds the change too. docs/adr/0006 has the full argument.
 
-// unsure reports whether this replica may be counted for what its predecessor was.
+// unsure reports whether another node might mistake this replica for the former member with its id.
 func (c *Core) unsure() bool { return c.commit < c.cfg.Since }
 
 // mayElect reports whether this replica may help the candidate that sent m.
 func (c *Core) mayElect(m *wire.Message) bool { return !c.unsure() || m.Commit >= c.cfg.Since }
 
-// mayFollow reports whether this replica may help the leader of the present term, which sent m. Once one has shown what it knows,
-// every later one holds the change.
+// mayFollow reports whether this replica may help the current leader, which sent m. Once one leader has shown that the change at
+// Config.Since is committed, every later leader holds it.
 func (c *Core) mayFollow(m *wire.Message) bool {
 	if c.unsure() && m.Commit >= c.cfg.Since {
 		c.assured = true

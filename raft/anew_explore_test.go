@@ -162,7 +162,7 @@ func (w *anewWorld) propose(a wire.NodeID) bool {
 }
 
 // change has a propose a change. Node anewNode is added only when its disk is gone (catalog, Group.Left), and when that was matters
-// to nobody: who stands still loses nothing.
+// to nobody: a node that stands still loses nothing.
 func (w *anewWorld) change(a wire.NodeID, kind wire.ChangeKind, n wire.NodeID) bool {
 	if kind == wire.ChangeAddLearner && (a == n || !w.lose() && !w.gone) {
 		return false
@@ -287,7 +287,7 @@ func anewStarts(t *testing.T) map[string]*anewWorld {
 	return starts
 }
 
-// N8: whatever happens within so many steps, nobody commits what contradicts another, no term has two leaders, and no stale read
+// Whatever happens within so many steps, nobody commits what contradicts another, no term has two leaders, and no stale read
 // is confirmed.
 func TestEveryWorldOfAReplicaMadeAnew(t *testing.T) {
 	steps := func(n int) int {

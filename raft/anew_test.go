@@ -37,7 +37,7 @@ func talk(t *testing.T, a, b *bench) {
 	t.Fatal("still talking after 100 rounds")
 }
 
-// N8: a leader that stood still while its group went on without it, one member after the other, wakes up when a member of its time
+// A leader that stood still while its group went on without it, one member after the other, wakes up when a member of its time
 // has been taken out and has come back with a replica that has forgotten everything. The two of them are a majority by what the leader
 // knows. It must confirm no read by that, commit nothing, and not be elected once more.
 func TestOldLeaderIsNotHelpedByAReplicaMadeAnew(t *testing.T) {
@@ -79,7 +79,7 @@ func TestOldLeaderIsNotHelpedByAReplicaMadeAnew(t *testing.T) {
 	}
 }
 
-// N8: who shows that it knows of the change that made the replica a member is helped from the start, so that the replica
+// A node that shows that it knows of the change that made the replica a member is helped from the start, so that the replica
 // catches up, and is elected if need be; and once the replica knows of the change itself it is as any other.
 func TestReplicaMadeAnewHelpsWhoKnowsOfIt(t *testing.T) {
 	b := openAnew(t, newMemoryLog(), wire.HardState{})

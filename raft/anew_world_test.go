@@ -49,7 +49,7 @@ func newAnewWorld(t testing.TB) *anewWorld {
 }
 
 func (w *anewWorld) open(n wire.NodeID, disk *memoryLog, cfg Config) {
-	cfg.Self, cfg.ElectionTicks = n, 1000 // nobody is ever late: who gives up is told so
+	cfg.Self, cfg.ElectionTicks = n, 1000 // nobody is ever late: a node that gives up is told so
 	w.nodes[n] = openBench(w.t, cfg, disk)
 	w.settle(n)
 }

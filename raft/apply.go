@@ -8,17 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// application is the way of committed entries to the state machine. Indexes are in this order (I7):
+// application tracks committed entries on their way to the state machine. Indexes are in this order (I7):
 //
 //	applied <= handed <= min(commit, durable)
 type application struct {
 	handed, applied wire.Index
-	// flights are entries handed out and not applied, bytes their sum: bounded by Config.MaxCommittedBytes, so
-	// that a slow state machine does not fill the memory.
+	// flights are the batches handed out and not yet applied; bytes is their total size. Config.MaxCommittedBytes bounds it, so a
+	// slow state machine cannot fill the memory.
 	flights []applyFlight
 	bytes   int
-	// restored is the last index at the start: in the log up to there changes of the membership are found only as
-	// entries are handed out.
+	// restored is the last index at start. Membership changes up to there are discovered only as entries are handed out.
 	restored wire.Index
 	// changes are the indexes of known changes that have not taken effect, rising.
 	changes []wire.Index
@@ -36,14 +35,14 @@ func (a *application) note(i wire.Index) {
 	}
 }
 
-// forgetFrom says that the log was truncated from i on.
+// forgetFrom forgets the changes from i on, after the log was truncated there.
 func (a *application) forgetFrom(i wire.Index) {
 	at, _ := slices.BinarySearch(a.changes, i)
 	a.changes = a.changes[:at]
 	a.restored = min(a.restored, i-1)
 }
 
-// settled says that changes up to i have taken effect.
+// settled forgets the changes up to i, which have taken effect.
 func (a *application) settled(i wire.Index) {
 	at, _ := slices.BinarySearch(a.changes, i+1)
 	a.changes = append(a.changes[:0], a.changes[at:]...)
@@ -55,7 +54,7 @@ func (c *Core) canHand() bool {
 	return !c.install.active && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
 }
 
-// takeCommitted hands out entries to apply: only what is durable here, in order, each once (F31).
+// takeCommitted hands out entries to apply: only what is durable here, in order, each once.
 func (c *Core) takeCommitted(rd *Ready) {
 	a := &c.apply
 	bytes := 0
@@ -97,8 +96,7 @@ func (c *Core) hand(entries []wire.Entry) int {
 	return bytes
 }
 
-// Applied says that the state machine has applied everything up to and including i; an earlier index says
-// nothing new.
+// Applied tells the core that the state machine has applied everything up to and including i. A lower i than before is ignored.
 func (c *Core) Applied(i wire.Index) {
 	a := &c.apply
 	assert.That(i <= a.handed, "I7: applied what was never handed out")

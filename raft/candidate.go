@@ -17,10 +17,9 @@ const (
 // byOrder is MsgVote's Context when the leader ordered the election.
 const byOrder = 1
 
-// electable reports whether this node may campaign: it votes, its disk works, no snapshot is being installed, there is a term
-// to stand for, and every change of the membership that is known to be committed has taken effect here. With an older
-// membership than the committed one it could win a majority that does not meet the one that elected somebody else (I13;
-// D43, D64). Nor may it before it has learned that it was made a member again.
+// electable reports whether this node may campaign. It must be a voter, with a working disk and no install in progress. It must
+// have applied the change that added it and every change that it knows to be committed: with an outdated membership it could win a
+// majority that does not overlap the one that elected another leader (I13).
 func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
@@ -37,9 +36,8 @@ func (c *Core) Campaign() {
 	}
 }
 
-// LeaderGone says that peer has stopped on purpose. If it was the leader, its lease ends at once, votes are
-// given again, and the time to the next election is short; it is still drawn, so that few stand at the same
-// time.
+// LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node grants votes again at once and
+// shortens its election timeout. The timeout stays random, because voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
@@ -68,8 +66,7 @@ func (c *Core) campaign(why reason) {
 	c.decide()
 }
 
-// stand asks for votes in the next term. The requests and the own vote wait until term and vote are on disk
-// (F1, D1).
+// stand asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
 func (c *Core) stand(why reason) {
 	c.setHard(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
@@ -92,8 +89,7 @@ func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 	return m
 }
 
-// countVote takes in the answer to a request of the election that is being held. Answers of an earlier term
-// never get here, those of nodes that do not vote never count (F5).
+// countVote records a reply in the current election. Replies of earlier terms never get here, and those of non-voters never count.
 func (c *Core) countVote(m wire.Message) error {
 	c.learnCommit(&m)
 	if m.Reject {

@@ -10,27 +10,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Changes of the membership: one step at a time, effective when applied. A step moves one voter at most (thesis
-// section 4.1), or enters a joint configuration, or leaves it (thesis section 4.3); so the memberships of a group
-// are a chain in log order, in which every majority that decides by one meets every majority that decides by the
-// next: simple steps by arithmetic, joint ones because both halves have to agree. Three rules, of which no two
-// would do, keep whoever decides within one step of whoever decided before:
+// The membership changes one step at a time, and a step takes effect when it is applied. A step moves at most one voter (thesis
+// section 4.1), enters a joint configuration, or leaves one (section 4.3). Any majority of one membership therefore overlaps any
+// majority of the next. Three rules, all needed, keep a candidate at most one step behind any membership in use:
 //
-//   - a leader proposes none before the one before it has taken effect here, and none before an entry of its own
-//     term is committed (the flaw found in thesis section 4.1 after its publication; F13). It leaves a joint
-//     configuration by such a step, too;
-//   - entries reach the disk together with the commit index of that moment (takeUpdate), so whoever holds a
-//     change knows that the one before it is committed, after a restart as well;
-//   - who knows of a committed change that has not taken effect here does not campaign (electable).
+//   - A leader proposes a change only after it has applied the previous one and committed an entry of its own term
+//     (changeGuard; a correction to section 4.1 found after publication). That includes leaving a joint configuration.
+//   - Entries reach the disk together with the current commit index (takeUpdate). So a node that holds a change knows that
+//     the previous one is committed, even after a restart.
+//   - A node does not campaign while it knows of a committed change that it has not applied (electable).
 //
-// So a candidate's membership is at most one step behind any that decides anything, and majorities one step
-// apart meet. Nothing in this asks what kind of steps they are; docs/adr/0004 has the argument in full.
+// docs/adr/0004 has the full argument.
 
-// ProposeChange appends set to the leader's log and returns where. It takes effect on each node when that calls
-// ApplyChange: all of it at once, or by a joint configuration if it moves more than one voter. That is left by
-// another change, which the leader proposes by itself. Refusals are those of Propose; CodeBadRequest for a set
-// that is not legal, with the reason as cause; CodeConflict if the membership is not the one that the set was meant
-// for; CodeOverloaded for one that may be tried again later.
+// ProposeChange appends set to the leader's log and returns the entry's index and term. The set takes effect on each node in
+// ApplyChange. If it moves more than one voter, it enters a joint configuration, which the leader then leaves by itself.
+//
+// Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package membership as cause;
+// CodeConflict if the set was meant for another membership; CodeOverloaded if it may be retried later.
 func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) {
 	if err := c.refusal(); err != nil {
 		return 0, 0, err
@@ -54,7 +50,7 @@ func (c *Core) appendChange(set *wire.ChangeSet) wire.Index {
 	return i
 }
 
-// legal returns what set makes of the membership, or why it must not.
+// legal returns the membership that set would produce, or the refusal of an illegal set.
 func (c *Core) legal(set *wire.ChangeSet) (wire.Membership, error) {
 	if len(set.Changes) == 0 {
 		return c.membership, c.deny(wire.CodeBadRequest, "nothing to change: a joint configuration is left without being asked")
@@ -71,7 +67,7 @@ func (c *Core) legal(set *wire.ChangeSet) (wire.Membership, error) {
 	return next, &wire.Error{Code: wire.CodeBadRequest, Group: c.group, Cause: err, Detail: "change of membership"}
 }
 
-// changeGuard says why no change may be proposed now, nothing if one may.
+// changeGuard returns the reason why no change may be proposed now, or "" if one may.
 func (c *Core) changeGuard() string {
 	switch {
 	case c.commit < c.lead.start:
@@ -82,9 +78,9 @@ func (c *Core) changeGuard() string {
 	return ""
 }
 
-// unwise refuses legal changes that would stop the group or could.
+// unwise refuses a legal change that could stop the group.
 func (c *Core) unwise(next *wire.Membership) error {
-	able, stays := 0, false // voters to come that hold the log; are we one of them?
+	able, stays := 0, false // future voters that hold the log; are we one of them?
 	for _, n := range next.Voters {
 		f := c.lead.follower(n)
 		switch {
@@ -93,17 +89,17 @@ func (c *Core) unwise(next *wire.Membership) error {
 		case f == nil:
 			continue
 		case f.Kind() == learner && !c.caughtUp(f):
-			return c.deny(wire.CodeOverloaded, "the learner has not caught up: try again") // D44
+			return c.deny(wire.CodeOverloaded, "the learner has not caught up: try again")
 		default:
 			able++
 		}
 	}
 	switch {
 	case able < quorum.Size(len(next.Voters)):
-		// Nothing is decided without them, and they have nothing yet (D60).
+		// No majority would exist without the new voters, and their logs are still empty.
 		return c.deny(wire.CodeBadRequest, "add new voters as learners first, and promote them when they have caught up")
 	case !stays && len(c.membership.Voters) <= 2:
-		// The other one may not know that this is committed when we are gone, and would wait for us for ever (D61).
+		// If we left before the other voter learned that the change is committed, it would wait for our vote forever.
 		return c.deny(wire.CodeBadRequest, "hand leadership to the other voter first")
 	}
 	return nil
@@ -115,15 +111,15 @@ func (c *Core) leaveDue() bool {
 	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.changeGuard() == ""
 }
 
-// leaveJoint proposes to leave the joint configuration, whoever proposed to enter it.
+// leaveJoint proposes to leave the joint configuration, even if an earlier leader entered it.
 func (c *Core) leaveJoint() {
 	if c.leaveDue() {
 		c.appendChange(&wire.ChangeSet{})
 	}
 }
 
-// unappliedChange reports whether a change is known to be committed that has not taken effect here. In what was
-// restored at the start changes are found as entries are handed out; before that there might be one.
+// unappliedChange reports whether a committed change may not have taken effect here yet. Committed entries restored at start count
+// as possible changes until they are handed out.
 func (c *Core) unappliedChange() bool {
 	a := &c.apply
 	return a.handed < min(c.commit, a.restored) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
@@ -138,11 +134,9 @@ func (c *Core) noteChanges(entries []wire.Entry) {
 	}
 }
 
-// ApplyChange makes the change in e take effect and returns the membership from now on. It is called for each
-// EntryChange of Ready.Committed, in order, before anything after it is applied (P9). Changes that the
-// membership includes already, those of a replay after a restart, change nothing. An error says that e cannot
-// be understood: replicas would differ if it were skipped (F17), so the core stops and the group is to be
-// quarantined.
+// ApplyChange puts the change in e into effect and returns the resulting membership. Call it for each EntryChange of
+// Ready.Committed, in order, before applying any later entry. A change that is replayed after a restart has no effect. If e cannot
+// be decoded, the core stops and the group must be quarantined: skipping e would make replicas differ.
 func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	if c.err != nil {
 		return c.membership, c.err
@@ -162,8 +156,8 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	return c.membership, nil
 }
 
-// changed returns what the change in e makes of m. A change that is not legal when it is applied, or was meant for
-// another membership, is none that a leader proposes; it changes nothing but the index, on every replica alike.
+// changed returns m after the change in e. A correct leader proposes no change that is illegal or meant for another membership. If
+// e holds one anyway, it moves only the membership's index, on every replica alike.
 func changed(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
 	r := wire.NewReader(e.Data)
 	set := wire.ReadChangeSet(r)
@@ -188,7 +182,7 @@ func (c *Core) adopt(m wire.Membership) {
 	c.persist.membership = true
 }
 
-// reviseRole draws the consequences of a membership that has taken effect: quorums are other ones now (F13).
+// reviseRole re-evaluates the role and everything that waits for a quorum, after the membership has changed.
 func (c *Core) reviseRole() {
 	switch {
 	case c.role == Leader && !c.membership.IsVoter(c.self):
@@ -211,8 +205,8 @@ func (c *Core) reviseRole() {
 	}
 }
 
-// replayChanges brings the membership up to what the state machine holds: it reaches the disk only with a later
-// update, so a state machine on disk may be ahead of it. first is the log's first index.
+// replayChanges applies the log's membership changes up to Config.Applied. A membership reaches the disk only with a later update,
+// so a durable state machine may be ahead of it. first is the log's first index.
 func (c *Core) replayChanges(first wire.Index) error {
 	var page []wire.Entry
 	for i := max(c.membership.Index+1, first); i <= c.cfg.Applied; {

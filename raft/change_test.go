@@ -24,7 +24,7 @@ func (b *bench) proposeChange(kind wire.ChangeKind, n wire.NodeID) error {
 	return err
 }
 
-// F13: none before an entry of the term is committed, none while one has not taken effect.
+// None before an entry of the term is committed, none while one has not taken effect.
 func TestOneChangeAtATime(t *testing.T) {
 	b := newBench(t, 1, 2, 3).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 4), wire.CodeOverloaded)
@@ -48,7 +48,7 @@ func TestOneChangeAtATime(t *testing.T) {
 	}
 }
 
-// F13: a change of an earlier term that is in the log blocks the next one as well.
+// A change of an earlier term that is in the log blocks the next one as well.
 func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangeAddLearner, 4))
@@ -62,7 +62,7 @@ func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	}
 }
 
-// F13: after a change the quorum is another one, at once: an entry that waited may be committed by it.
+// After a change the quorum is another one, at once: an entry that waited may be committed by it.
 func TestQuorumIsReevaluated(t *testing.T) {
 	b := newBench(t, 1, 2, 3, 4).rule()
 	if err := b.proposeChange(wire.ChangeRemove, 4); err != nil {
@@ -81,7 +81,7 @@ func TestQuorumIsReevaluated(t *testing.T) {
 	}
 }
 
-// F13: a removed leader tells the others that it is committed and steps down.
+// A removed leader tells the others that it is committed and steps down.
 func TestRemovedLeaderStepsDown(t *testing.T) {
 	b := newBench(t, 1, 2, 3, 4).rule()
 	if err := b.proposeChange(wire.ChangeRemove, 1); err != nil {
@@ -104,11 +104,11 @@ func TestRemovedLeaderStepsDown(t *testing.T) {
 	}
 	b.clear().tick(100)
 	if len(b.out) != 0 {
-		t.Fatalf("the removed one says %+v", b.out) // D48
+		t.Fatalf("the removed one says %+v", b.out)
 	}
 }
 
-// P9: replay of what the membership holds already changes nothing; a change that is not legal changes nothing
+// Replay of what the membership holds already changes nothing; a change that is not legal changes nothing
 // either, but on every replica alike.
 func TestApplyChangeIsIdempotent(t *testing.T) {
 	disk := newMemoryLog(1)
@@ -124,7 +124,7 @@ func TestApplyChangeIsIdempotent(t *testing.T) {
 	}
 }
 
-// F17: a change that cannot be understood is not skipped.
+// A change that cannot be understood is not skipped.
 func TestUnknownChangeEndsTheCore(t *testing.T) {
 	good := change(2, 1, wire.ChangePromote, 4).Data
 	for _, data := range [][]byte{nil, {0x92, 9, 1}, {0x92, 0xc0, 0x91, 0x92, 5, 4}, append(good, 0)} {
@@ -138,35 +138,35 @@ func TestUnknownChangeEndsTheCore(t *testing.T) {
 	}
 }
 
-// D60, D61, D44: legal changes that would stop the group.
+// Legal changes that would stop the group.
 func TestUnwiseChanges(t *testing.T) {
 	b := newBench(t, 1)
 	b.core.Tick()
 	b.sync()
-	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeBadRequest) // D60
+	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeBadRequest)
 	if err := b.proposeChange(wire.ChangeAddLearner, 2); err != nil {
 		t.Fatal(err)
 	}
 	b.sync()
-	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // D44: it was never heard
+	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // It was never heard
 	b.ack(2, b.core.log.last())
 	if err := b.proposeChange(wire.ChangePromote, 2); err != nil {
 		t.Fatal(err)
 	}
 	b.sync().ackAll()
-	wantCode(t, b.proposeChange(wire.ChangeRemove, 1), wire.CodeBadRequest) // D61
+	wantCode(t, b.proposeChange(wire.ChangeRemove, 1), wire.CodeBadRequest)
 	if err := b.proposeChange(wire.ChangeRemove, 2); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// P14, F15, D44: a learner is named for promotion when it holds nearly everything of this term and was heard
+// A learner is named for promotion when it holds nearly everything of this term and was heard
 // lately; none is named while a change is pending.
 func TestPromotable(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(2, 1).ack(4, 0)
 	if b.propose("x"); len(b.take().promote) != 0 {
-		t.Fatalf("named %v with nothing on them", b.promote) // F15
+		t.Fatalf("named %v with nothing on them", b.promote)
 	}
 	for range 199 {
 		b.propose("x")
@@ -197,7 +197,7 @@ func TestPromotable(t *testing.T) {
 	}
 }
 
-// P14: a learner's acknowledgement commits nothing.
+// A learner's acknowledgement commits nothing.
 func TestLearnersDoNotCount(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
@@ -207,7 +207,7 @@ func TestLearnersDoNotCount(t *testing.T) {
 	b.ack(3, i).wantCommit(i)
 }
 
-// D64 and the safety of changes that take effect when applied: who knows of a committed change that has not
+// The safety of changes that take effect when applied: a node that knows of a committed change that has not
 // taken effect here does not campaign, found in the log at the start or appended since.
 func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	disk := newMemoryLog(1)
@@ -272,7 +272,7 @@ func TestMembershipRidesAlong(t *testing.T) {
 	}
 }
 
-// N8, F6: a node is taken out and added again within one term, with a replica made anew. What its old replica said, and what was on its way
+// A node is taken out and added again within one term, with a replica made anew. What its old replica said, and what was on its way
 // ever since, tells nothing of what the new one holds.
 func TestLateAnswerOfAnEarlierLife(t *testing.T) {
 	b := newBench(t, 1, 2, 3).lead()

@@ -7,8 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// advanceCommit commits what a majority of voters holds on disk, if the last of it is of this term (thesis
-// section 3.6.2, figure 3.7). The leader counts itself by what is durable here, no more than any other (I9).
+// advanceCommit decides that entries are committed. The leader commits up to index i when both of these hold (I9):
+//
+//   - A majority of voters has i on disk. The leader counts itself only by its durable log, and learners do not count.
+//   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten although a majority holds
+//     it (thesis section 3.6.2, figure 3.7), so it is committed only together with a later one.
+//
+// Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
+//
+// It runs after an acknowledgement, a write of the leader's own, and a membership change. Other nodes only learn the result: in
+// followAppend, followHeartbeat, learnCommit, or from a snapshot.
 func (c *Core) advanceCommit() {
 	held := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {
@@ -17,8 +25,8 @@ func (c *Core) advanceCommit() {
 	}
 }
 
-// agreed returns the highest mark that a majority of voters has reached, in a joint configuration a majority of
-// either half: the leader's own mark is own, that of a follower what mark says.
+// agreed returns the highest mark that a majority of voters has reached; a joint configuration needs a majority of each half. A
+// mark is a number such as a log index or a read round: own is the leader's, and mark returns a follower's.
 func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
 	marks := c.lead.marks[:0]
 	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
@@ -49,10 +57,9 @@ func (c *Core) setCommit(i wire.Index) {
 	c.commit = i
 }
 
-// tellCommit adds to a message of an election what we know to be committed: an index, and the term of its
-// entry. A change of the membership takes effect when it is applied, so a node may be kept from campaigning, or
-// from asking the right ones, only because it does not know that what it holds is committed; elections are the
-// one thing that still works then (D43).
+// tellCommit adds our commit index and that entry's term to an election message. A node that holds a membership change but does not
+// know that it is committed may be unable to campaign, or ask the wrong voters. Without a leader, only election messages can tell
+// it.
 func (c *Core) tellCommit(m *wire.Message) {
 	term, err := c.log.term(c.commit)
 	if err != nil {
@@ -61,8 +68,8 @@ func (c *Core) tellCommit(m *wire.Message) {
 	m.Commit, m.HintTerm = c.commit, term
 }
 
-// learnCommit takes in what tellCommit told. It is safe whoever tells it: if our log holds an entry of that
-// term at that index, the logs are equal up to there.
+// learnCommit adopts the commit index sent by tellCommit. That is safe from any sender: if our log holds an entry of that term at
+// that index, the logs are equal up to there.
 func (c *Core) learnCommit(m *wire.Message) {
 	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
 		return

@@ -9,12 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNotThere says that SnapshotAt cannot tell of an index: it is not applied, or the membership has gone on since.
+// ErrNotThere says that the index given to SnapshotAt is not applied, or that the membership has changed since.
 var ErrNotThere = errors.New("not the state that is applied")
 
-// SnapshotAt says what a snapshot of the machine is that has applied everything up to i and nothing after it: i, its
-// term, and the membership of that moment, not the one of today (D53, F14). If a change after i has taken
-// effect, the answer is ErrNotThere, and the host takes a later state.
+// SnapshotAt describes a snapshot of a machine that has applied exactly the entries up to i: the index, its term, and the
+// membership at that index. If a later change has taken effect, it returns ErrNotThere and the host must take a later state.
 func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	if c.err != nil {
 		return wire.Snapshot{}, c.err
@@ -30,11 +29,10 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	return wire.Snapshot{Index: i, Term: term, Membership: c.membership}, nil
 }
 
-// Compact lets go of the log's entries up to i, with the next update, and returns up to where it will: the host says what
-// it holds a snapshot of, the core what its followers are still in need of. A leader keeps what is not yet
-// acknowledged by a follower that answers and takes entries, but nothing up to least, which is for the host to choose as it
-// knows sizes: a follower further behind than that is cheaper helped by a snapshot. The rule is the core's because only the core
-// knows all match indexes at the moment of asking.
+// Compact discards log entries up to at most i with the next update, and returns the last index discarded. The host must hold a
+// snapshot that covers i. A leader keeps the entries that a responsive follower has not acknowledged, except those up to least: for
+// a follower that far behind a snapshot is cheaper. The host chooses least because it knows the sizes; the core does the rest
+// because it knows the match indexes.
 func (c *Core) Compact(i, least wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
 	gone := c.log.first() - 1
@@ -52,6 +50,6 @@ func (c *Core) Compact(i, least wire.Index) wire.Index {
 		return gone
 	}
 	c.persist.compact = max(c.persist.compact, keep)
-	c.persist.membership = true // what led to it goes, and the host may have had it from a snapshot when this core began (D53)
+	c.persist.membership = true // its entries go, and so far it may be stored only in a snapshot
 	return c.persist.compact
 }

@@ -23,7 +23,7 @@ type LogReader interface {
 	Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error)
 }
 
-// Config is what a core is made of. Durations are counted in ticks; who ticks decides what one lasts.
+// Config configures a core. Durations are counted in ticks; the caller of Tick decides how long a tick lasts.
 type Config struct {
 	Group wire.GroupID
 	Self  wire.NodeID
@@ -32,28 +32,26 @@ type Config struct {
 	ElectionTicks int
 	// HeartbeatTicks is the interval of a leader's heartbeats. At least 1. Default 1.
 	HeartbeatTicks int
-	// MaxAppendBytes bounds the entries of one append (F23). Default 1 MiB.
+	// MaxAppendBytes bounds the entries of one append. Default 1 MiB.
 	MaxAppendBytes int
 	// MaxInflightBytes and MaxInflightMessages bound what is unacknowledged per follower. Defaults 8 MiB, 256.
 	MaxInflightBytes    int
 	MaxInflightMessages int
 	// MaxCommittedBytes bounds Ready.Committed. Default 4 MiB.
 	MaxCommittedBytes int
-	// MaxUncommittedBytes bounds what a leader takes in beyond its commit index. Default 64 MiB.
+	// MaxUncommittedBytes bounds the entries that a leader accepts beyond its commit index. Default 64 MiB.
 	MaxUncommittedBytes int
 	// Seed feeds the source of randomness. Same seed, same inputs, same outputs.
 	Seed uint64
-	// Log is the durable log; HardState, Membership what was restored with it.
+	// Log is the durable log. HardState and Membership are those stored with it.
 	Log        LogReader
 	HardState  wire.HardState
 	Membership wire.Membership
-	// Since, when not 0, is the index of the change that made this node a member, or a later one that is committed: before it has
-	// taken effect here the node does not stand for election, and before it is known here to be committed the node helps nobody
-	// who does not know of it (anew.go). A replica that was made anew begins with the membership that the group was born with, in
-	// which it may be all there was, and others may still count it for what was there before it (ADR 0006).
+	// Since, if not 0, is the index of the change that made this node a member, or of a later committed change. The node does not
+	// campaign before it has applied that change, because it starts from the group's first membership, where it may be the only
+	// voter. anew.go explains how Since also limits its votes and acknowledgements.
 	Since wire.Index
-	// Applied is the index up to which the state machine has applied what it holds; entries after it are handed
-	// out again.
+	// Applied is the last index that the state machine already holds. Later entries are handed out again.
 	Applied wire.Index
 }
 

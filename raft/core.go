@@ -13,7 +13,7 @@ import (
 // Core is one replica's consensus: everything that Raft knows and decides for one group on one node, as a state
 // machine without time or I/O of its own. doc.go tells how to drive it and numbers its invariants.
 //
-// A Core is not safe for concurrent use; it has one owner, who may change between calls.
+// A Core is not safe for concurrent use; successive calls may come from different goroutines.
 type Core struct {
 	cfg   Config // with defaults
 	group wire.GroupID
@@ -21,19 +21,19 @@ type Core struct {
 	err   error // sticky: the log cannot be trusted
 	rng   rand.PCG
 
-	// What must be on disk before it is told (thesis figure 3.1).
+	// State that must be on disk before peers are told of it (thesis figure 3.1).
 	term wire.Term
 	vote wire.NodeID
 	log  raftLog
 
-	// What was learned.
+	// State that is learned from peers and from the log.
 	role       Role
 	leader     wire.NodeID
-	life       uint64 // by which the leader that was heard last counts us (progress.Follower.Life)
+	life       uint64 // our life as the last leader heard counts it (progress.Follower.Life)
 	membership wire.Membership
 	assured    bool // a leader has shown that it knows what made this replica a member (anew.go)
 	commit     wire.Index
-	verified   wire.Index // our log equals that of the present term's leader up to here, as far as we know (F7)
+	verified   wire.Index // our log equals that of the present term's leader up to here, as far as we know
 
 	persist persistence
 	apply   application
@@ -59,15 +59,15 @@ type soft struct {
 	leader wire.NodeID
 }
 
-// ballot is the vote a (pre-)candidate holds.
+// ballot is the state of a (pre-)candidate's election.
 type ballot struct {
 	tally quorum.Tally
-	// own is the token that makes a candidate's own vote durable, 0 when that has happened (D1).
+	// own is the token that makes a candidate's own vote durable, 0 when that has happened.
 	own Token
 }
 
-// New returns a core restored from cfg, as a follower. It errs when cfg is not valid or what it restores
-// contradicts itself (ErrInconsistent); then the group must not run on this node.
+// New returns a follower restored from cfg. It fails if cfg is invalid or the restored state contradicts itself (ErrInconsistent).
+// The group must then not run on this node.
 func New(cfg Config) (*Core, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func New(cfg Config) (*Core, error) {
 	return c, nil
 }
 
-// restore checks what came from disk and starts from it (F2).
+// restore checks what came from disk and starts from it.
 func (c *Core) restore() error {
 	first, last := c.cfg.Log.Bounds()
 	known := c.cfg.HardState.Commit
@@ -101,7 +101,7 @@ func (c *Core) restore() error {
 	case c.log.lastTerm() > c.term:
 		return fmt.Errorf("%w: last entry is of term %d, after term %d", ErrInconsistent, c.log.lastTerm(), c.term)
 	}
-	// What was applied was committed, and so was what is compacted away, whatever the hard state still says (F3).
+	// Applied and compacted entries were committed, even if the stored commit index is lower.
 	c.commit = max(known, c.cfg.Applied, c.membership.Index, first-1)
 	c.verified = c.commit
 	c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}
@@ -117,8 +117,8 @@ func (c *Core) restore() error {
 	return nil
 }
 
-// Err is not nil once the core cannot trust its log: a read failed that must not. The core then does nothing
-// any more, and the group is to be quarantined on this node (P4, F10).
+// Err returns the error that stopped the core, such as a failed read of the log, or nil. A stopped core does nothing, and the group
+// must be quarantined on this node.
 func (c *Core) Err() error { return c.err }
 
 // fail stops the core for good.
@@ -159,7 +159,7 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 	c.setRole(Follower, leader)
 }
 
-// rest changes the role within the present term: timers, votes, reads and leadership start afresh.
+// setRole changes the role within the current term. It resets timers, the tally, reads and the leader's state.
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	c.verified = c.commit
@@ -195,7 +195,7 @@ func (c *Core) post(m wire.Message, need Token) {
 	c.out = appendMessage(c.out, m)
 }
 
-// appendMessage appends m, or lets the last message speak for both when that is an acknowledgement that m extends.
+// appendMessage appends m to list. Consecutive acknowledgements to the same leader are merged into one.
 func appendMessage(list []wire.Message, m wire.Message) []wire.Message {
 	if n := len(list); n > 0 && extendsAck(&list[n-1], &m) {
 		list[n-1].Index = max(list[n-1].Index, m.Index)
@@ -209,11 +209,10 @@ func extendsAck(a, b *wire.Message) bool {
 		a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }
 
-// readable turns the errors of a read that cannot legally miss into the core's end: compacted and unavailable
-// entries are the caller's to expect, others mean that the log cannot be trusted.
+// readable reports whether the log can still be trusted after a read returned err. Compacted and missing entries are expected.
 func readable(err error) bool {
 	return err == nil || errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable)
 }
 
-// to is a message of a type for a node; what else it says is filled in by the caller.
+// to returns a message of type t for node n. The caller fills in the rest.
 func to(n wire.NodeID, t wire.MessageType) wire.Message { return wire.Message{To: n, Type: t} }

@@ -28,7 +28,7 @@ func TestConfigReportsAllFaults(t *testing.T) {
 	}
 }
 
-// D10, D15: what contradicts itself on disk is refused at the start, not found out later.
+// What contradicts itself on disk is refused at the start, not found out later.
 func TestRestoreRefusesContradictions(t *testing.T) {
 	cut := newMemoryLog(1, 1, 2, 2)
 	cut.compact(2)
@@ -46,7 +46,7 @@ func TestRestoreRefusesContradictions(t *testing.T) {
 	}
 }
 
-// F2, F3: term, vote, log and commit come back, and what was committed is handed out again from Applied on,
+// Term, vote, log and commit come back, and what was committed is handed out again from Applied on,
 // also after a compaction.
 func TestRestore(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2, 3)
@@ -64,11 +64,11 @@ func TestRestore(t *testing.T) {
 	}
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: 9, LogTerm: 4}).take()
 	if m := b.one(wire.MsgVoteReply, 2); !m.Reject {
-		t.Fatal("voted twice in a term, across a restart") // F1
+		t.Fatal("voted twice in a term, across a restart")
 	}
 }
 
-// P22 of group 0: the state machine is on disk and ahead of the membership, which waits for a later update.
+// As in group 0, the state machine is on disk and ahead of the membership, which waits for a later update.
 func TestRestoreFindsChangesTheStateMachineHolds(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1)
 	disk.entries[1] = change(2, 1, wire.ChangeAddLearner, 9)
@@ -110,7 +110,7 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-// D58: messages for another group or node have no effect.
+// Messages for another group or node have no effect.
 func TestStepRefusesForeignMessages(t *testing.T) {
 	b := newBench(t, 1, 2, 3)
 	for _, m := range []wire.Message{
@@ -130,7 +130,7 @@ func TestStepRefusesForeignMessages(t *testing.T) {
 	b.wantRole(Follower, 0, wire.NoNode)
 }
 
-// F9: entries with gaps, falling or impossible terms have no effect.
+// Entries with gaps, falling or impossible terms have no effect.
 func TestAppendContinuity(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 3)
 	for name, m := range map[string]wire.Message{
@@ -153,7 +153,7 @@ func TestAppendContinuity(t *testing.T) {
 	}
 }
 
-// F10: a read of the log that fails stops the core, is told by Err, and answers whoever waits.
+// A read of the log that fails stops the core, is told by Err, and answers all waiting reads.
 func TestBrokenLogEndsTheCore(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1, 1)
 	b := openBench(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)

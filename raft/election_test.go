@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// F1: neither the request for votes nor the vote leaves before term and vote are on disk.
+// Neither the request for votes nor the vote leaves before term and vote are on disk.
 func TestVotesWaitForTheDisk(t *testing.T) {
 	b := newBench(t, 1, 2, 3).stand()
 	if b.take(); len(b.sent(wire.MsgVote)) != 0 {
@@ -23,7 +23,7 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	b = newBench(t, 1, 2, 3)
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
 	if len(b.sent(wire.MsgVoteReply)) != 0 {
-		t.Fatal("vote given before it was on disk") // F4
+		t.Fatal("vote given before it was on disk")
 	}
 	if m := b.sync().one(wire.MsgVoteReply, 2); m.Reject || m.Term != 1 {
 		t.Fatalf("%+v", m)
@@ -35,7 +35,7 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	}
 }
 
-// F1: what was held for a term that is over is not said any more.
+// What was held for a term that is over is not said any more.
 func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
 	b := newBench(t, 1, 2, 3)
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
@@ -47,7 +47,7 @@ func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
 	}
 }
 
-// D1: the only voter leads when its own vote is on disk, and commits when its own entry is.
+// The only voter leads when its own vote is on disk, and commits when its own entry is.
 func TestSingleVoterWaitsForItsDisk(t *testing.T) {
 	b := newBench(t, 1)
 	b.core.Tick()
@@ -61,7 +61,7 @@ func TestSingleVoterWaitsForItsDisk(t *testing.T) {
 	b.take().wantCommit(1)
 	b.core.Persisted(b.token)
 	b.take().wantCommit(i)
-	if n := len(b.applied); n != 2 || b.applied[0].Kind != wire.EntryEmpty { // D34
+	if n := len(b.applied); n != 2 || b.applied[0].Kind != wire.EntryEmpty {
 		t.Fatalf("applied %v", b.applied)
 	}
 }
@@ -86,7 +86,7 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 	}
 }
 
-// F5: votes of an earlier term, of strangers and of learners do not count.
+// Votes of an earlier term, of strangers and of learners do not count.
 func TestOnlyVotesOfThisElectionCount(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}}, newMemoryLog())
 	b.stand().sync()
@@ -115,7 +115,7 @@ func TestVotesBeforeTheRequest(t *testing.T) {
 	b.sync().wantRole(Leader, 1, 1)
 }
 
-// F12: who heard a leader within an election timeout answers neither votes nor pre-votes, and keeps its term; a
+// A node that heard a leader within an election timeout answers neither votes nor pre-votes, and keeps its term; a
 // transfer overrides that.
 func TestLeaseOnVotes(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 3)
@@ -132,7 +132,7 @@ func TestLeaseOnVotes(t *testing.T) {
 	}
 
 	b = newBench(t, 1, 2, 3).follow(2, 3)
-	b.core.elapsed = b.core.cfg.ElectionTicks // the lease is over, the own timeout not yet
+	b.core.elapsed = b.core.cfg.ElectionTicks // the leader no longer counts as alive, but our timeout has not passed
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4}).take()
 	if m := b.one(wire.MsgPreVoteReply, 3); m.Reject || m.Term != 4 {
 		t.Fatalf("%+v", m)
@@ -140,7 +140,7 @@ func TestLeaseOnVotes(t *testing.T) {
 	b.wantRole(Follower, 3, 2) // a pre-vote changes nothing
 }
 
-// F12, P16: pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term brings it up.
+// Pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term brings it up.
 func TestPreVote(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 3)
 	b.tick(100)
@@ -155,7 +155,7 @@ func TestPreVote(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 7, Reject: true}).take().wantRole(Follower, 7, wire.NoNode)
 }
 
-// P16: a higher term in any reply makes a leader step down; a stranger's does not (D48).
+// A higher term in any reply makes a leader step down; a stranger's does not.
 func TestHigherTermInAnyReply(t *testing.T) {
 	for _, reply := range []wire.MessageType{
 		wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgVoteReply, wire.MsgPreVoteReply, wire.MsgReadIndexReply,
@@ -166,7 +166,7 @@ func TestHigherTermInAnyReply(t *testing.T) {
 	}
 }
 
-// F6: late replies of an earlier term say nothing to a leader.
+// Late replies of an earlier term say nothing to a leader.
 func TestRepliesOfAnEarlierTerm(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	b.core.become(5, wire.NoNode)
@@ -179,7 +179,7 @@ func TestRepliesOfAnEarlierTerm(t *testing.T) {
 	}
 }
 
-// F8: a second leader of the same term is told of, loudly, by leaders and followers alike.
+// A second leader of the same term is told of, loudly, by leaders and followers alike.
 func TestTwoLeadersInOneTerm(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
@@ -196,7 +196,7 @@ func TestTwoLeadersInOneTerm(t *testing.T) {
 	b.wantRole(Follower, 4, 2)
 }
 
-// F12: a leader that no majority answers steps down within an election timeout.
+// A leader that no majority answers steps down within an election timeout.
 func TestCheckQuorum(t *testing.T) {
 	b := newBench(t, 1, 2, 3, 4, 5).rule()
 	for range 3 * b.core.cfg.ElectionTicks {
@@ -214,7 +214,7 @@ func TestCheckQuorum(t *testing.T) {
 	wantCode(t, err, wire.CodeNoLeader)
 }
 
-// D20, D21: whose disk hangs gives leadership away within an election timeout and does not stand again before
+// Whose disk hangs gives leadership away within an election timeout and does not stand again before
 // it works.
 func TestHungDisk(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
@@ -237,7 +237,7 @@ func TestHungDisk(t *testing.T) {
 	b.wantRole(PreCandidate, 1, wire.NoNode)
 }
 
-// D42, P14: a learner does not campaign, and votes when it is asked: who asks may know that it was promoted.
+// A learner does not campaign, and votes when it is asked: a node that asks may know that it was promoted.
 func TestLearnerVotesWhenAsked(t *testing.T) {
 	b := openBench(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}}, newMemoryLog())
 	b.tick(200)
@@ -249,7 +249,7 @@ func TestLearnerVotesWhenAsked(t *testing.T) {
 	}
 }
 
-// D48: who is no member does not campaign.
+// A node that is no member does not campaign.
 func TestStrangerDoesNotCampaign(t *testing.T) {
 	for _, m := range []wire.Membership{{}, {Voters: []wire.NodeID{2, 3}}} {
 		b := openBench(t, Config{Membership: m}, newMemoryLog())
@@ -259,7 +259,7 @@ func TestStrangerDoesNotCampaign(t *testing.T) {
 	}
 }
 
-// D43: elections spread what is committed, to voter and candidate alike.
+// Elections spread what is committed, to voter and candidate alike.
 func TestElectionsSpreadTheCommitIndex(t *testing.T) {
 	hard := wire.HardState{Term: 1}
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
@@ -303,7 +303,7 @@ func TestNoTermBeyondTheLast(t *testing.T) {
 	}
 }
 
-// N8, D17: the first node of a cluster that was born with it alone comes back empty when the cluster has moved on to others. Its log
+// The first node of a cluster that was born with it alone comes back empty when the cluster has moved on to others. Its log
 // begins with the membership in which it was all there was; it must not lead by that.
 func TestMadeAnewDoesNotElectItself(t *testing.T) {
 	alone := wire.Membership{Voters: []wire.NodeID{1}}

@@ -9,17 +9,17 @@ import (
 
 // Sentinels of Step and New, found with errors.Is.
 var (
-	// ErrMisdirected says that a message is for another group or another node (D58).
+	// ErrMisdirected says that a message is for another group or another node.
 	ErrMisdirected = errors.New("message for somebody else")
 	// ErrMalformed says that a message contradicts itself or what its sender was told.
 	ErrMalformed = errors.New("message malformed")
-	// ErrTwoLeaders says that a second node claims to lead the same term: election safety is broken somewhere, or
-	// the sender lies. The message had no effect, and somebody should be told (F8).
+	// ErrTwoLeaders says that a second node claims to lead the same term: election safety is broken, or the sender lies. It is an
+	// error and no assertion, because a peer must not be able to cause a panic.
 	ErrTwoLeaders = errors.New("two leaders in one term")
 	// ErrDiverged comes with ErrTwoLeaders or ErrMalformed if the message proves that the group's replicas have different
 	// histories: some disk has lost what it acknowledged. The host takes the replica out of service.
 	ErrDiverged = errors.New("replicas have diverged")
-	// ErrInconsistent says that what was restored from disk contradicts itself (D10, D15); the group is to be
+	// ErrInconsistent says that what was restored from disk contradicts itself; the group is to be
 	// quarantined.
 	ErrInconsistent = errors.New("restored state inconsistent")
 )

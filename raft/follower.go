@@ -5,20 +5,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// heed takes in that m comes from the leader of the present term.
+// heed records m's sender as the leader of the current term and resets the election timer.
 func (c *Core) heed(m *wire.Message) error {
 	if c.leader == wire.NoNode {
 		c.become(c.term, m.From)
 	}
 	if c.leader != m.From {
-		return diverged(m, ErrTwoLeaders, "another node leads this term") // F8
+		return diverged(m, ErrTwoLeaders, "another node leads this term")
 	}
 	c.elapsed = 0
 	return nil
 }
 
-// followAppend compares what the leader sends with our log, takes what is new, and acknowledges what has been
-// compared, never our own tail beyond it (F7; thesis section 3.5).
+// followAppend compares the leader's entries with our log and appends the new ones. It acknowledges only what was compared or is
+// committed: our log may go on with entries that the leader does not have (thesis section 3.5).
 func (c *Core) followAppend(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (c *Core) contradicts(i wire.Index, t wire.Term) bool {
 	return err == nil && ours != t
 }
 
-// takeEntries appends what our log does not hold yet. The first entry that differs takes everything after it away.
+// takeEntries appends the entries that our log lacks. At the first conflict it truncates the log.
 func (c *Core) takeEntries(entries []wire.Entry) error {
 	known := 0
 	for known < len(entries) && entries[known].Index <= c.log.last() {
@@ -108,7 +108,7 @@ func (c *Core) takeEntries(entries []wire.Entry) error {
 	return nil
 }
 
-// truncate takes everything from i on out of the log, and with it whatever was about to be said of it.
+// truncate removes the entries from i on, and drops the held acknowledgements that cover them.
 func (c *Core) truncate(i wire.Index) error {
 	assert.That(c.role != Leader, "I3: leader truncates its log")
 	assert.That(i > c.commit, "I6: committed entries truncated")
@@ -128,9 +128,8 @@ func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	c.post(m, need)
 }
 
-// rejectAppend tells the leader that our log does not hold m's previous entry, and where the logs may agree: at
-// the last entry whose term is not after the one refused. The leader does the same with its own log, so that
-// each round trip leaves out whole terms (thesis section 3.5, end).
+// rejectAppend tells the leader that our log lacks m's previous entry. The hint is our last entry whose term is not above that
+// entry's. The leader searches its log the same way, so each round trip skips whole terms (thesis section 3.5, end).
 func (c *Core) rejectAppend(m wire.Message) {
 	hint, term, err := c.log.lastNotAfter(c.commit, min(m.Index, c.log.last()), m.LogTerm)
 	if err != nil {
@@ -142,8 +141,7 @@ func (c *Core) rejectAppend(m wire.Message) {
 	c.send(reply)
 }
 
-// followHeartbeat takes in that the leader lives and how far it has committed. We believe the latter only of
-// what has been compared with this leader's log.
+// followHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log is known to match the leader's.
 func (c *Core) followHeartbeat(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err
@@ -152,15 +150,17 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 	reply := to(m.From, wire.MsgHeartbeatReply)
 	reply.Index = c.commit
 	if c.mayFollow(&m) {
-		reply.Context = m.Context // else of no round: it lives, no more
+		reply.Context = m.Context // otherwise the reply confirms no read round
 	}
 	c.send(reply)
 	return nil
 }
 
-// giveVote answers a request for our vote in the present term: one vote a term, for a log at least as long as
-// ours (thesis section 3.6.1). Membership plays no part in it: who asks us may know of a change that made us a
-// voter and that we have not heard of (D42). The reply is held until the vote is on disk (F1, F4).
+// giveVote answers a vote request of the current term: one vote per term, for a log at least as up to date as ours (thesis section
+// 3.6.1). The reply is held until the vote is on disk.
+//
+// Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C, and A dies before C hears of it.
+// B now needs C's vote, and C can learn of its promotion only from a leader.
 func (c *Core) giveVote(m wire.Message) error {
 	c.learnCommit(&m)
 	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
@@ -182,8 +182,8 @@ func (c *Core) giveVote(m wire.Message) error {
 	return nil
 }
 
-// stepPreVote says whether we would vote for m's sender (thesis section 9.6). It changes nothing here and
-// promises nothing, so it waits for no disk. Who hears a leader does not answer.
+// stepPreVote answers whether we would vote for m's sender (thesis section 9.6). It changes neither term nor vote, so the reply
+// does not wait for the disk. A node that hears a leader ignores requests for a higher term.
 func (c *Core) stepPreVote(m wire.Message) error {
 	reply := to(m.From, wire.MsgPreVoteReply)
 	if m.Term > c.term {

@@ -107,7 +107,7 @@ func (h *hostile) message() wire.Message {
 			case 0:
 				e.Index += wire.Index(h.r.Uint64N(3))
 			case 1:
-				e.Kind = wire.EntryKind(4 * h.r.UintN(2)) // none, or one to come; what a change says is trusted to its leader (F17)
+				e.Kind = wire.EntryKind(4 * h.r.UintN(2)) // none, or one to come; what a change says is trusted to its leader
 			case 2, 3:
 				e.Term = wire.Term(h.near(uint64(c.term)))
 			case 4, 5:
@@ -214,7 +214,7 @@ func (h *hostile) check() {
 			h.t.Fatalf("follower %+v beyond the log's %d", f, h.core.log.last())
 		}
 		if f.State() != progress.Replicate && f.Window().Bytes() != 0 {
-			h.t.Fatalf("%d bytes in flight in state %s", f.Window().Bytes(), f.State()) // D63
+			h.t.Fatalf("%d bytes in flight in state %s", f.Window().Bytes(), f.State())
 		}
 	}
 }
@@ -250,7 +250,7 @@ func TestHostilePeers(t *testing.T) {
 		}
 		h.check()
 		if len(h.asked) != 0 {
-			t.Fatalf("seed %d: reads %v have no answer", seed, h.asked) // D36
+			t.Fatalf("seed %d: reads %v have no answer", seed, h.asked)
 		}
 		for i := range roles {
 			roles[i] += h.roles[i]
@@ -289,7 +289,7 @@ func FuzzStep(f *testing.F) {
 	})
 }
 
-// Peers go on talking to who cannot answer because its disk takes nothing in, for hours if it is full: what waits for the disk is
+// Peers go on talking to a node that cannot answer because its disk takes nothing in, for hours if it is full: what waits for the disk is
 // bounded, and what is lost beyond that is said anew.
 func TestHeldMessagesAreBounded(t *testing.T) {
 	b := newBench(t, 1, 2, 3)

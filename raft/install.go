@@ -11,27 +11,24 @@ import (
 
 // Sentinels of BeginInstall.
 var (
-	// ErrSnapshotOld says that the replica has, or gets by its log, all that the snapshot holds.
+	// ErrSnapshotOld says that the replica or its log already holds everything in the snapshot.
 	ErrSnapshotOld = errors.New("snapshot is not needed")
-	// ErrInstalling says that another one is being installed (D28).
+	// ErrInstalling says that another snapshot is being installed.
 	ErrInstalling = errors.New("another snapshot is being installed")
-	// ErrNotAnnounced says that no leader has announced a snapshot up to there in this life of the replica.
+	// ErrNotAnnounced says that no leader has announced a snapshot up to that index since the core was created.
 	ErrNotAnnounced = errors.New("snapshot was not announced")
 )
 
-// A replica that lacks what its leader has compacted away is sent a snapshot. Its host goes:
+// The host of a replica that receives a snapshot makes these calls (snapshotstream/DESIGN.md describes the whole install):
 //
-//	Step(MsgSnapshot)   the message in front of the data: the term and the leader count, and what the sender should know
-//	                    (a higher term, that nothing is lacking) leaves with the next Ready (P16)
-//	WantsSnapshot       whether it is worth while to receive it
-//	BeginInstall        all of it is here, verified and durable. From now on nothing is handed out to apply, and nobody
-//	                    campaigns (I18, D64), for the machine is neither the old one nor the new one
-//	...                 what was handed out before is applied or dropped; the machine takes the data over
-//	Installed           log, commit index and membership move there in the next Ready's Update, and the leader is told
-//	                    when that is durable; or AbandonInstall, and all is as before
+//	Step(MsgSnapshot)   with the message that precedes the data; a reply (higher term, nothing lacking) is in the next Ready
+//	WantsSnapshot       to ask whether the data is worth receiving
+//	BeginInstall        when the data is verified and durable; the core stops handing out entries and campaigning (I18)
+//	...                 entries already handed out are applied or dropped, and the machine loads the data
+//	Installed           the next Update moves log, commit index and membership; the leader is told once it is durable
+//	AbandonInstall      instead of Installed, if the machine is unchanged
 //
-// A crash in between leaves the log as it was. A host whose machine may be ahead of it then, since it keeps its state itself,
-// finishes with MoveTo before it makes a core.
+// A crash in between leaves the log as it was. If a durable machine is then ahead of the log, the host uses MoveTo before New.
 
 // install is a snapshot on its way into this replica.
 type install struct {
@@ -42,7 +39,8 @@ type install struct {
 	snap   wire.Snapshot
 }
 
-// followSnapshot takes in that the leader is sending a snapshot. What it ends with is committed.
+// followSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
+// we may hold that entry already; the reply then saves the transfer.
 func (c *Core) followSnapshot(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err
@@ -67,8 +65,8 @@ func (c *Core) followSnapshot(m wire.Message) error {
 	return nil
 }
 
-// learn takes in that the entry of term t at i is committed, and reports whether our log holds it. If so, it is equal
-// to everybody's up to there, and what follows it stays (F11).
+// learn records that the entry of term t at i is committed, and reports whether our log holds it. If so, the log is correct up to i
+// and its later entries stay.
 func (c *Core) learn(i wire.Index, t wire.Term) (bool, error) {
 	held, err := c.log.matches(i, t)
 	if err != nil || !held {
@@ -85,8 +83,8 @@ func (c *Core) WantsSnapshot(i wire.Index) bool {
 	return c.err == nil && c.role != Leader && !c.install.active && i > c.commit && i <= c.install.announced
 }
 
-// BeginInstall says that the data of s is here, complete and durable, and that the machine is about to take it over.
-// Errors, all without effect: ErrSnapshotOld, ErrInstalling, ErrNotAnnounced, ErrMalformed.
+// BeginInstall tells the core that the data of s is complete and durable, and that the machine is about to load it. Errors, all
+// without effect: ErrSnapshotOld, ErrInstalling, ErrNotAnnounced, ErrMalformed.
 func (c *Core) BeginInstall(s wire.Snapshot) error {
 	if err := c.installable(&s); err != nil {
 		return fmt.Errorf("install snapshot %d of group %d: %w", s.Index, c.group, err)
@@ -123,12 +121,11 @@ func (c *Core) installable(s *wire.Snapshot) error {
 	return nil
 }
 
-// AbandonInstall says that the machine has not taken the data over and is what it was.
+// AbandonInstall tells the core that the machine has not loaded the snapshot and is unchanged.
 func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, wire.Snapshot{} }
 
-// Installed says that the machine holds the state of the snapshot, which takes the place of what led to it: a log that
-// does not hold its last entry is replaced as a whole, whatever it held (F11); one that has got there meanwhile
-// stays. Applied index and membership move in either case.
+// Installed tells the core that the machine holds the snapshot's state. If the log lacks the snapshot's last entry, the whole log
+// is discarded; otherwise it stays. Applied index and membership move in either case.
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := c.install.snap
@@ -157,14 +154,14 @@ func (c *Core) Installed() {
 	}
 }
 
-// moveLog replaces the log by nothing, after the snapshot. What was about to be said of entries is void.
+// moveLog empties the log, so that it starts after s, and drops the held acknowledgements of its entries.
 func (c *Core) moveLog(s *wire.Snapshot) {
 	c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })
 	c.apply.forgetFrom(1)
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)
 	c.verified = s.Index
-	c.persist.membership = true // it goes with the log, changed or not (D53)
+	c.persist.membership = true // it goes with the log, changed or not
 	c.persist.compact = 0
 }
 
@@ -176,10 +173,11 @@ func (a *application) jump(i wire.Index) {
 	a.settled(i)
 }
 
-// MoveTo returns the update that moves the log of a group to s: for a host that finds at its start a snapshot that was
-// taken over by the machine and not yet by the log. term is the one of the leader who announced it, hard what the
-// disk holds. It is not for a log that holds the snapshot's last entry, of its term: what follows there may have been
-// acknowledged, and New makes do with it. A log that holds another entry there has to move, however long it is.
+// MoveTo returns the update that moves a group's log to s. A host uses it at start if the machine has loaded s but the log has not
+// moved. term is that of the leader that announced s; hard is the stored hard state.
+//
+// Do not use it if the log holds the snapshot's last entry with the same term: later entries may have been acknowledged, and New
+// accepts such a log. A log with another term at that index must move, however long it is.
 func MoveTo(group wire.GroupID, hard wire.HardState, s wire.Snapshot, term wire.Term) wire.LogUpdate {
 	if term > hard.Term {
 		hard = wire.HardState{Term: term, Commit: hard.Commit}

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// behind is follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1 of which 1 is committed and applied, and 4
+// behind is follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1, where 1 is committed and applied, and 4
 // to 8 of term 2, which nobody else may have.
 func behind(t *testing.T) *bench {
 	t.Helper()
@@ -34,8 +34,8 @@ func (b *bench) begin(s wire.Snapshot) *bench {
 	return b
 }
 
-// F11, D53, P15: log, commit index and membership move to the snapshot in one update; the conflicting suffix goes, the leader
-// hears of it when it is durable, and the log goes on behind it (D29).
+// Log, commit index and membership move to the snapshot in one update; the conflicting suffix goes, the leader
+// hears of it when it is durable, and the log goes on behind it.
 func TestInstall(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).take()
 	if len(b.out) != 0 || !b.core.WantsSnapshot(6) || b.core.WantsSnapshot(7) {
@@ -66,7 +66,7 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// What is announced and held already, or is committed by that, is not fetched: the leader hears how far the log is equal (F27).
+// What is announced and held already, or is committed by that, is not fetched: the leader hears how far the log is equal.
 func TestSnapshotNotNeeded(t *testing.T) {
 	b := behind(t).step(announce(1, 1)).sync()
 	if m := b.one(wire.MsgAppendReply, 1); m.Index != 1 {
@@ -74,7 +74,7 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	}
 	b.clear().step(announce(3, 1)).sync()
 	if m := b.one(wire.MsgAppendReply, 1); m.Index != 3 || b.core.commit != 3 || b.core.log.last() != 8 {
-		t.Fatalf("%+v, commit %d, last %d", m, b.core.commit, b.core.log.last()) // F11: the suffix stays
+		t.Fatalf("%+v, commit %d, last %d", m, b.core.commit, b.core.log.last()) // The suffix stays
 	}
 	for _, i := range []wire.Index{1, 3, 6} {
 		if b.core.WantsSnapshot(i) {
@@ -98,7 +98,7 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	}
 }
 
-// D64, I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; abandoned,
+// I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; abandoned,
 // all goes on as before.
 func TestNothingHappensDuringInstall(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
@@ -122,7 +122,7 @@ func TestNothingHappensDuringInstall(t *testing.T) {
 	b.wantRole(PreCandidate, 4, wire.NoNode)
 }
 
-// D64: a candidate that begins to install gives up.
+// A candidate that begins to install gives up.
 func TestInstallEndsACandidacy(t *testing.T) {
 	b := behind(t).step(announce(6, 3))
 	b.core.Campaign()
@@ -131,7 +131,7 @@ func TestInstallEndsACandidacy(t *testing.T) {
 	b.wantRole(Follower, 4, wire.NoNode)
 }
 
-// D28: a second snapshot waits until the first is installed, and may follow before that is durable; what was on its way
+// A second snapshot waits until the first is installed, and may follow before that is durable; what was on its way
 // vouches for nothing then.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3)).step(announce(9, 4))
@@ -154,7 +154,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	}
 }
 
-// D28: two snapshots in one turn are one update.
+// Two snapshots in one turn are one update.
 func TestTwoSnapshotsInOneTurn(t *testing.T) {
 	b := behind(t).step(announce(9, 4))
 	for _, s := range []wire.Snapshot{snapshotAt(6, 3), snapshotAt(9, 4)} {
@@ -167,8 +167,7 @@ func TestTwoSnapshotsInOneTurn(t *testing.T) {
 	}
 }
 
-// The log may get there by itself while the machine takes the data over: it stays then, and nothing is applied twice
-// (F31); the suffix stays too (F11).
+// The log may get there by itself while the machine takes the data over: it stays then, and nothing is applied twice; the suffix stays too.
 func TestLogGetsThereDuringInstall(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 3), entry(5, 3), entry(6, 3), entry(7, 4), entry(8, 4)).sync()
@@ -186,7 +185,7 @@ func TestLogGetsThereDuringInstall(t *testing.T) {
 	}
 }
 
-// F6, I8: an acknowledgement that waits for the disk is void when the log it speaks of is replaced.
+// I8: an acknowledgement that waits for the disk is void when the log it speaks of is replaced.
 func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
 	b := behind(t).append(1, 3, 1, 1, entry(4, 4)).take()
 	old := b.token
@@ -224,7 +223,7 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 	}
 }
 
-// P16: whoever sends a snapshot in an old term is told, one of a higher term makes its receiver a follower.
+// A node that sends a snapshot in an old term is told, one of a higher term makes its receiver a follower.
 func TestSnapshotTerms(t *testing.T) {
 	b := behind(t)
 	m := announce(6, 3)
@@ -238,7 +237,7 @@ func TestSnapshotTerms(t *testing.T) {
 	if !b.core.WantsSnapshot(6) {
 		t.Error("does not want what the leader announces")
 	}
-	if err := b.try(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3}); !errors.Is(err, ErrTwoLeaders) { // F8
+	if err := b.try(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3}); !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("from somebody else in the same term: %v", err)
 	}
 	for name, bad := range map[string]wire.Message{
@@ -255,8 +254,8 @@ func TestSnapshotTerms(t *testing.T) {
 	}
 }
 
-// F3, D18, P37: a crash between the machine's move and the log's: a host whose machine keeps its state moves the log before
-// it makes a core; without that the contradiction is seen (D15).
+// A crash between the machine's move and the log's: a host whose machine keeps its state moves the log before
+// it makes a core; without that the contradiction is seen.
 func TestMoveToAfterACrash(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1, 2, 2)
 	s := snapshotAt(9, 3)
@@ -271,7 +270,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	if u.HardState != (wire.HardState{Term: 4, Commit: 9}) || u.ResetTo != 9 || !u.SetMembership {
 		t.Fatalf("%+v", u)
 	}
-	if same := MoveTo(testGroup, wire.HardState{Term: 4, Vote: 3}, s, 4); same.HardState.Vote != 3 { // F1
+	if same := MoveTo(testGroup, wire.HardState{Term: 4, Vote: 3}, s, 4); same.HardState.Vote != 3 {
 		t.Fatalf("the vote of term 4 is forgotten: %+v", same.HardState)
 	}
 	disk.update(&u)
@@ -282,7 +281,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	}
 }
 
-// I20: a late word of sleep may come between the message in front of a snapshot and its data. Who takes the data over is awake.
+// I20: a late word of sleep may come between the message in front of a snapshot and its data. A node that takes the data over is awake.
 func TestInstallWakes(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).take()
 	if !b.core.Asleep() {
@@ -293,7 +292,7 @@ func TestInstallWakes(t *testing.T) {
 	}
 }
 
-// F9: a snapshot far beyond any log that a group can have leaves no room for what follows it: the store refuses what ends at the
+// A snapshot far beyond any log that a group can have leaves no room for what follows it: the store refuses what ends at the
 // limit of numbers.
 func TestSnapshotAtTheLimit(t *testing.T) {
 	for _, i := range []wire.Index{wire.MaxNumber, wire.MaxNumber - 1} {

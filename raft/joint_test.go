@@ -90,7 +90,7 @@ func TestOneVoterAndLearnersAtOnce(t *testing.T) {
 	}
 }
 
-// I9, D35: neither half commits by itself.
+// I9: neither half commits by itself.
 func TestJointCommitNeedsBothHalves(t *testing.T) {
 	b := openJoint(t).lead()
 	b.ackFrom(4, 5).wantCommit(1)
@@ -136,7 +136,7 @@ func TestJointElectionNeedsBothHalves(t *testing.T) {
 	b.wantRole(Leader, 2, 1)
 }
 
-// I14, F12: reads and the leader's right to go on need both halves.
+// I14: reads and the leader's right to go on need both halves.
 func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 	b := openJoint(t).lead().ackFrom(2, 4).clear()
 	b.core.lead.transfer.to = 2 // so that the joint configuration lasts
@@ -187,7 +187,7 @@ func TestNewLeaderLeaves(t *testing.T) {
 }
 
 // A leader that is not to stay leads on until the joint configuration is left, tells everybody, and steps down: removed
-// or demoted, it does not campaign any more (D48).
+// or demoted, it does not campaign any more.
 func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
 		b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).rule()
@@ -215,7 +215,7 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 	}
 }
 
-// D52: a set that names another membership than the one in effect is refused by type, whatever it wants.
+// A set that names another membership than the one in effect is refused by type, whatever it wants.
 func TestChangeForAnotherMembership(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, newMemoryLog()).rule()
 	set := wire.OneChange(wire.ChangeAddLearner, 4)
@@ -291,7 +291,7 @@ func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 	}
 }
 
-// D44, D60, D61 in sets: voters that have nothing do not make up what is missing to a majority, a learner that is
+// In sets: voters that have nothing do not make up what is missing to a majority, a learner that is
 // promoted has caught up, and the last but one voter does not leave.
 func TestUnwiseSets(t *testing.T) {
 	promote := func(list ...wire.NodeID) (s wire.ChangeSet) {
@@ -330,7 +330,7 @@ func TestUnwiseSets(t *testing.T) {
 	}
 }
 
-// D62: one voter that is down does not keep members from being added, as long as the others are a majority.
+// One voter that is down does not keep members from being added, as long as the others are a majority.
 func TestAddWithOneDown(t *testing.T) {
 	b := newBench(t, 1, 2, 3).lead().ackFrom(2)
 	for range 3 * b.core.cfg.ElectionTicks {
@@ -343,7 +343,7 @@ func TestAddWithOneDown(t *testing.T) {
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}})
 }
 
-// D50: without a majority a change changes nothing, however long it waits; with one of the incoming half neither.
+// Without a majority a change changes nothing, however long it waits; with one of the incoming half neither.
 func TestNoChangeWithoutAMajority(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).rule()
 	set := replace(2, 4)
@@ -357,7 +357,7 @@ func TestNoChangeWithoutAMajority(t *testing.T) {
 	}
 }
 
-// F5, D48: while a joint configuration lasts, nodes of both halves are members: a higher term of one that leaves counts,
+// While a joint configuration lasts, nodes of both halves are members: a higher term of one that leaves counts,
 // that of a stranger does not.
 func TestBothHalvesAreMembers(t *testing.T) {
 	b := openJoint(t).lead()

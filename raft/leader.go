@@ -14,22 +14,21 @@ const (
 	learner = progress.Learner
 )
 
-// leadership is what only a leader has. The zero value is nobody's.
+// leadership is the state that only a leader has. It is zero in other roles.
 type leadership struct {
-	// start is the index of the empty entry that began the term; 0 when not leader. What is at or after it is of
-	// this term, so an index that a majority holds may be committed if it is not below (thesis section 3.6.2).
+	// start is the index of the empty entry that began the term. All entries from there on are of this term.
 	start wire.Index
 	// followers are all other members, by rising node id.
 	followers []progress.Follower
-	// left are nodes that were followers in this term and were taken out, each as often as that happened.
+	// left lists the followers removed in this term, once per removal.
 	left []wire.NodeID
 	// uncommitted is the sum of sizes of the entries from start on that are not committed.
 	uncommitted int
 	// sinceHeartbeat counts ticks.
 	sinceHeartbeat int
-	// dirty: something may have to be sent; found out once per Ready, so that many proposals make one append.
+	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share one append.
 	dirty bool
-	// snapshots are followers that need one and whom Ready has not named yet.
+	// snapshots is the next Ready.NeedSnapshot.
 	snapshots []SnapshotNeed
 	transfer  transfer
 
@@ -49,7 +48,7 @@ func (l *leadership) follower(n wire.NodeID) *progress.Follower {
 	return nil
 }
 
-// lives returns how often n was taken out in this term.
+// lives returns how often n was removed in this term.
 func (l *leadership) lives(n wire.NodeID) (times uint64) {
 	for _, m := range l.left {
 		if m == n {
@@ -59,7 +58,7 @@ func (l *leadership) lives(n wire.NodeID) (times uint64) {
 	return times
 }
 
-// settle takes entries in (from, to] out of what is not committed.
+// settle subtracts the newly committed entries in (from, to] from uncommitted.
 func (l *leadership) settle(log *raftLog, from, to wire.Index) {
 	for i := max(from+1, l.start); i <= to; i++ {
 		l.uncommitted -= log.tail[i-log.anchor-1].Size()
@@ -67,9 +66,8 @@ func (l *leadership) settle(log *raftLog, from, to wire.Index) {
 	assert.That(l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0), "I9: sizes of uncommitted entries do not add up")
 }
 
-// takeOffice makes the winner of an election leader of the term. Its first entry is empty: once that is
-// committed, so is everything before it, and reads and changes of the membership may begin (thesis section 6.4;
-// D34).
+// takeOffice makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before it,
+// and reads and membership changes may begin (thesis section 6.4).
 func (c *Core) takeOffice() {
 	assert.That(c.role == Candidate && c.vote == c.self && c.votes.own == 0, "I1: leader without an election")
 	c.setRole(Leader, c.self)
@@ -78,7 +76,7 @@ func (c *Core) takeOffice() {
 	c.appendOwn(wire.EntryEmpty, nil)
 }
 
-// enlist brings the followers in line with the membership. What is known of those who stay is kept.
+// enlist updates the followers to match the membership. Remaining members keep their progress.
 func (c *Core) enlist() {
 	limits := progress.Limits{MaxMessages: c.cfg.MaxInflightMessages, MaxBytes: c.cfg.MaxInflightBytes}
 	add := func(list []wire.NodeID, kind progress.Kind) {
@@ -119,10 +117,11 @@ func (c *Core) appendOwn(kind wire.EntryKind, data []byte) wire.Index {
 	return e.Index
 }
 
-// Propose appends data to the leader's log and returns where. The entry is committed if and only if an entry of
-// this term is handed out at this index later. Refusals are *wire.Error and mean that the proposal will have no
-// effect: CodeNotLeader with the leader to ask, CodeNoLeader, CodeOverloaded, CodeTooLarge. data must not be
-// written to any more.
+// Propose appends data to the leader's log and returns the entry's index and term. The proposal is committed if and only if
+// Ready.Committed later holds an entry of that term at that index. The caller must not modify data afterwards.
+//
+// A refusal is a *wire.Error and means that the proposal has no effect: CodeNotLeader with the leader to ask, CodeNoLeader,
+// CodeOverloaded, CodeTooLarge, CodeQuarantined.
 func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	if err := c.refusal(); err != nil {
 		return 0, 0, err
@@ -137,8 +136,8 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	return c.appendOwn(wire.EntryData, data), c.term, nil
 }
 
-// ProposeEmpty appends an entry without content, which brings the commit index of what is before it to a majority's disks
-// once it is committed. Refusals are those of Propose.
+// ProposeEmpty appends an empty entry. Once it is committed, the current commit index is on a majority's disks. Refusals are those
+// of Propose.
 func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	if err := c.refusal(); err != nil {
 		return 0, 0, err
@@ -146,7 +145,7 @@ func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	return c.appendOwn(wire.EntryEmpty, nil), c.term, nil
 }
 
-// refusal says why nothing can be proposed here now, nil if something can. Who is asked wakes up.
+// refusal wakes the core and returns why it accepts no proposal now, or nil.
 func (c *Core) refusal() error {
 	c.Wake()
 	switch {
@@ -172,7 +171,7 @@ func (c *Core) notLeader() *wire.Error {
 	return &wire.Error{Code: wire.CodeNotLeader, Group: c.group, Leader: c.leader}
 }
 
-// meetRival: a second node claims to lead our term, which election safety rules out (F8).
+// meetRival: a second node claims to lead our term, which election safety rules out.
 func (c *Core) meetRival(m wire.Message) error {
 	return diverged(&m, ErrTwoLeaders, "this node leads it")
 }
@@ -182,8 +181,7 @@ func (c *Core) tickLeader() {
 	for i := range c.lead.followers {
 		c.lead.followers[i].Tick()
 	}
-	// Whom no majority answers may have been replaced long ago, and whose disk hangs serves nobody (F12, D21;
-	// thesis section 6.2).
+	// A leader that hears no majority may have been replaced (thesis section 6.2). A leader whose disk hangs cannot serve.
 	if !c.majorityHeard() || c.diskHangs() {
 		c.become(c.term, wire.NoNode)
 		return
@@ -208,8 +206,7 @@ func (c *Core) majorityHeard() bool {
 	}) == 1
 }
 
-// sendHeartbeats tells everybody that the leader lives, what they may regard as committed of what they are
-// known to hold, and which read round is the latest.
+// sendHeartbeats sends each follower the latest read round and the commit index, capped at what it is known to hold.
 func (c *Core) sendHeartbeats() {
 	c.lead.sinceHeartbeat = 0
 	for i := range c.lead.followers {
@@ -220,8 +217,7 @@ func (c *Core) sendHeartbeats() {
 	}
 }
 
-// leadHeartbeatReply: a follower lives. Its reply may confirm reads, show that appends to it were lost (D22),
-// or that it does not regard as committed what it was told.
+// leadHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or show a lagging commit index.
 func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil {

@@ -9,29 +9,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// raftLog is a group's whole log: what is on disk, read through a LogReader, and the tail in memory of which
-// some is not on disk yet. Indexes are in this order:
+// raftLog is a group's whole log: the part on disk, read through a LogReader, and a tail in memory. Its indexes are ordered:
 //
 //	anchor <= durable <= given <= last
 //
-// (but for durable, between the installation of a snapshot and the moment when it is on disk).
-// Entries after anchor are in memory. Entries up to durable are on disk and equal to what is here; entries up
-// to given are on disk or on their way, in batches named by tokens.
+// Entries after anchor are in memory. Entries up to durable are on disk. Entries up to given are on disk or being written, in
+// batches named by tokens. As an exception, durable is 0 until the move to an installed snapshot is on disk.
 //
-// The arrays behind tail are append only: no element is ever written twice, so slices of it may be handed out
-// in messages and updates and stay what they were (style 6: nobody copies). Truncation therefore copies what
-// stays, and room is never reclaimed but by a new array.
+// No element of the tail's array is written twice, so messages and updates share slices of it without copying. After a truncation,
+// or to reclaim space, the tail moves to a new array.
 type raftLog struct {
 	reader     LogReader
 	tail       []wire.Entry
 	anchor     wire.Index
 	anchorTerm wire.Term
 	bytes      int // sum of sizes in tail
-	spent      int // bytes of entries let go of that tail's array still keeps alive
+	spent      int // bytes of released entries that tail's array still keeps alive
 	room       int // entries that the last array was made for
 
-	// base is the index of the last snapshot that took the log's place in this life: whatever the reader still holds at or
-	// below it is of no more use. Until that is durable, durable is 0.
+	// base is the index of the last snapshot that replaced the log since New. The reader's entries up to base are obsolete.
 	base  wire.Index
 	moved bool // the move is in no batch
 
@@ -40,7 +36,7 @@ type raftLog struct {
 	batches []logBatch // on their way, by rising token
 }
 
-// logBatch is one write on its way: entries up to last, as far as they are not superseded since.
+// logBatch is one write in flight. It makes the entries up to last durable; a truncation lowers last.
 type logBatch struct {
 	token Token
 	last  wire.Index
@@ -64,7 +60,7 @@ func (l *raftLog) first() wire.Index {
 	return max(first, l.base+1)
 }
 
-// last returns the last index and its term.
+// last returns the last index.
 func (l *raftLog) last() wire.Index { return l.anchor + wire.Index(len(l.tail)) }
 
 func (l *raftLog) lastTerm() wire.Term {
@@ -89,8 +85,7 @@ func (l *raftLog) term(i wire.Index) (wire.Term, error) {
 	return l.reader.Term(i)
 }
 
-// matches reports whether the log holds an entry of term t at i. Then all entries up to i are equal to those of
-// whoever holds it too (thesis section 3.5, log matching).
+// matches reports whether the log holds an entry of term t at i. Two logs that both do are equal up to i (thesis section 3.5).
 func (l *raftLog) matches(i wire.Index, t wire.Term) (bool, error) {
 	got, err := l.term(i)
 	if errors.Is(err, wire.ErrUnavailable) || errors.Is(err, wire.ErrCompacted) {
@@ -184,16 +179,16 @@ func (l *raftLog) grow(n int) {
 	l.tail, l.spent = array, 0
 }
 
-// rest gives memory back that only a busy log needs. It is called once a tick. An empty tail's array goes however
-// small it is: it keeps alive the data of entries let go of, and on a follower the frames they came in.
+// shrink frees the array of an empty tail, once per tick. Even a small array keeps the data of released entries alive, and on a
+// follower the frames that carried them.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
 		l.tail, l.spent, l.room = nil, 0, 0
 	}
 }
 
-// truncate lets go of everything from i on. Batches on their way keep nothing of it: what they still write is
-// superseded by the batch that follows, so their tokens vouch only for what lies below (D65, ABA).
+// truncate removes the entries from i on. Batches in flight still write the old entries, so their tokens now count only below i.
+// Otherwise the end of an old write would mark a replacement at the same index as durable.
 func (l *raftLog) truncate(i wire.Index) error {
 	assert.That(i > 0 && i <= l.last(), "I4: truncation outside the log")
 	keep := i - 1
@@ -219,8 +214,7 @@ func (l *raftLog) truncate(i wire.Index) error {
 	return nil
 }
 
-// reset lets go of everything: the log begins after i, whose entry was of term t. What is on its way to the disk
-// vouches for nothing any more.
+// reset empties the log, which then starts after the entry of term t at i. Batches in flight no longer count.
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	assert.That(i > l.base, "I18: the log goes back to an earlier snapshot")
 	l.tail, l.bytes, l.spent = nil, 0, 0
@@ -237,7 +231,7 @@ func (l *raftLog) unsaved() []wire.Entry {
 	return part[:len(part):len(part)]
 }
 
-// issue says that the unsaved entries are on their way under t.
+// issue records that the unsaved entries are being written under t.
 func (l *raftLog) issue(t Token) {
 	assert.That(len(l.batches) == 0 || l.batches[len(l.batches)-1].token < t, "I15: tokens do not rise")
 	l.given, l.moved = l.last(), false
@@ -255,7 +249,7 @@ func (l *raftLog) persisted(t Token) {
 	assert.That(l.anchor <= max(l.durable, l.base) && l.durable <= l.given && l.given <= l.last(), "I7: log marks out of order")
 }
 
-// vouches returns the token upon which the entry at i is durable: 0 when it is, next when it is in no batch.
+// vouches returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.
 func (l *raftLog) vouches(i wire.Index, next Token) Token {
 	if i <= l.durable {
 		return 0
@@ -268,7 +262,7 @@ func (l *raftLog) vouches(i wire.Index, next Token) Token {
 	return next
 }
 
-// release lets go of the memory of entries up to i.
+// release drops the entries up to i from memory.
 func (l *raftLog) release(i wire.Index) {
 	if i <= l.anchor {
 		return

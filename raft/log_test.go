@@ -107,7 +107,7 @@ func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	return &l
 }
 
-// D65: the same index is written, overwritten and written again while writes are on their way; a token vouches
+// The same index is written, overwritten and written again while writes are on their way; a token vouches
 // only for what nothing has superseded since.
 func TestPersistedAfterOverwrite(t *testing.T) {
 	disk := newMemoryLog(1, 1)
@@ -143,7 +143,7 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 	step(3, 4)
 }
 
-// D66: a log cut into what is on disk, with nothing in memory, goes on from there.
+// A log cut into what is on disk, with nothing in memory, goes on from there.
 func TestTruncateIntoDurablePart(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2)
 	l := openTestLog(t, disk)

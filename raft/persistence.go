@@ -5,7 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// persistence is what is on its way to the disk and what waits for it.
+// persistence tracks the writes in flight and the messages that wait for them.
 type persistence struct {
 	// dirty: term or vote were changed since they were handed out last.
 	dirty bool
@@ -15,11 +15,11 @@ type persistence struct {
 	issued, done Token
 	// membership: the membership in effect has not been handed out.
 	membership bool
-	// compact, when not 0, is up to where the log is to be let go of with the next update.
+	// compact, if not 0, is the next update's CompactTo.
 	compact wire.Index
-	// held are messages that assert durability, in the order in which they were said.
+	// held are the messages that may leave only after a write, oldest first.
 	held []heldMessage
-	// waiting counts ticks since anything became durable while something was on its way.
+	// waiting counts the ticks for which writes have been in flight without one completing.
 	waiting int
 }
 
@@ -37,7 +37,7 @@ func (p *persistence) needHard() Token {
 	return p.hard
 }
 
-// hold keeps m until need is durable; too many are lost.
+// hold keeps m until need is durable. Beyond maxHeld it drops m.
 func (p *persistence) hold(m wire.Message, need Token) {
 	assert.That(need > p.done && need <= p.issued+1, "I2: message held for a token that will not come")
 	if n := len(p.held); n > 0 && p.held[n-1].need == need && extendsAck(&p.held[n-1].m, &m) {
@@ -69,8 +69,7 @@ func (p *persistence) tick() {
 	p.waiting++
 }
 
-// setHard changes term and vote. Nothing that was held for an older term is of use in a newer one: its receiver
-// would ignore it.
+// setHard changes term and vote. It drops the held messages of older terms.
 func (c *Core) setHard(term wire.Term, vote wire.NodeID) {
 	assert.That(term > c.term || (term == c.term && c.vote == wire.NoNode), "I16: term falls or vote changes within a term")
 	if term > c.term {
@@ -85,12 +84,11 @@ func (c *Core) hardState() wire.HardState {
 }
 
 // diskHangs reports whether nothing became durable for an election timeout although something is on its way.
-// Such a node neither leads nor tries to (D20, D21).
+// Such a node neither leads nor tries to.
 func (c *Core) diskHangs() bool { return c.persist.waiting >= c.cfg.ElectionTicks }
 
-// takeUpdate hands out what must reach the disk under a new token. Entries never travel without the commit
-// index of the same moment: whoever restarts with a later change of the membership in its log knows that the
-// earlier one is committed, and never votes itself into office with the older membership (change.go).
+// takeUpdate hands out the next write under a new token. Entries always go with the current commit index, so a node that restarts
+// with a membership change in its log knows that the previous change is committed (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
 	if !c.persist.dirty && len(entries) == 0 && !c.log.moved && c.persist.compact == 0 {
@@ -115,8 +113,8 @@ func (c *Core) takeUpdate(rd *Ready) {
 }
 
 // Persisted says that everything handed out under t and earlier tokens is durable and visible in the LogReader.
-// Messages that waited for it leave with the next Ready (F4, D9); a candidate's own vote counts from now on,
-// and so does a leader's own log (D1).
+// Messages that waited for it leave with the next Ready; a candidate's own vote counts from now on,
+// and so does a leader's own log.
 func (c *Core) Persisted(t Token) {
 	assert.That(t <= c.persist.issued, "I15: a token is durable that was never handed out")
 	if c.err != nil || t <= c.persist.done {
@@ -136,7 +134,7 @@ func (c *Core) Persisted(t Token) {
 	c.trimLog()
 }
 
-// releaseHeld lets go of the messages that waited for what is durable now.
+// releaseHeld queues the held messages whose write is now durable.
 func (c *Core) releaseHeld() {
 	done := c.persist.done
 	kept := c.persist.held[:0]
@@ -155,8 +153,8 @@ func (c *Core) releaseHeld() {
 	c.persist.held = kept
 }
 
-// trimLog lets go of memory: what has been handed out will hardly be asked for again, and of what is durable
-// only so much is kept. A leader keeps what is not committed, to know its size (settle).
+// trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds maxTailBytes. A leader keeps uncommitted
+// entries, because settle needs their sizes.
 func (c *Core) trimLog() {
 	upTo := c.apply.handed
 	if c.log.bytes > maxTailBytes {

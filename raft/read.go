@@ -6,28 +6,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reads are linearizable reads on their way to an index (thesis section 6.4). A leader's go
+// reads are the linearizable reads that wait for a read index (thesis section 6.4). On a leader each passes through:
 //
 //	waiting -> (an entry of this term is committed, next Ready) -> started in a round -> a majority answers
 //
-// A round is a heartbeat to everybody under a new number. It confirms the reads that waited when it began, and
-// none that came later, whenever its answers arrive; numbers are never used again in a core's life (D31).
-// Heartbeats repeat the number of the latest round, so that a lost message costs a heartbeat interval.
+// A round is a heartbeat to all followers under a number that this core never reuses. It confirms only reads that arrived before it
+// began. Later heartbeats repeat the latest number, so a lost message costs one heartbeat interval.
 type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
 	started []readRequest // by rising round
 	// asked were sent to the leader by this follower.
 	asked []readRequest
-	// nonce numbers asked reads. It starts at random: an answer to a read of an earlier life of this node must not
-	// answer one of this life.
+	// nonce numbers the asked reads. It starts at random, so that a reply from before a restart matches no new read.
 	nonce uint64
 	done  []Read
 }
 
 // readRequest is one read without an answer.
 type readRequest struct {
-	from    wire.NodeID // who asked: this node or a follower
+	from    wire.NodeID // this node or a follower
 	context uint64      // its number there
 	round   uint64      // started: the round that confirms it; asked: the number sent
 	index   wire.Index
@@ -97,13 +95,12 @@ func (c *Core) followReadIndex(m wire.Message) error {
 }
 
 // readsDue reports whether a round should begin: reads wait, and an entry of this term is committed, so that
-// the commit index covers everything any earlier leader acknowledged (D30, D34).
+// the commit index covers everything any earlier leader acknowledged.
 func (c *Core) readsDue() bool {
 	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start
 }
 
-// startReadRound begins a round for all waiting reads. Who is the only voter needs nobody's word, nor does who has a
-// lease.
+// startReadRound begins one round for all waiting reads. A sole voter confirms them at once.
 func (c *Core) startReadRound() {
 	if !c.readsDue() {
 		return
@@ -153,7 +150,7 @@ func (c *Core) answer(req readRequest, i wire.Index, err *wire.Error) {
 }
 
 // refuseReads ends all reads with err; nil stands for what notLeader says. It happens at every change of role,
-// term or leader (D32).
+// term or leader.
 func (c *Core) refuseReads(err *wire.Error) {
 	r := &c.reads
 	if r.waitingCount() == 0 {
@@ -171,7 +168,7 @@ func (c *Core) refuseReads(err *wire.Error) {
 }
 
 // expireReads ends reads that nobody has answered for an election timeout: the question or the answer was lost,
-// or no majority is left (D36).
+// or no majority is left.
 func (c *Core) expireReads() {
 	r := &c.reads
 	if r.waitingCount() == 0 {

@@ -19,7 +19,7 @@ func (b *bench) wantRead(context uint64, i wire.Index) {
 	b.reads = nil
 }
 
-// D30, D34: no read index before an entry of the leader's term is committed.
+// No read index before an entry of the leader's term is committed.
 func TestReadWaitsForTheTerm(t *testing.T) {
 	b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1)).lead()
 	b.core.ReadIndex(7)
@@ -34,7 +34,7 @@ func TestReadWaitsForTheTerm(t *testing.T) {
 	b.answerRound(3, b.core.reads.round).wantRead(7, 3)
 }
 
-// D31: a round confirms the reads that waited when it began and none that came later, whenever its answers arrive.
+// A round confirms the reads that waited when it began and none that came later, whenever its answers arrive.
 func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
 	b := newBench(t, 1, 2, 3, 4, 5).rule()
 	b.core.ReadIndex(1)
@@ -59,7 +59,7 @@ func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
 	b.answerRound(5, first+1).wantRead(2, 2)
 }
 
-// One round for all reads of a turn; an even group needs more than half (D35).
+// One round for all reads of a turn; an even group needs more than half.
 func TestOneRoundForAllWaitingReads(t *testing.T) {
 	b := newBench(t, 1, 2, 3, 4).rule()
 	for i := range uint64(100) {
@@ -79,7 +79,7 @@ func TestOneRoundForAllWaitingReads(t *testing.T) {
 	}
 }
 
-// Learners and strangers confirm nothing (P14).
+// Learners and strangers confirm nothing.
 func TestLearnersConfirmNoRead(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).rule()
 	b.core.ReadIndex(1)
@@ -103,7 +103,7 @@ func TestSingleVoterReads(t *testing.T) {
 	}
 }
 
-// D32: a leader that steps down refuses every read that waits, its own and its followers', whether the round
+// A leader that steps down refuses every read that waits, its own and its followers', whether the round
 // was confirmed a moment later or not.
 func TestStepDownRefusesReads(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
@@ -152,7 +152,7 @@ func TestFollowerReads(t *testing.T) {
 	wantCode(t, b.reads[0].Err, wire.CodeNotLeader)
 }
 
-// D36: a question or an answer that is lost ends in an error within an election timeout and blocks nobody.
+// A question or an answer that is lost ends in an error within an election timeout and blocks nobody.
 func TestLostReadExpires(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 1)
 	b.core.ReadIndex(1)

@@ -44,16 +44,16 @@ type Ready struct {
 	Update wire.LogUpdate
 
 	// Committed are entries to apply, contiguous, all of them durable here. When the caller meets an
-	// EntryChange it calls Core.ApplyChange before it applies what follows (P9).
+	// EntryChange it calls Core.ApplyChange before it applies what follows.
 	Committed []wire.Entry
 
 	// Reads are read indexes confirmed or refused since the last call.
 	Reads []Read
 
-	// NeedSnapshot are followers whose next entry is compacted away here (snapshot.go). They are named when that is found
-	// out, and again as long as it lasts and no transfer is under way.
+	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no transfer is in progress, a responsive
+	// follower is listed again once per election timeout.
 	NeedSnapshot []SnapshotNeed
-	// Promotable are learners that have caught up (P14): match within a small distance of the last
+	// Promotable are learners that have caught up: match within a small distance of the last
 	// index, heard of within an election timeout.
 	Promotable []wire.NodeID
 
@@ -75,8 +75,8 @@ func (c *Core) HasReady() bool {
 		c.lead.dirty || len(c.lead.snapshots) > 0 || c.readsDue() || c.leaveDue()
 }
 
-// Ready fills rd with everything the core wants done; rd's slices are reused. Update.Entries and the entries of
-// messages are never written again, whatever happens to the core; Committed is the caller's own copy.
+// Ready fills rd with the core's pending work, reusing rd's slices. The core never modifies Update.Entries or the entries of
+// messages afterwards. Committed is the caller's own copy.
 func (c *Core) Ready(rd *Ready) {
 	clear(rd.Messages)
 	*rd = Ready{
@@ -105,7 +105,7 @@ func (c *Core) Ready(rd *Ready) {
 
 func (c *Core) soft() soft { return soft{role: c.role, term: c.term, leader: c.leader} }
 
-// takeLearners hands out who needs a snapshot and who may be promoted.
+// takeLearners hands out the followers that need a snapshot and the learners that may be promoted.
 func (c *Core) takeLearners(rd *Ready) {
 	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
 	c.lead.snapshots = c.lead.snapshots[:0]

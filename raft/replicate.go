@@ -8,7 +8,7 @@ import (
 )
 
 // replicate sends every follower what it lacks, as far as its window allows. It runs once per Ready: all
-// proposals of a turn travel in one append, and nothing is sent twice (F22).
+// proposals of a turn travel in one append, and nothing is sent twice.
 func (c *Core) replicate() {
 	if !c.lead.dirty {
 		return
@@ -42,7 +42,7 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	}
 }
 
-// sendAppend sends f the entries after Next, at most room bytes of them but one in any case (F23). It reports
+// sendAppend sends f the entries after Next, at most room bytes of them but one in any case. It reports
 // whether it did; if not, the follower needs a snapshot or has no room for the next entry.
 func (c *Core) sendAppend(f *progress.Follower, room int) bool {
 	prev := f.Next() - 1
@@ -74,9 +74,8 @@ func (c *Core) sendAppend(f *progress.Follower, room int) bool {
 	return true
 }
 
-// sendEmpty sends f an append without entries: at the probed place, or after the last entry sent. Its answer
-// tells whether that place is known there, and waits for no more of the disk than that; it carries the commit
-// index.
+// sendEmpty sends f an append without entries, at the probed index or after the last entry sent. It carries the commit index, and
+// the reply shows whether f's log matches up to there.
 func (c *Core) sendEmpty(f *progress.Follower) {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
@@ -90,7 +89,7 @@ func (c *Core) sendEmpty(f *progress.Follower) {
 	f.Sent(prev, 0, min(c.commit, prev))
 }
 
-// cannotSend: what f needs next is compacted away, or the log is broken.
+// cannotSend handles a failed read of the log: f needs a snapshot if the entry is compacted, otherwise the core stops.
 func (c *Core) cannotSend(f *progress.Follower, err error) {
 	if !errors.Is(err, wire.ErrCompacted) {
 		c.fail(err)
@@ -104,7 +103,7 @@ func (c *Core) cannotSend(f *progress.Follower, err error) {
 func (c *Core) leadAppendReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil || m.Context != f.Life() {
-		return nil // what a replica said that was taken out is no word about the one that was made anew in its place (N8)
+		return nil // a removed replica's reply says nothing about its replacement
 	}
 	if !m.Reject && m.Index > c.log.last() {
 		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of commits by a later leader
@@ -132,8 +131,8 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	return nil
 }
 
-// lookBack finds where to probe next, from the follower's hint: our last entry not after the hint in index and
-// term. What the follower is known to hold bounds it from below.
+// lookBack chooses the next probe after a refusal: our last entry whose index and term are not above the follower's hint. It never
+// goes below the follower's match index.
 func (c *Core) lookBack(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
@@ -157,8 +156,7 @@ func (c *Core) lookBack(f *progress.Follower, m *wire.Message) error {
 	return nil
 }
 
-// caughtUp reports whether learner f holds nearly everything, something of this term among it, and is alive
-// (P14, F15, D44).
+// caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an entry of this term.
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.start &&
 		f.Match()+promotableDistance >= c.log.last() && f.Quiet() < c.cfg.ElectionTicks
@@ -167,7 +165,7 @@ func (c *Core) caughtUp(f *progress.Follower) bool {
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats
 // until it is heard again, and starts over with a probe.
 func (c *Core) Unreachable(peer wire.NodeID) {
-	if f := c.lead.follower(peer); f != nil && !c.asleep { // who sleeps has nothing on its way
+	if f := c.lead.follower(peer); f != nil && !c.asleep { // a sleeping leader has nothing in flight
 		f.Lost()
 		c.abortTransferTo(peer)
 	}

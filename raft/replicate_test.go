@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D9, F4: no acknowledgement before the entries are on disk, and none of more than is.
+// No acknowledgement before the entries are on disk, and none of more than is.
 func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, entry(1, 1)).take()
@@ -32,7 +32,7 @@ func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 	}
 }
 
-// F7: the acknowledgement is of what was compared, not of our own tail; and commit goes no further.
+// The acknowledgement is of what was compared, not of our own tail; and commit goes no further.
 func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 	b := openBench(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1, 1, 1, 1))
 	b.follow(2, 2)
@@ -48,7 +48,7 @@ func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 	}
 }
 
-// F11: a conflicting suffix goes, whole; held acknowledgements of it, too.
+// A conflicting suffix goes, whole; held acknowledgements of it, too.
 func TestConflictTruncates(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 1, entry(1, 1), entry(2, 1), entry(3, 1)).take()
@@ -102,7 +102,7 @@ func TestCommittedEntriesStay(t *testing.T) {
 	}
 }
 
-// F22: each entry is sent once, whatever number of proposals and turns.
+// Each entry is sent once, whatever number of proposals and turns.
 func TestNothingIsSentTwice(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	for range 5 {
@@ -126,7 +126,7 @@ func TestNothingIsSentTwice(t *testing.T) {
 	}
 }
 
-// P2: a leader's appends leave before its own write is durable; followers alone may commit, and the entry is
+// A leader's appends leave before its own write is durable; followers alone may commit, and the entry is
 // applied here when it is on disk here.
 func TestLeaderWithASlowDisk(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
@@ -145,7 +145,7 @@ func TestLeaderWithASlowDisk(t *testing.T) {
 	}
 }
 
-// F23: no append above the limit, however long the backlog; an entry larger than the limit goes alone.
+// No append above the limit, however long the backlog; an entry larger than the limit goes alone.
 func TestAppendsAreBounded(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, MaxAppendBytes: 1000, MaxInflightBytes: 3000}
 	b := openBench(t, cfg, newMemoryLog()).rule()
@@ -212,7 +212,7 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 	t.Logf("%d round trips", trips)
 }
 
-// D22: an append lost without a trace is found by heartbeats and sent again.
+// An append lost without a trace is found by heartbeats and sent again.
 func TestLostAppendIsSentAgain(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	i := b.propose("x")
@@ -230,7 +230,7 @@ func TestLostAppendIsSentAgain(t *testing.T) {
 	}
 }
 
-// P6: who cannot be reached is sent heartbeats only, until it is heard.
+// A node that cannot be reached is sent heartbeats only, until it is heard.
 func TestUnreachable(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	b.core.Unreachable(2)
@@ -251,7 +251,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// P15 in the core: who needs what is compacted away is named for a snapshot, sent nothing, named again each
+// A follower that needs what is compacted away is named for a snapshot, sent nothing, named again each
 // election timeout, and goes on from where the snapshot put it.
 func TestNeedSnapshot(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
@@ -289,7 +289,7 @@ func TestNeedSnapshot(t *testing.T) {
 	}
 }
 
-// F31: a slow state machine is handed so much and no more, in order, each entry once.
+// A slow state machine is handed so much and no more, in order, each entry once.
 func TestCommittedIsBounded(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, MaxCommittedBytes: 500}
 	b := openBench(t, cfg, newMemoryLog())

@@ -5,21 +5,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group in which nothing happens can go to sleep: its replicas neither tick nor speak (architecture section 7; N4). What
-// timeouts are for meanwhile, that a leader is alive, the host tells for all groups of a node at once (PeerLost).
+// An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the host watches whole nodes and calls
+// PeerLost.
 //
-// It takes exact agreement. The leader may sleep when every member, learners as well, has the whole log on disk and has
-// said that it regards all of it as committed, in this term; then it says so (MsgSleep) and is asleep. A follower that has the
-// same term and commit index falls asleep, another one answers, and an answer wakes the leader, as any message wakes
-// whom it reaches, and any proposal, read, or change whoever is asked for it. A follower that is woken by anybody but the
-// leader tells the leader, so that nobody needs an election to find out that all is well.
+// The leader may sleep once every member, learners included, has the whole log on disk and has reported it as committed in this
+// term. It sends MsgSleep and sleeps. A follower with the same term and commit index sleeps silently, even if its log goes on with
+// entries of a dead term; any other follower replies. A message, proposal, read or change wakes the replica that gets it. A
+// follower woken by a third node tells the leader, which avoids an election.
 //
-// Nothing rests on everybody's being asleep. If the message is lost, its follower asks for a pre-vote one day, which wakes
-// the others; if it comes late, the next heartbeat wakes who believed it. A lease does not outlast sleep: time does not
-// count there.
+// Safety does not depend on all replicas sleeping. If MsgSleep is lost, that follower's pre-vote wakes the others. If it arrives
+// late, the next heartbeat wakes the follower again.
 
-// CanSleep reports whether the group may go to sleep now, as far as its leader knows. How long that must have been so is the
-// host's to decide. Only a leader's answer is ever true.
+// CanSleep reports whether this node leads a group that may sleep now. The host decides how long a group must be idle first.
 func (c *Core) CanSleep() bool {
 	p := &c.persist
 	if c.err != nil || c.role != Leader || c.asleep || c.commit < c.lead.start || c.commit != c.log.last() ||
@@ -51,7 +48,7 @@ func (c *Core) Sleep() bool {
 	return true
 }
 
-// Asleep reports whether the core sleeps. Every call that wakes says so.
+// Asleep reports whether the core sleeps.
 func (c *Core) Asleep() bool { return c.asleep }
 
 // Wake ends the core's sleep. Its clock goes on from here: a leader's followers, and a follower's leader, are regarded as
@@ -64,7 +61,7 @@ func (c *Core) Wake() {
 	for i := range c.lead.followers {
 		c.lead.followers[i].Heard()
 	}
-	c.lead.sinceHeartbeat = c.cfg.HeartbeatTicks // the next tick wakes those who still sleep
+	c.lead.sinceHeartbeat = c.cfg.HeartbeatTicks // the next tick wakes the followers
 }
 
 // wakeFor ends the core's sleep because of a message.
@@ -78,17 +75,16 @@ func (c *Core) wakeFor(m *wire.Message) {
 	}
 }
 
-// present tells the leader that this node lives, and what it regards as committed.
+// present returns a heartbeat reply with our commit index, which wakes the leader.
 func (c *Core) present() wire.Message {
 	m := to(c.leader, wire.MsgHeartbeatReply)
 	m.Index = c.commit
 	return m
 }
 
-// PeerLost says that a node has not been heard for an election timeout by any of its groups' replicas here, or was
-// started anew. Whoever sleeps under it wakes up and stands, at a moment drawn from half an election timeout, so that the
-// groups of a dead node do not all stand at once. Nobody else is woken by it. With lease reads on it has to keep its promise
-// first, for which the time asleep does not count.
+// PeerLost tells the core that node n has restarted, or has been silent in all groups for an election timeout. A sleeping follower
+// of n wakes up and campaigns at a random moment within half an election timeout, so the groups of a dead node do not all campaign
+// at once. Other replicas ignore the call.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.err != nil || !c.asleep || c.role != Follower || c.leader != n {
 		return
@@ -98,7 +94,7 @@ func (c *Core) PeerLost(n wire.NodeID) {
 	c.electionTimeout = c.elapsed + 1 + int(c.rng.Uint64()%uint64(max(c.cfg.ElectionTicks/2, 1)))
 }
 
-// followSleep falls asleep if there is nothing that the leader does not know of.
+// followSleep falls asleep if we have the leader's commit index and nothing pending. Otherwise it wakes the leader.
 func (c *Core) followSleep(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err

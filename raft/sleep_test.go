@@ -12,7 +12,7 @@ func idle(t *testing.T) *bench {
 	return newBench(t, 1, 2, 3).rule().tick(1).answer(2, 3).clear()
 }
 
-// N4: what keeps a group awake, one thing at a time; and what wakes its leader.
+// What keeps a group awake, one thing at a time; and what wakes its leader.
 func TestCanSleep(t *testing.T) {
 	if b := idle(t); !b.core.CanSleep() || !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
 		t.Fatal("an idle group does not sleep, or twice")
@@ -49,7 +49,7 @@ func (b *bench) changeMembership(set wire.ChangeSet) {
 	b.sync().ackAll()
 }
 
-// Time does not pass for who sleeps, and messages, proposals, reads and the host wake.
+// Time does not pass for a node that sleeps, and messages, proposals, reads and the host wake.
 func TestWhatWakes(t *testing.T) {
 	for name, wake := range map[string]func(b *bench){
 		"a message":  func(b *bench) { b.answer(2) },
@@ -69,7 +69,7 @@ func TestWhatWakes(t *testing.T) {
 			t.Fatalf("time passes: %+v", b.out)
 		}
 		b.core.Unreachable(2) // nothing is on its way
-		b.core.PeerLost(2)    // N4: and 2 leads nothing
+		b.core.PeerLost(2)    // And 2 leads nothing
 		if !b.core.Asleep() {
 			t.Fatal("woken by the loss of a follower")
 		}
@@ -116,7 +116,7 @@ func TestFollowerSleeps(t *testing.T) {
 	}
 }
 
-// N4: the loss of a node wakes who sleeps under it, at moments spread over half an election timeout.
+// The loss of a node wakes who sleeps under it, at moments spread over half an election timeout.
 func TestPeerLost(t *testing.T) {
 	at := map[int]bool{}
 	for seed := range uint64(30) {
@@ -124,7 +124,7 @@ func TestPeerLost(t *testing.T) {
 		b.core.rng.Seed(seed, 1)
 		b.step(wire.Message{Type: wire.MsgSleep, From: 2, Term: 5}).take()
 		if b.core.PeerLost(3); !b.core.Asleep() {
-			t.Fatal("woken by the loss of who leads nothing")
+			t.Fatal("woken by the loss of a node that leads nothing")
 		}
 		b.core.PeerLost(2)
 		n := 0
@@ -141,7 +141,7 @@ func TestPeerLost(t *testing.T) {
 	}
 }
 
-// Who was told by a heartbeat only what is committed is told again by an append, which would wake who has just been sent to sleep.
+// A node that was told by a heartbeat only what is committed is told again by an append, which would end its sleep.
 func TestNothingIsSaidAfterSleep(t *testing.T) {
 	b := idle(t)
 	b.propose("x")

@@ -10,44 +10,43 @@ import (
 
 // Sentinels of SendSnapshot.
 var (
-	// ErrNoSnapshotNeeded says that the follower gets on without one by now, or is no member.
+	// ErrNoSnapshotNeeded says that the follower no longer needs a snapshot, or is not a member.
 	ErrNoSnapshotNeeded = errors.New("follower needs no snapshot")
-	// ErrSnapshotUnderWay says that one is being sent to it already (F28).
+	// ErrSnapshotUnderWay says that a snapshot is already being sent to the follower.
 	ErrSnapshotUnderWay = errors.New("snapshot under way")
-	// ErrSnapshotUseless says that the log begins later than the snapshot ends, or that it is none of this log.
+	// ErrSnapshotUseless says that the snapshot ends before the log begins, or does not match the log.
 	ErrSnapshotUseless = errors.New("snapshot does not reach the log")
 )
 
-// A follower whose next entry is compacted away is in state progress.Snapshot. The core cannot help it: the data is the
-// host's, and so is the way to it. Between the two it goes like this, a transfer at a time for each follower (P15, F28):
+// A follower whose next entry is compacted away is in state progress.Snapshot. The host owns the data and carries it, in one
+// transfer per follower at a time:
 //
-//	Ready.NeedSnapshot names it   ->  the host picks or makes a snapshot, SendSnapshot
-//	SendSnapshot returns a message -> the host opens a stream to the follower and puts the message in front; there it
-//	                                  is given to Step (install.go)
-//	ReportSnapshot                <-  whenever the receiver got further, has all of it, or the stream broke
-//	AwaitsSnapshot                <-  whenever the host would like to know whether to go on
+//	Ready.NeedSnapshot  names the follower; the host picks or makes a snapshot
+//	SendSnapshot        returns the message that precedes the data; the receiver gives it to Step (install.go)
+//	ReportSnapshot      tells the core of progress, completion or failure
+//	AwaitsSnapshot      tells the host whether to go on
 //
-// The core believes nobody but the follower itself that a snapshot has arrived: what ends the state is an
-// acknowledgement, which says that the log beyond it is durable there, or a commit index in a heartbeat reply. So a
-// report that is lost, late, repeated or wrong costs time and no data, and a follower never counts before its disk (F7).
+// Only the follower ends the state, by an acknowledgement or by the commit index in a heartbeat reply. So a lost, late or wrong
+// report costs time but no data. Probing after SnapshotSent would not help: a follower that is still installing would refuse the
+// probe and be sent the same snapshot again.
 
 // SnapshotNeed is a follower that needs a snapshot, in Ready.NeedSnapshot.
 type SnapshotNeed struct {
 	Node wire.NodeID
-	// Term is the one that this node leads; ReportSnapshot and AwaitsSnapshot want it back (F29).
+	// Term is the leader's term. Pass it to ReportSnapshot and AwaitsSnapshot.
 	Term wire.Term
-	// Index is the lowest one of a snapshot that helps: the log goes on after it.
+	// Index is the lowest snapshot index that the log can continue from.
 	Index wire.Index
 }
 
-// SnapshotReport is what a host tells of a transfer.
+// SnapshotReport is the state of a transfer, as the host reports it.
 type SnapshotReport uint8
 
 // The reports.
 const (
 	// SnapshotProgress: the receiver holds more of it than before.
 	SnapshotProgress SnapshotReport = iota + 1
-	// SnapshotSent: the receiver holds all of it. What is awaited now is that it installs it and says so.
+	// SnapshotSent: the receiver holds all of it, and has yet to install and acknowledge it.
 	SnapshotSent
 	// SnapshotFailed: the transfer has ended and will not be continued. The follower is named again within an election
 	// timeout, unless it is silent.
@@ -56,7 +55,7 @@ const (
 
 // SendSnapshot says that s is sent to a follower now, and returns the message that goes with the data. Errors, all
 // without effect: ErrNoSnapshotNeeded, ErrSnapshotUnderWay, ErrSnapshotUseless; the *wire.Error of a node that does
-// not lead (F29).
+// not lead.
 func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error) {
 	if c.err != nil || c.role != Leader {
 		return wire.Message{}, fmt.Errorf("send snapshot %d to node %d: %w", s.Index, n, c.notLeader())
@@ -87,8 +86,7 @@ func (c *Core) sendable(n wire.NodeID, s *wire.Snapshot) error {
 	return nil
 }
 
-// ReportSnapshot says how the transfer to n that began in term gets on. Reports of what this node has no part in
-// any more say nothing.
+// ReportSnapshot records the state of the transfer to n that began in term. It is ignored unless AwaitsSnapshot is true.
 func (c *Core) ReportSnapshot(n wire.NodeID, term wire.Term, r SnapshotReport) {
 	if !c.AwaitsSnapshot(n, term) {
 		return
@@ -101,9 +99,9 @@ func (c *Core) ReportSnapshot(n wire.NodeID, term wire.Term, r SnapshotReport) {
 	}
 }
 
-// AwaitsSnapshot reports whether what a transfer to n that began in term brings still serves: this node leads that term, and n
-// has neither got there on another way nor left the group, nor fallen silent after a transfer that failed. A host that finds it false
-// lets go of the stream, and of the log that goes on from there; until then a failed transfer may be continued.
+// AwaitsSnapshot reports whether the transfer to n that began in term is still useful. It is false once this node no longer leads
+// that term, or n has caught up, left the group, or fallen silent after a failed transfer. The host then releases the stream and
+// the log kept for it. Until then it may resume a failed transfer.
 func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 	if c.err != nil || c.role != Leader || term != c.term {
 		return false
@@ -112,7 +110,7 @@ func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || f.Quiet() < c.cfg.ElectionTicks)
 }
 
-// needSnapshot has the next Ready name n.
+// needSnapshot lists n in the next Ready.NeedSnapshot.
 func (c *Core) needSnapshot(n wire.NodeID) {
 	c.abortTransferTo(n)
 	need := SnapshotNeed{Node: n, Term: c.term, Index: c.log.first() - 1}
@@ -125,8 +123,7 @@ func (c *Core) needSnapshot(n wire.NodeID) {
 	c.lead.snapshots = append(c.lead.snapshots, need)
 }
 
-// remindSnapshots names those who still need a snapshot again, once per election timeout: those who answer, and to whom
-// none is under way.
+// remindSnapshots lists again the responsive followers that need a snapshot and have no transfer in progress.
 func (c *Core) remindSnapshots() {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
@@ -139,14 +136,14 @@ func (c *Core) remindSnapshots() {
 	}
 }
 
-// sending reports whether a snapshot is under way to f. One of which nothing was told for so long that the host may have forgotten it is
-// not, but awaited all the same until another one takes its place: the follower may take its time with it.
+// sending reports whether a transfer to f is in progress. After snapshotPatience without a report it is false, so that a new
+// transfer may start. The old one is awaited until then, because the follower may just be slow.
 func (c *Core) sending(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotPatience*c.cfg.ElectionTicks
 }
 
 // leaveSnapshot: a follower that needed a snapshot holds our log up to i. If we still have what comes after
-// that, the snapshot has arrived, or is not needed any more (F27).
+// that, the snapshot has arrived, or is not needed any more.
 func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)

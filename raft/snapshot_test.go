@@ -50,7 +50,7 @@ func (b *bench) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 	return m
 }
 
-// P15, F28: one transfer at a time for a follower. While it gets on the follower is not named again; when it failed, or
+// One transfer at a time for a follower. While it gets on the follower is not named again; when it failed, or
 // nobody tells anything of it, it is.
 func TestOneSnapshotAtATime(t *testing.T) {
 	b, s := lagging(t)
@@ -82,7 +82,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 		timeout(0)
 	}
 	if len(b.snapshot) == 0 {
-		t.Fatal("a transfer of which nobody tells anything is waited for for ever")
+		t.Fatal("a transfer without reports is waited for for ever")
 	}
 	if !b.core.AwaitsSnapshot(3, 1) {
 		t.Fatal("the host is to let go of a transfer before another one takes its place")
@@ -100,7 +100,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	}
 }
 
-// P6, F27: whoever is silent is sent no snapshot; it would be the same one for ever.
+// A node that is silent is sent no snapshot; it would be the same one for ever.
 func TestNoSnapshotForTheSilent(t *testing.T) {
 	b, _ := lagging(t)
 	for range 5 * b.core.cfg.ElectionTicks {
@@ -117,7 +117,7 @@ func TestNoSnapshotForTheSilent(t *testing.T) {
 	}
 }
 
-// F7, P15: nobody but the follower says that the snapshot has arrived; its acknowledgement, which is durable, counts and is
+// Nobody but the follower says that the snapshot has arrived; its acknowledgement, which is durable, counts and is
 // where replication goes on, wherever the commit index may be by then.
 func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	b, s := lagging(t)
@@ -141,7 +141,7 @@ func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	}
 }
 
-// F29: a node sends and hears of snapshots only in the term that it leads.
+// A node sends and hears of snapshots only in the term that it leads.
 func TestSnapshotsOfAnotherTerm(t *testing.T) {
 	b, s := lagging(t)
 	b.mustSend(3, s)
@@ -171,11 +171,11 @@ func TestSendSnapshotRefusals(t *testing.T) {
 		s    wire.Snapshot
 		want error
 	}{
-		"to who replicates":    {2, s, ErrNoSnapshotNeeded},
-		"to a stranger":        {9, s, ErrNoSnapshotNeeded},
-		"before the log":       {3, wire.Snapshot{Index: 14, Term: 1}, ErrSnapshotUseless},
-		"beyond what is there": {3, wire.Snapshot{Index: 99, Term: 1}, ErrSnapshotUseless},
-		"of another log":       {3, wire.Snapshot{Index: 16, Term: 2}, ErrSnapshotUseless},
+		"to a node that replicates": {2, s, ErrNoSnapshotNeeded},
+		"to a stranger":             {9, s, ErrNoSnapshotNeeded},
+		"before the log":            {3, wire.Snapshot{Index: 14, Term: 1}, ErrSnapshotUseless},
+		"beyond what is there":      {3, wire.Snapshot{Index: 99, Term: 1}, ErrSnapshotUseless},
+		"of another log":            {3, wire.Snapshot{Index: 16, Term: 2}, ErrSnapshotUseless},
 	} {
 		if _, err := b.core.SendSnapshot(c.n, c.s); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
@@ -184,7 +184,7 @@ func TestSendSnapshotRefusals(t *testing.T) {
 	b.mustSend(3, s)
 }
 
-// F25, P15: a leader keeps what followers that answer have not got, as far as its host lets it; nobody lets go of what it has not
+// A leader keeps what followers that answer have not got, as far as its host lets it; nobody lets go of what it has not
 // applied, and a compaction is one update.
 func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).rule()
@@ -222,7 +222,7 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	}()
 }
 
-// D53: a change of the membership never goes with the log that held it before the disk has what it led to, however the core came to know
+// A change of the membership never goes with the log that held it before the disk has what it led to, however the core came to know
 // of that: here from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).rule()
@@ -247,7 +247,7 @@ func TestCompactionCarriesTheMembership(t *testing.T) {
 	}
 }
 
-// D53, F14: the membership of a snapshot is the one of its index.
+// The membership of a snapshot is the one of its index.
 func TestSnapshotAtHasTheMembershipOfItsIndex(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	i, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))

@@ -52,11 +52,11 @@ type FollowerStatus struct {
 	InflightBytes    int
 	// QuietTicks is how long ago it was heard, in ticks.
 	QuietTicks int
-	// Life is how often in this term the node was a follower before, and was taken out.
+	// Life is how often the node was removed from the group in this term.
 	Life uint64
 }
 
-// Status returns a copy of what the core knows. A leader's allocates.
+// Status returns a copy of the core's state. On a leader it allocates.
 func (c *Core) Status() Status {
 	s := Status{
 		Group: c.group, Self: c.self, Role: c.role, Term: c.term, Vote: c.vote, Leader: c.leader,

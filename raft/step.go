@@ -8,8 +8,8 @@ import (
 // handler deals with a message of the core's own term.
 type handler func(*Core, wire.Message) error
 
-// handlers is who deals with what. A nil entry means that the message says nothing to that role: it is late, or
-// its sender is mistaken. Pre-votes are dealt with before terms are compared (stepPreVote).
+// handlers maps role and message type to a handler. A nil entry ignores the message, which is late or mistaken. Pre-votes are
+// handled before terms are compared (stepPreVote).
 var handlers = [...][wire.MsgSleep + 1]handler{
 	Follower: {
 		wire.MsgVote:           (*Core).giveVote,
@@ -51,9 +51,9 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 	},
 }
 
-// Step takes in a message of a peer. Messages that are late or of no use are ignored. A *MessageError says that
-// the message is not for this core, contradicts itself, or proves that a second leader exists; it has had no
-// effect then. Any other error is the core's end (Err). No message makes it panic.
+// Step processes a message from a peer. Late and useless messages are ignored, and no message causes a panic. A *MessageError means
+// that the message was refused: it is misdirected, malformed, or proves that replicas have diverged. Any other error means that the
+// core has stopped (Err).
 func (c *Core) Step(m wire.Message) error {
 	if c.err != nil {
 		return c.err
@@ -73,7 +73,7 @@ func (c *Core) dispatch(m wire.Message) error {
 	case m.Type == wire.MsgPreVote:
 		return c.stepPreVote(m)
 	case m.Type == wire.MsgPreVoteReply && !m.Reject:
-		// Granted for the term after ours; that it is higher means nothing.
+		// A granted pre-vote carries the term after ours, which must not raise our term.
 		if c.role == PreCandidate && m.Term == c.term+1 {
 			return c.countVote(m)
 		}
@@ -89,8 +89,7 @@ func (c *Core) dispatch(m wire.Message) error {
 	return nil
 }
 
-// admit checks what can be checked of m by itself (D58, F9). What passes does not make the core compute with
-// numbers that overflow or entries with gaps.
+// admit validates m without looking at the log. An admitted message has no numbers that could overflow and no gaps in its entries.
 func (c *Core) admit(m *wire.Message) error {
 	switch {
 	case m.Group != c.group || m.To != c.self:
@@ -121,7 +120,7 @@ func (c *Core) admit(m *wire.Message) error {
 	return nil
 }
 
-// stepHigher deals with a message of a higher term (P16).
+// stepHigher deals with a message of a higher term.
 func (c *Core) stepHigher(m wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppend, wire.MsgHeartbeat, wire.MsgSnapshot, wire.MsgSleep:
@@ -129,12 +128,12 @@ func (c *Core) stepHigher(m wire.Message) error {
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
 		if c.leaderAlive() && m.Context != byOrder {
-			return nil // thesis section 4.2.3: who hears a leader does not help to depose it
+			return nil // thesis section 4.2.3: a node that hears a leader does not help to depose it
 		}
 		c.become(m.Term, wire.NoNode)
 		return c.giveVote(m)
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
-		// Nobody but a member was asked anything, and a removed one raises no terms (D48).
+		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
 			c.become(m.Term, wire.NoNode)
 		}
@@ -144,10 +143,9 @@ func (c *Core) stepHigher(m wire.Message) error {
 	return nil
 }
 
-// stepLower deals with a message of a lower term. Replies are late and say nothing (F5, F6). Whoever asks is
-// told our term: an old leader steps down by it, a stale candidate catches up. It may be leader or candidate of
-// our term when the notice arrives, so the notice says nothing besides that would be wrong then: not to a
-// leader that we refuse an append, not to a candidate that we refuse a vote.
+// stepLower handles a message of a lower term. Replies are ignored. A request is answered with our term, so that an old leader
+// steps down and a stale candidate catches up. The answer is a heartbeat reply, because the sender may be leader or candidate of
+// our term by the time it arrives, and would misread a refused append or vote.
 func (c *Core) stepLower(m wire.Message) error {
 	assert.That(m.Term < c.term, "I16: not a lower term")
 	switch m.Type {
@@ -161,8 +159,7 @@ func (c *Core) stepLower(m wire.Message) error {
 	return nil
 }
 
-// inLease reports whether this node knows a leader that is alive: itself, or one heard within the shortest
-// election timeout; or is bound by what it promised one.
+// leaderAlive reports whether this node leads, or has heard its leader within the shortest election timeout.
 func (c *Core) leaderAlive() bool {
 	return c.role == Leader || (c.leader != wire.NoNode && c.elapsed < c.cfg.ElectionTicks)
 }

@@ -14,11 +14,12 @@ type transfer struct {
 	ordered bool
 }
 
-// TransferTo hands leadership to a voter: once it holds the whole log it is told to campaign at once. Until it
-// has, an election timeout has passed, it declines, or it turns out to be out of reach, proposals are refused with
-// CodeNoLeader. Refusals are those of
-// Propose; CodeBadRequest if to is no voter; CodeUnreachable if it was not heard within an election timeout. To
-// the leader itself it is a success.
+// TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole log. Meanwhile proposals are
+// refused with CodeNoLeader. The transfer is given up after an election timeout, or if the voter declines or becomes unreachable. A
+// transfer to the leader itself succeeds at once.
+//
+// Refusals are those of Propose, CodeBadRequest if to is not a voter, and CodeUnreachable if it needs a snapshot or was not heard
+// within an election timeout.
 func (c *Core) TransferTo(to wire.NodeID) error {
 	if c.err == nil && c.role == Leader && to == c.self {
 		return nil
@@ -50,11 +51,10 @@ func (c *Core) continueTransfer(f *progress.Follower) {
 	c.send(to(t.to, wire.MsgTimeoutNow))
 }
 
-// AbortTransfer gives a transfer of leadership up: proposals are taken in again. Who was told to campaign already may still
-// win; that is an election like any other.
+// AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already told to campaign may still win.
 func (c *Core) AbortTransfer() { c.lead.transfer = transfer{} }
 
-// abortTransferTo gives it up if n can no longer take it.
+// abortTransferTo gives up the leadership transfer if its target is n.
 func (c *Core) abortTransferTo(n wire.NodeID) {
 	if n != wire.NoNode && c.lead.transfer.to == n {
 		c.AbortTransfer()
@@ -72,7 +72,7 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// followTimeoutNow is the leader's order to campaign. Who cannot says so, and the leader goes on.
+// followTimeoutNow obeys the leader's order to campaign. A node that may not campaign declines, which ends the transfer.
 func (c *Core) followTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil

@@ -1,8 +1,8 @@
 /*
- * Replicas made anew (N8; packages raft, catalog; docs/adr/0006).
+ * Replicas made anew (packages raft, catalog; docs/adr/0006).
  *
  * A few nodes decide by a membership that changes one node at a time and takes effect where it is known to be committed. Node X
- * loses its disk and is taken out and added again: a replica without log, term or vote, under an id that was a member before. Whoever
+ * loses its disk and is taken out and added again: a replica without log, term or vote, under an id that was a member before. A node that
  * has stood still since, a leader or a candidate, still counts it for what was there. The model asks what harm that does under the
  * rule of raft/anew.go: until the replica knows that the change is committed that made it a member, it helps only who shows that
  * he knows.
@@ -252,7 +252,7 @@ active proctype world() {
 	:: atomic { ONE(a, leader); A_NODE(b); d_step {
 			if :: MAY_HEAR(b, a) -> heed(b, a); if :: MAY_FOLLOW(b) -> follow(b, a) :: else fi :: else fi; a = 0; b = 0; i = 0 } }
 	:: atomic { ONE(a, leader); d_step { advance(a); a = 0 } }
-	/* Elections tell what is committed (D43); the sender's term is not below the receiver's. */
+	/* Elections tell what is committed; the sender's term is not below the receiver's. */
 	:: atomic { A_NODE(a); A_NODE(b); d_step {
 			if
 			:: ALIVE(a) && ALIVE(b) && role[b] != leader && term[a] >= term[b] && commit[a] > commit[b] && commit[a] <= last[b] &&

@@ -1,7 +1,7 @@
 /*
- * The epoch fence: allocation, refusal, healing (promises P20 to P27; packages epoch, catalog, quictransport).
+ * The epoch fence: allocation, refusal, healing (packages epoch, catalog, quictransport).
  *
- * Three nodes apply the committed log of group 0. An entry may hold a bump, and a bump raises the epoch of whoever
+ * Three nodes apply the committed log of group 0. An entry may hold a bump, and a bump raises the epoch of any node that
  * applies it. Each node keeps
  *
  *   saved     applied index, epoch and the last term counted, on disk, one transaction (catalog)
@@ -14,16 +14,16 @@
  *
  * Properties, under the names that raft/rafttest/fencemodel uses for the same ones checked on the real code:
  *
- *   OneHolder            an epoch belongs to one term, so to one leader                                    P21
- *   RisesByOne           the epoch is the number of terms that counted their own bump, no more, no less    P20
- *   SavedTogether        what a restart finds: the epoch that belongs to the applied index                 P22
- *   NeverFalls           an epoch that was shown is never unknown again                                    P22
- *   NothingStale         a frame older than the receiver's applied epoch reaches nothing                   P24
- *   NoStaleAuthority     nor does an authority that has not applied what the receiver has                  P25
- *   HealsInOneRoundTrip  from every state, whoever is refused is heard after one refusal was read      P24 P27
+ *   OneHolder            an epoch belongs to one term, so to one leader
+ *   RisesByOne           the epoch is the number of terms that counted their own bump, no more, no less
+ *   SavedTogether        what a restart finds: the epoch that belongs to the applied index
+ *   NeverFalls           an epoch that was shown is never unknown again
+ *   NothingStale         a frame older than the receiver's applied epoch reaches nothing
+ *   NoStaleAuthority     nor does an authority that has not applied what the receiver has
+ *   HealsInOneRoundTrip  from every state, any node that is refused is heard after one refusal was read
  *   CatchesUp            when crashes end, every node applies all and may forward to the leader, whatever
- *                        a liar goes on saying                                                          P25 P27
- *   Administrable        and, without a liar, may act for the cluster                                      P26
+ *                        a liar goes on saying
+ *   Administrable        and, without a liar, may act for the cluster
  *
  * scripts/model.sh runs it, and with --bite breaks one rule at a time (the BUG_ switches). Two limits must be found:
  *
@@ -232,7 +232,7 @@ active [N] proctype applying() {
 /* A frame of a tells b news: b admits it and learns by it. */
 #define NEWS(b, a) (HEARS(b, a) && HEARD(observed[a], applied[b], observed[b]) != observed[b])
 
-/* Beacons reach node n from whoever has news for it; refusals are such frames too. */
+/* Beacons reach node n from any node that has news for it; refusals are such frames too. */
 active [N] proctype hearing() {
 	byte n = _pid - 1 - N;
 	do

@@ -1,15 +1,15 @@
 /*
- * Replica generations (N8, F46, D17, D57; packages catalog, catalog/birth, quictransport; docs/adr/0002).
+ * Replica generations (packages catalog, catalog/birth, quictransport; docs/adr/0002).
  *
  * Three nodes are started from one list, and two of them decide. Each data directory draws a generation; group 0's log
- * registers it, the first one of a node wins, and whoever has applied that refuses every other body of the node at the
+ * registers it, the first one of a node wins, and any node that has applied that refuses every other body of the node at the
  * handshake. A node whose disk is wiped comes back under its id with nothing: no log, no vote, no term, a new generation.
  * The model asks what such a body can do.
  *
- * The log is one history of committed entries, of which each node holds a prefix: as long as the properties hold, Raft
+ * The log is one history of committed entries, and each node holds a prefix of it: as long as the properties hold, Raft
  * needs no more of it. An entry is a write (0) or the registration of a body.
  *
- *   NothingLost       whoever is elected holds all that was ever committed
+ *   NothingLost       any node that is elected holds all that was ever committed
  *   OneLeaderPerTerm  nobody votes twice in a term
  *
  * They hold under ASSUME: by default, that a directory is lost only after every other node has applied its registration.
@@ -59,7 +59,7 @@ bool voted[BODIES];
  * node has noted this body's. */
 byte known[BODIES * N], noted[BODIES * N];
 bool met[BODIES * N];
-/* The body of node 2 that nodes 0 and 1 have a connection to: of two, the second is refused (D57). */
+/* The body of node 2 that nodes 0 and 1 have a connection to: of two, the second is refused. */
 byte uses[2] = { 2, 2 };
 bool cloned;
 

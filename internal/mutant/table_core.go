@@ -4,7 +4,7 @@ package mutant
 var coreFaults = []Mutant{
 	{
 		Name: "two-votes", Breaks: "gives two votes in a term",
-		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"reply := to(m.From, wire.MsgVoteReply)",
@@ -22,7 +22,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "vote-before-disk", Breaks: "says its vote before it is on disk",
-		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
@@ -40,7 +40,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "removed-raises-term", Breaks: "lets a removed node raise the term",
-		Killer: "raft TestTranscripts/d48_removed_node",
+		Killer: "raft TestTranscripts/removed_node",
 		Edits: []Edit{{
 			"raft/step.go",
 			"if c.membership.Contains(m.From) {",
@@ -49,7 +49,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-uncompared", Breaks: "acknowledges what was not compared with the leader's log",
-		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.acknowledge(m.From, verified)",
@@ -58,7 +58,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-before-disk", Breaks: "acknowledges entries before they are on disk",
-		Killer: "raft TestTranscripts/d09_ack_after_sync", Also: ByComparison,
+		Killer: "raft TestTranscripts/ack_after_sync", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"m := to(leader, wire.MsgAppendReply)",
@@ -76,7 +76,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "believe-heartbeat", Breaks: "believes a heartbeat's commit index beyond what was compared",
-		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"min(m.Commit, c.verified)",
@@ -112,7 +112,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "commit-earlier-term", Breaks: "commits an entry of an earlier term by counting",
-		Killer: "raft TestTranscripts/t01_figure_3_7", Also: ByComparison,
+		Killer: "raft TestTranscripts/figure_3_7", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
 			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {",
@@ -148,7 +148,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "proposal-not-sent", Breaks: "does not send what is proposed",
-		Killer: "raft TestTranscripts/f18_commit_without_a_tick", Also: ByComparison,
+		Killer: "raft TestTranscripts/commit_without_a_tick", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/leader.go",
 			"c.lead.uncommitted += e.Size()",
@@ -193,7 +193,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "campaign-behind-change", Breaks: "campaigns with a committed change not applied",
-		Killer: "raft TestTranscripts/d64_change_not_applied",
+		Killer: "raft TestTranscripts/change_not_applied",
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber",
@@ -220,7 +220,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-without-quorum", Breaks: "confirms a read without a quorum",
-		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)",
@@ -229,7 +229,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-before-own-commit", Breaks: "begins reads before its first commit",
-		Killer: "raft TestTranscripts/d30_read_before_own_commit", Also: ByComparison,
+		Killer: "raft TestTranscripts/read_before_own_commit", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start",
@@ -238,7 +238,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "reuse-read-round", Breaks: "a read joins a round that began before it",
-		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"c.reads.round++",
@@ -300,7 +300,7 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "needless-snapshot", Breaks: "sends a snapshot on to who gets along by the log",
+		Name: "needless-snapshot", Breaks: "sends a snapshot on to a node that gets along by the log",
 		Killer: "raft TestOnlyTheFollowerEndsASnapshot", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/snapshot.go",

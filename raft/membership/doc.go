@@ -1,11 +1,8 @@
-// Package membership is the law of configurations: which memberships are well formed, and what a set of changes
-// makes of one.
+// Package membership defines which memberships are well formed and how a set of changes transforms one. All functions are pure.
 //
-// It hides nothing but rules, all pure functions. Whoever is to decide by the membership before a step meets
-// whoever is to decide by the one after it: a step moves one voter at most (thesis section 4.1), or it goes by
-// a joint configuration, in which majorities of the voters before and of those after are needed both (thesis
-// section 4.3). The last voter stays; a voter becomes a learner only by a change that says so (D46). Who may
-// propose a change and when is the core's business (raft/change.go).
+// Any majority before a step overlaps any majority after it. A step either moves at most one voter (thesis section 4.1) or goes
+// through a joint configuration, which needs majorities of both the old and the new voters (section 4.3). The last voter cannot
+// leave, and a voter becomes a learner only by an explicit demotion. raft/change.go decides when a change may be proposed.
 //
 //	next, err := membership.Next(m, entry.Index, set)
 package membership

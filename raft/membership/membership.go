@@ -18,9 +18,9 @@ var (
 	ErrNotMember = errors.New("not a member")
 	// ErrNotVoter says that there is no such voter to demote.
 	ErrNotVoter = errors.New("not a voter")
-	// ErrLastVoter says that without this voter nobody could decide anything any more.
+	// ErrLastVoter says that the change would leave no voter.
 	ErrLastVoter = errors.New("last voter")
-	// ErrIsVoter says that a voter would become a learner by the way; demote it (D46).
+	// ErrIsVoter says that the node to add as a learner is a voter. Demote it instead.
 	ErrIsVoter = errors.New("is a voter")
 	// ErrFull says that the membership has wire.MaxMembers members.
 	ErrFull = errors.New("too many members")
@@ -103,8 +103,8 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	return settle(m, next, demoted)
 }
 
-// settle chooses how to get from m to next, whose learners lack those that are demoted: at once if one voter moves
-// at most, else by a joint configuration.
+// settle completes the step from m to next: directly if at most one voter moves, else by a joint configuration. The demoted nodes
+// are not yet among next's learners.
 func settle(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
 	if moved := Moved(m.Voters, next.Voters); moved > 1 {
 		next.Outgoing, next.Demoted = m.Voters, demoted
@@ -188,7 +188,7 @@ func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.Insert(slices.Clone(list), at, n)
 }
 
-// without returns a list that has not got n: a new one if it had; nil instead of an empty one.
+// without returns list without n, or nil if nothing remains. It does not modify list.
 func without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	at, found := slices.BinarySearch(list, n)
 	if !found {

@@ -25,7 +25,7 @@ func promote(n wire.NodeID) wire.Change { return wire.Change{Kind: wire.ChangePr
 func remove(n wire.NodeID) wire.Change  { return wire.Change{Kind: wire.ChangeRemove, Node: n} }
 func demote(n wire.NodeID) wire.Change  { return wire.Change{Kind: wire.ChangeDemote, Node: n} }
 
-// F13, D46, D52: the law, case by case.
+// The law, case by case.
 func TestNext(t *testing.T) {
 	base := wire.Membership{Index: 3, Voters: ids{1, 2, 4}, Learners: ids{3, 5}}
 	one := wire.Membership{Voters: ids{1}}
@@ -113,7 +113,7 @@ func decides(m *wire.Membership, set uint) bool {
 	return enough(m.Voters) && (!m.Joint() || enough(m.Outgoing))
 }
 
-// D51: random walks. Every membership reached is well formed, nothing handed in is written to, and whichever nodes
+// Random walks. Every membership reached is well formed, nothing handed in is written to, and whichever nodes
 // decide by one membership, the nodes outside of them decide nothing by the next one: all sets of nodes are tried.
 func TestDecisionsOfAStepMeet(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
@@ -149,7 +149,7 @@ func TestDecisionsOfAStepMeet(t *testing.T) {
 	}
 }
 
-// D59: leaving a joint configuration brings about just what the set said, whatever order it said it in.
+// Leaving a joint configuration brings about just what the set said, whatever order it said it in.
 func TestJointEndsWhereTheSetSays(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 2))
 	tried := 0

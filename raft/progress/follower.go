@@ -5,7 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Kind is whether a follower counts.
+// Kind says whether a follower counts towards majorities.
 type Kind uint8
 
 // The kinds of followers.
@@ -25,16 +25,15 @@ type Follower struct {
 	node  wire.NodeID
 	kind  Kind
 	state State
-	// life numbers how often in this term the node has been a follower before, and was taken out.
+	// life is how often the node was removed from the group in this term.
 	life uint64
 
 	match, next wire.Index
 	window      Window
 
-	// waiting is set in state Probe while the answer to a probe is awaited, again once one was given up.
+	// In state Probe, waiting is set while a probe awaits its answer, and again is set once a probe went unanswered.
 	waiting, again bool
-	// sending is the index of the snapshot under way in state Snapshot, 0 for none; silent counts ticks since anything was
-	// told of it.
+	// sending is the index of the snapshot being sent, or 0. silent counts ticks since the last report on it.
 	sending wire.Index
 	silent  int
 	// moved is set when match rose since the last heartbeat reply.
@@ -49,7 +48,7 @@ type Follower struct {
 	round uint64
 }
 
-// New returns a follower of which nothing is known: a probe at next-1 will find out.
+// New returns a follower in state Probe. The first probe asks for the entry at next-1.
 func New(node wire.NodeID, kind Kind, next wire.Index, limits Limits) Follower {
 	assert.That(next > 0 && node != wire.NoNode, "I10: follower without a node or a next index")
 	return Follower{
@@ -58,20 +57,20 @@ func New(node wire.NodeID, kind Kind, next wire.Index, limits Limits) Follower {
 	}
 }
 
-// Node returns who it is.
+// Node returns the follower's id.
 func (f *Follower) Node() wire.NodeID { return f.node }
 
-// Kind returns whether it counts.
+// Kind returns whether the follower is a voter or a learner.
 func (f *Follower) Kind() Kind { return f.kind }
 
-// Life returns how often in this term the node was a follower before. Answers to an earlier life are of no use: the replica
-// that gave them may be gone, and another in its place.
+// Life returns how often the node was removed from the group in this term. Appends and their replies carry this number. A reply
+// with an older one is ignored, because the replica that sent it may have been replaced by an empty one.
 func (f *Follower) Life() uint64 { return f.life }
 
-// SetLife says how often in this term the node was a follower before.
+// SetLife sets the number that Life returns.
 func (f *Follower) SetLife(n uint64) { f.life = n }
 
-// SetKind changes whether it counts: a learner was promoted.
+// SetKind records a promotion or demotion.
 func (f *Follower) SetKind(k Kind) { f.kind = k }
 
 // State returns how it is replicated to.
@@ -95,7 +94,7 @@ func (f *Follower) Told() wire.Index { return f.told }
 // Commit returns the commit index that it told last.
 func (f *Follower) Commit() wire.Index { return f.commit }
 
-// Regards says that it regards everything up to i as committed. Late word of less says nothing.
+// Regards records the commit index that the follower reported. A lower one than before is ignored.
 func (f *Follower) Regards(i wire.Index) { f.commit = max(f.commit, i) }
 
 // Round returns the highest read round it has answered.
@@ -104,7 +103,7 @@ func (f *Follower) Round() uint64 { return f.round }
 // Sending returns the index of the snapshot under way to it, 0 for none.
 func (f *Follower) Sending() wire.Index { return f.sending }
 
-// Silent returns how many ticks ago something was told of that snapshot.
+// Silent returns the ticks since the last report on the snapshot being sent.
 func (f *Follower) Silent() int { return f.silent }
 
 // Tick counts one tick of silence.
@@ -138,9 +137,8 @@ func (f *Follower) Room() int {
 	return 0
 }
 
-// Sent says that an append with entries up to last was sent, of so many bytes, with the commit index told. last
-// is Next()-1 for an append without entries. In state Replicate Next moves on without waiting for the answer,
-// so that no entry is sent twice (F22).
+// Sent records an append: its last index, its size and the commit index that it carried. For an empty append, last is Next()-1. In
+// state Replicate, Next advances without waiting for the reply, so no entry is sent twice.
 func (f *Follower) Sent(last wire.Index, bytes int, told wire.Index) {
 	assert.That(f.state != Snapshot && last+1 >= f.next, "I10: sent what was sent before")
 	f.told = max(f.told, told)
@@ -174,9 +172,8 @@ func (f *Follower) Acked(i wire.Index) bool {
 	return news
 }
 
-// Refused says that the follower does not hold the entry at prev, and that candidate is the highest index at
-// which the logs may agree. It reports whether that was about something still out; then the next append probes
-// after candidate.
+// Refused records that the follower lacks the entry at prev, and that the logs may agree up to candidate at most. It returns false
+// for an outdated refusal. Otherwise the next append probes after candidate.
 func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	if f.state == Snapshot || prev <= f.match || prev >= f.next {
 		return false // late: since then more was acknowledged, or Next moved back
@@ -189,10 +186,9 @@ func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	return true
 }
 
-// Lost says that sends to it failed: what was in flight is gone. The next append is a probe, sent once the
-// follower has been heard again, so that a dead one costs nothing but heartbeats (P6). A probe that was lost is
-// repeated where it was: Match says nothing yet, and going back to it could ask for a snapshot that nobody
-// needs.
+// Lost records that the appends in flight are lost. The next append is a probe, sent once the follower is heard again, so a dead
+// follower costs only heartbeats. A lost probe is repeated at the same index: Match may still be 0, and going back there could
+// cause a needless snapshot.
 func (f *Follower) Lost() {
 	switch f.state {
 	case Snapshot:
@@ -213,7 +209,7 @@ func (f *Follower) SendsSnapshot(i wire.Index) {
 	f.sending, f.silent = i, 0
 }
 
-// SnapshotMoves says that the snapshot under way gets on.
+// SnapshotMoves records progress of the snapshot being sent.
 func (f *Follower) SnapshotMoves() { f.silent = 0 }
 
 // SnapshotEnds says that no snapshot is under way any more.
@@ -227,7 +223,7 @@ func (f *Follower) Restored(i wire.Index) {
 
 // Alive says that a heartbeat reply came. It reports whether appends may have been lost: there are some in
 // flight and none was acknowledged since the last heartbeat reply. Then the caller sends an empty append, whose
-// answer tells (D22).
+// answer tells.
 func (f *Follower) Alive() (stalled bool) {
 	f.waiting, f.again = false, f.again || f.waiting
 	stalled = f.state == Replicate && f.window.count > 0 && !f.moved

@@ -19,7 +19,7 @@ func check(t *testing.T, f *progress.Follower, state progress.State, match, next
 	}
 }
 
-// F22: one probe at a time; once the place is found, what was sent is not sent again.
+// One probe at a time; once the place is found, what was sent is not sent again.
 func TestProbeThenReplicate(t *testing.T) {
 	f := progress.New(2, progress.Voter, 11, limits)
 	check(t, &f, progress.Probe, 0, 11, 0, 0)
@@ -49,7 +49,7 @@ func TestProbeThenReplicate(t *testing.T) {
 	check(t, &f, progress.Replicate, 14, 16, 1, 300)
 }
 
-// D63: whatever way leaves state Replicate, nothing stays counted as in flight.
+// Whatever way leaves state Replicate, nothing stays counted as in flight.
 func TestEveryResetEmptiesTheWindow(t *testing.T) {
 	for name, leave := range map[string]func(*progress.Follower){
 		"refused":  func(f *progress.Follower) { f.Refused(6, 3) },
@@ -73,7 +73,7 @@ func TestEveryResetEmptiesTheWindow(t *testing.T) {
 	}
 }
 
-// F21, F23: the window is full by messages or by bytes; an entry larger than it still goes, alone.
+// The window is full by messages or by bytes; an entry larger than it still goes, alone.
 func TestWindowLimits(t *testing.T) {
 	f := progress.New(2, progress.Voter, 1, limits)
 	f.Sent(0, 0, 0)
@@ -99,7 +99,7 @@ func TestWindowLimits(t *testing.T) {
 	}
 }
 
-// D22: appends that were lost without a trace are found by the next heartbeat replies.
+// Appends that were lost without a trace are found by the next heartbeat replies.
 func TestStallIsFound(t *testing.T) {
 	f := progress.New(2, progress.Voter, 1, limits)
 	f.Sent(0, 0, 0)
@@ -120,18 +120,18 @@ func TestStallIsFound(t *testing.T) {
 	}
 }
 
-// P6: a follower that cannot be reached gets no appends until it is heard; then one probe, without what may
+// A follower that cannot be reached gets no appends until it is heard; then one probe, without what may
 // still be on its way.
 func TestLost(t *testing.T) {
 	f := progress.New(2, progress.Voter, 5, limits)
 	f.Lost()
 	check(t, &f, progress.Probe, 0, 5, 0, 0) // not back to 1: that may be compacted
 	if f.Probing() {
-		t.Fatal("a probe for who cannot be reached")
+		t.Fatal("a probe for a node that cannot be reached")
 	}
 	f.Alive()
 	if !f.Probing() || !f.Again() {
-		t.Fatal("no second probe for who was heard again")
+		t.Fatal("no second probe for a node that was heard again")
 	}
 	f.Sent(4, 0, 0)
 	f.Acked(4)

@@ -14,7 +14,7 @@ type Window struct {
 	maxMessages, maxBytes int
 	ring                  []flight // len is a power of two
 	head, count           int
-	bytes                 int // sum over the ring, 0 whenever count is 0 (D63)
+	bytes                 int // sum over the ring, 0 whenever count is 0
 }
 
 // flight is one append on its way.
@@ -30,7 +30,7 @@ func (w *Window) Messages() int { return w.count }
 func (w *Window) Bytes() int { return w.bytes }
 
 // Room returns how many bytes the next append may have; 0 when the window is full. An empty window has room for
-// one append of any size, or a large entry could never be sent (F23).
+// one append of any size, or a large entry could never be sent.
 func (w *Window) Room() int {
 	if w.count == 0 {
 		return max(w.maxBytes, 1)

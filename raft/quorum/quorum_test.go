@@ -27,7 +27,7 @@ func reachedSlowly(marks []wire.Index) wire.Index {
 	return best
 }
 
-// D35: the majority of 1 to 9 voters, the even sizes above all.
+// The majority of 1 to 9 voters, the even sizes above all.
 func TestSizeTable(t *testing.T) {
 	want := []int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3, 6: 4, 7: 4, 8: 5, 9: 5}
 	for n := 1; n <= 9; n++ {
@@ -54,7 +54,7 @@ func TestSizeTable(t *testing.T) {
 	}
 }
 
-// D35: every assignment of marks 0 to 4 to 1 to 5 voters, against the slow twin.
+// Every assignment of marks 0 to 4 to 1 to 5 voters, against the slow twin.
 func TestReachedExhaustively(t *testing.T) {
 	const top = 5
 	for n := 1; n <= 5; n++ {
@@ -113,7 +113,7 @@ func verdictSlowly(granted, refused, voters int) quorum.Verdict {
 	return quorum.Open
 }
 
-// D35: every split of answers among 0 to 9 voters, against the slow twin.
+// Every split of answers among 0 to 9 voters, against the slow twin.
 func TestVerdictExhaustively(t *testing.T) {
 	for n := range 10 {
 		var voters []wire.NodeID
@@ -137,7 +137,7 @@ func TestVerdictExhaustively(t *testing.T) {
 	}
 }
 
-// F5: strangers and learners never count, and nobody counts twice or changes its mind.
+// Strangers and learners never count, and nobody counts twice or changes its mind.
 func TestTallyCountsVotersOnce(t *testing.T) {
 	voters := []wire.NodeID{1, 2, 3, 4, 5}
 	var tally quorum.Tally
@@ -197,7 +197,7 @@ func jointSlowly(incoming, outgoing []wire.Index) wire.Index {
 	return best
 }
 
-// D35: 1 to 9 incoming voters beside 1 to 9 outgoing ones: one less than a majority in either half decides nothing,
+// 1 to 9 incoming voters beside 1 to 9 outgoing ones: one less than a majority in either half decides nothing,
 // whatever the other half says, and a majority in both does.
 func TestJointSizeTable(t *testing.T) {
 	majority := []int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3, 6: 4, 7: 4, 8: 5, 9: 5}
@@ -246,7 +246,7 @@ func TestJointSizeTable(t *testing.T) {
 	}
 }
 
-// D35: random marks of random halves, against the slow twin.
+// Random marks of random halves, against the slow twin.
 func TestJointQuick(t *testing.T) {
 	small := func(raw []uint16) []wire.Index {
 		marks := make([]wire.Index, min(len(raw), 9))
@@ -298,7 +298,7 @@ func jointVerdictSlowly(answers map[wire.NodeID]bool, incoming, outgoing []wire.
 	return quorum.Open
 }
 
-// D35: random answers of halves of up to 5 voters each, that overlap, against the slow twin.
+// Random answers of halves of up to 5 voters each, that overlap, against the slow twin.
 func TestJointVerdictRandomly(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	seen := map[quorum.Verdict]int{}

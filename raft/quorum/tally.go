@@ -23,7 +23,7 @@ const (
 func (v Verdict) String() string { return [...]string{"open", "won", "lost"}[v] }
 
 // Tally collects the answers of one vote. The first answer of a node counts, whatever comes later. Answers of
-// nodes that are no voters may be recorded and never count (F5). The zero value is an empty tally.
+// nodes that are no voters may be recorded and never count. The zero value is an empty tally.
 type Tally struct {
 	granted, refused []wire.NodeID
 }
@@ -49,8 +49,8 @@ func (t *Tally) answered(n wire.NodeID) bool {
 	return slices.Contains(t.granted, n) || slices.Contains(t.refused, n)
 }
 
-// Verdict says how the vote stands among voters, who may have changed since the answers came in. If there are
-// outgoing ones, a majority of each half must grant, and one of either half may refuse.
+// Verdict returns how the vote stands among the given voters, which may have changed since the answers came. In a joint
+// configuration the vote is won if it is won in both halves, and lost if it is lost in either.
 func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
 	v := t.verdict(voters)
 	if len(outgoing) == 0 || v == Lost {

@@ -27,7 +27,7 @@ func (*TermMonotonic) Observe(m *Model, e *Event) error {
 }
 
 // CommitMonotonic: a replica's commit index never goes back within a life, and a restart begins no lower than
-// what the disk holds (F2, F3).
+// what the disk holds.
 type CommitMonotonic struct{}
 
 // Name returns the invariant's number in package raft and its name.
@@ -46,7 +46,7 @@ func (*CommitMonotonic) Observe(m *Model, e *Event) error {
 }
 
 // CommitQuorum: when a leader moves its commit index, a majority of the voters has the entry on disk, in a joint
-// configuration of either half. Learners never count (P14), nor does what is only on its way to the disk (P2, D1).
+// configuration of each half. Learners never count, nor does what is only on its way to the disk.
 type CommitQuorum struct{}
 
 // Name returns the invariant's number in package raft and its name.

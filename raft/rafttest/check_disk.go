@@ -19,7 +19,7 @@ func said(e *Event) (ballot, wire.NodeID, bool) {
 	return ballot{}, wire.NoNode, false
 }
 
-// VoteDurability: a vote is on disk before it is given, and a candidate's own before it asks (F1, F4).
+// VoteDurability: a vote is on disk before it is given, and a candidate's own before it asks.
 type VoteDurability struct{ durable map[ballot]wire.NodeID }
 
 // Name returns the invariant's number in package raft and its name.
@@ -63,7 +63,7 @@ func (c *SingleVote) Observe(_ *Model, e *Event) error {
 }
 
 // AckDurability: what a follower acknowledges is on its disk and is what the leader of that term holds: nothing
-// that is still on its way (P2, D9), and nothing the leader has not verified (F7).
+// that is still on its way, and nothing the leader has not verified.
 type AckDurability struct{}
 
 // Name returns the invariant's number in package raft and its name.

@@ -39,7 +39,7 @@ func (c *ElectionSafety) Observe(m *Model, e *Event) error {
 }
 
 // ElectionQuorum: a leader has the durable votes, given in its term, of a majority of the voters it knows, in a joint
-// configuration of either half.
+// configuration of each half.
 type ElectionQuorum struct{ votes map[ballot]wire.NodeID }
 
 // Name returns the invariant's number in package raft and its name.
@@ -110,7 +110,7 @@ func holds(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 	return nil
 }
 
-// OnlyVotersCampaign: whoever knows that it is not a voter asks for no vote (P14, D48).
+// OnlyVotersCampaign: a node that knows that it is not a voter asks for no vote.
 type OnlyVotersCampaign struct{}
 
 // Name returns the invariant's number in package raft and its name.

@@ -60,7 +60,7 @@ func (c *LogMatching) Observe(m *Model, e *Event) error {
 }
 
 // StateMachineSafety: no two replicas commit or apply different entries at one index, and each replica applies
-// every index once per life, in order (thesis figure 3.2, P10, F31).
+// every index once per life, in order (thesis figure 3.2).
 type StateMachineSafety struct {
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
@@ -122,7 +122,7 @@ func (c *StateMachineSafety) apply(m *Model, e *Event) error {
 }
 
 // DurableApply: a replica applies what is on its own disk, no more, so that a restart finds in the log whatever
-// the state machine may have kept (D10).
+// the state machine may have kept.
 type DurableApply struct{}
 
 // Name returns the invariant's number in package raft and its name.
@@ -140,7 +140,7 @@ func (*DurableApply) Observe(m *Model, e *Event) error {
 }
 
 // OneChange: a leader appends a change of the membership only when the one before it is committed and so is
-// an entry of its own term (F13, thesis section 4.1 and its correction).
+// an entry of its own term (thesis section 4.1 and its correction).
 type OneChange struct{}
 
 // Name returns the invariant's number in package raft and its name.

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MembershipChain: the memberships of a group are one chain, the same for all replicas, lives and disks (D45), and
-// whoever decides by one of them meets whoever decides by the next (thesis sections 4.1 and 4.3).
+// MembershipChain: a group's memberships form one chain, the same on all replicas and across restarts. Any majority of one overlaps
+// any majority of the next (thesis sections 4.1 and 4.3).
 type MembershipChain struct {
 	known map[wire.Index]wire.Membership
 	at    map[wire.NodeID]wire.Membership
@@ -40,7 +40,7 @@ func (c *MembershipChain) Observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// meet tries all ways to split the voters in two: never may one part decide by a and the other by b.
+// meet reports whether all majorities of a and b overlap. It tries every way to split the voters in two.
 func meet(a, b *wire.Membership) bool {
 	voters := slices.Concat(a.AllVoters(), b.AllVoters())
 	slices.Sort(voters)
@@ -79,8 +79,7 @@ func (*JointIsLeft) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// decides reports whether the nodes that are in are enough to decide anything in m: a majority of the voters, in a
-// joint configuration of either half.
+// decides reports whether the nodes selected by in are a majority of m's voters, in a joint configuration of each half.
 func decides(m *wire.Membership, in func(wire.NodeID) bool) bool {
 	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0

@@ -6,14 +6,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// QuietSleep: who sleeps says nothing and changes nothing, and a leader falls asleep only when all members that live have
-// committed all it has, in its term.
+// QuietSleep: a sleeping replica sends and changes nothing. A leader sleeps only with its log committed and on every member's disk.
 type QuietSleep struct{ asleep map[wire.NodeID]bool }
 
 // Name returns the invariant's number in package raft and its name.
 func (*QuietSleep) Name() string { return "I20 quiet sleep" }
 
-// Observe watches those who sleep.
+// Observe watches the sleeping replicas.
 func (c *QuietSleep) Observe(m *Model, e *Event) error {
 	if c.asleep == nil {
 		c.asleep = map[wire.NodeID]bool{}
@@ -32,7 +31,7 @@ func (c *QuietSleep) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// agree looks at the others when a leader falls asleep. One that was started anew may know less: it will say so.
+// agree checks the members' disks when a leader falls asleep. Their commit indexes may be lower after a restart.
 func (c *QuietSleep) agree(m *Model, n wire.NodeID) error {
 	r := m.Replica(n)
 	if !isLeader(r.Now) {

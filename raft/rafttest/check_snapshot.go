@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// SnapshotSafety: a snapshot holds the state and the membership of its index, wherever it is made, taken over or started
-// from (D53, F14), it is taken over forward only, and while that lasts nothing is applied and nobody campaigns (D64).
+// SnapshotSafety: a snapshot holds the state and membership of its index. An install only moves a replica forward, and during it
+// the replica neither applies nor campaigns.
 type SnapshotSafety struct {
 	// sums are of the machine's state after each index, memberships those in effect from an index on.
 	sums        []uint64

@@ -245,7 +245,7 @@ func TestCheckersBite(t *testing.T) {
 				writes(2, entries(1, 1)), state(2, raft.Follower, 1, 1), applies(2, 1, 2)), "another one had applied term 1",
 		},
 		{
-			"applied twice", &StateMachineSafety{}, // P10, F31
+			"applied twice", &StateMachineSafety{},
 			history(all, writes(1, entries(1, 1, 1)), state(1, raft.Follower, 1, 2), applies(1, 1, 1), applies(1, 2, 1)),
 			history(all, writes(1, entries(1, 1, 1)), state(1, raft.Follower, 1, 2), applies(1, 1, 1), applies(1, 1, 1)), "its next one is 2",
 		},
@@ -255,12 +255,12 @@ func TestCheckersBite(t *testing.T) {
 			history(all, writes(1, entries(1, 1)), applies(1, 1, 1)), "beyond its commit index 0",
 		},
 		{
-			"commit beyond the log", &StateMachineSafety{}, // D9
+			"commit beyond the log", &StateMachineSafety{},
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1)),
 			history(all, state(1, raft.Follower, 1, 1)), "holds only 0 entries",
 		},
 		{
-			"applied before it is on disk", &DurableApply{}, // D10
+			"applied before it is on disk", &DurableApply{},
 			history(all, stored(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)), "its disk has term 0 there",
 		},
@@ -270,7 +270,7 @@ func TestCheckersBite(t *testing.T) {
 			history(all, state(1, raft.Follower, 2, 0), state(1, raft.Follower, 1, 0)), "from term 2 back to 1",
 		},
 		{
-			"term forgotten by a restart", &TermMonotonic{}, // F2
+			"term forgotten by a restart", &TermMonotonic{},
 			history(all, durable(1, vote(5, 0)), crash(1), start(1), state(1, raft.Follower, 5, 0)),
 			history(all, durable(1, vote(5, 0)), crash(1), start(1), state(1, raft.Follower, 1, 0)), "has 5 on disk",
 		},
@@ -280,17 +280,17 @@ func TestCheckersBite(t *testing.T) {
 			history(all, state(1, raft.Follower, 1, 2), state(1, raft.Follower, 1, 1)), "from commit 2 back to 1",
 		},
 		{
-			"commit forgotten by a restart", &CommitMonotonic{}, // F3
+			"commit forgotten by a restart", &CommitMonotonic{},
 			history(all, durable(1, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Commit: 3}}), crash(1), startAt(1, wire.HardState{Commit: 3})),
 			history(all, durable(1, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Commit: 3}}), crash(1), start(1)), "has 3 on disk",
 		},
 		{
-			"commit with one copy on disk", &CommitQuorum{}, // D1
+			"commit with one copy on disk", &CommitQuorum{},
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(2, entries(1, 1)), state(1, raft.Leader, 1, 1)),
 			history(all, elected(1, 1), stored(1, entries(1, 1)), writes(2, entries(1, 1)), state(1, raft.Leader, 1, 1)), "on 1 disk of voters",
 		},
 		{
-			"commit with a learner's copy", &CommitQuorum{}, // P14
+			"commit with a learner's copy", &CommitQuorum{},
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(2, entries(1, 1)), state(1, raft.Leader, 1, 1)),
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), state(1, raft.Leader, 1, 1)), "on 1 disk of voters",
 		},
@@ -305,12 +305,12 @@ func TestCheckersBite(t *testing.T) {
 			history(all, stored(1, entries(1, 1)), elected(1, 2), state(1, raft.Leader, 2, 1)), "entry 1 of term 1 by counting",
 		},
 		{
-			"vote told before it is on disk", &VoteDurability{}, // F1, F4
+			"vote told before it is on disk", &VoteDurability{},
 			history(all, durable(2, vote(1, 1)), voteReply(2, 1, 1)),
 			history(all, writes(2, vote(1, 1)), voteReply(2, 1, 1)), "its disk says none",
 		},
 		{
-			"vote asked before one's own is on disk", &VoteDurability{}, // F1
+			"vote asked before one's own is on disk", &VoteDurability{},
 			history(all, durable(1, vote(1, 1)), sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1})),
 			history(all, sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1})), "its disk says none",
 		},
@@ -320,12 +320,12 @@ func TestCheckersBite(t *testing.T) {
 			history(all, voteReply(2, 1, 1), crash(2), start(2), voteReply(2, 3, 1)), "after it had voted for 1",
 		},
 		{
-			"acknowledged before it is on disk", &AckDurability{}, // P2, D9
+			"acknowledged before it is on disk", &AckDurability{},
 			history(all, elected(1, 1), writes(1, entries(1, 1)), stored(2, entries(1, 1)), ack(2, 1, 1, 1)),
 			history(all, elected(1, 1), writes(1, entries(1, 1)), writes(2, entries(1, 1)), ack(2, 1, 1, 1)), "has 0 on disk",
 		},
 		{
-			"acknowledged what the leader lacks", &AckDurability{}, // F7
+			"acknowledged what the leader lacks", &AckDurability{},
 			history(all, stored(2, entries(1, 1, 1)), writes(1, entries(1, 1)), elected(1, 2), ack(2, 1, 2, 1)),
 			history(all, stored(2, entries(1, 1, 1)), writes(1, entries(1, 1)), elected(1, 2), ack(2, 1, 2, 2)), "who has term 0 there",
 		},
@@ -345,22 +345,22 @@ func TestCheckersBite(t *testing.T) {
 			history(all, asks(2, 7), answers(2, 7, 5)), "only 0 is committed",
 		},
 		{
-			"learner campaigns", &OnlyVotersCampaign{}, // P14
+			"learner campaigns", &OnlyVotersCampaign{},
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 1, To: 2, Term: 1})),
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 4, To: 2, Term: 1})), "4 asks for a vote",
 		},
 		{
-			"two changes at once", &OneChange{}, // F13
+			"two changes at once", &OneChange{},
 			history(all, elected(1, 1), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1)), state(1, raft.Leader, 1, 2), writes(1, change(3, 1))),
 			history(all, elected(1, 1), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1)), writes(1, change(3, 1))), "while change 2 is not committed",
 		},
 		{
-			"change before an entry of the term is committed", &OneChange{}, // F13
+			"change before an entry of the term is committed", &OneChange{},
 			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1))),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 2, 1), writes(1, change(2, 2))), "before an entry of its term 2",
 		},
 		{
-			"one index, two memberships", &MembershipChain{}, // D45
+			"one index, two memberships", &MembershipChain{},
 			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, joint), start(2))),
 			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, abc), start(2))), "another one had",
 		},
@@ -385,7 +385,7 @@ func TestCheckersBite(t *testing.T) {
 			history(all, committed, snapshot(1, EventSnapshot, 2, abc, sumOf(entries(1, 1).Entries))), "another state",
 		},
 		{
-			"snapshot with the membership of later", &SnapshotSafety{}, // D53
+			"snapshot with the membership of later", &SnapshotSafety{},
 			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 2, since2, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 1, since2, sumOf(entries(1, 1).Entries))), "in effect there",
 		},
@@ -395,17 +395,17 @@ func TestCheckersBite(t *testing.T) {
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventInstalled, 2, abc, 7)), "another state",
 		},
 		{
-			"snapshot taken over backwards", &SnapshotSafety{}, // F30
+			"snapshot taken over backwards", &SnapshotSafety{},
 			history(all, committed, applies(2, 1, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, applies(2, 1, 1), applies(2, 2, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))), "goes back from 2",
 		},
 		{
-			"applied while a snapshot is taken over", &SnapshotSafety{}, // D64
+			"applied while a snapshot is taken over", &SnapshotSafety{},
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventAbandoned, 2, abc, 0), applies(2, 1, 1)),
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), applies(2, 1, 1)), "applies entry 1 while",
 		},
 		{
-			"campaign while a snapshot is taken over", &SnapshotSafety{}, // D64
+			"campaign while a snapshot is taken over", &SnapshotSafety{},
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), crash(2), state(2, raft.PreCandidate, 1, 0)),
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), state(2, raft.PreCandidate, 1, 0)), "is pre-candidate while",
 		},

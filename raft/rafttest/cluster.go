@@ -19,8 +19,7 @@ const Group wire.GroupID = 1
 // core is spinning.
 const readyLimit = 1000
 
-// Driver decides what becomes of what cores hand out: when, or whether. Cluster calls it in the middle of a
-// core's turn; it must only take notes and schedule, never call back.
+// Driver decides when, or whether, the cores' output takes effect. Cluster calls it during a core's turn, so it must not call back.
 type Driver interface {
 	// Send takes over one message. The message and its entries are the driver's.
 	Send(m wire.Message)

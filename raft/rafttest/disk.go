@@ -20,7 +20,7 @@ type Disk struct {
 	entries    []wire.Entry
 
 	pending []write
-	// broken, when set, is what reads answer: a disk that cannot be trusted (F10).
+	// broken, when set, is what reads answer: a disk that cannot be trusted.
 	broken error
 }
 

@@ -64,7 +64,7 @@ func TestDiskReadsAsItsPortSays(t *testing.T) {
 	}
 }
 
-// The rules of wire.LogUpdate, each broken once (F9, F10).
+// The rules of wire.LogUpdate, each broken once.
 func TestDiskRefusesIllegalWrites(t *testing.T) {
 	noHard := entries(3, 2)
 	noHard.SetHardState = false
@@ -100,7 +100,7 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 	}
 }
 
-// D65: the core must not touch entries that are on their way to the disk.
+// The core must not touch entries that are on their way to the disk.
 func TestDiskSeesEntriesChangeUnderWay(t *testing.T) {
 	d := NewDisk(abc)
 	u := entries(1, 1)

@@ -17,7 +17,7 @@ type Model struct {
 	// Committed are the marks of all entries that any replica has ever regarded as committed, from index 1 on,
 	// as the first one to do so held them.
 	Committed []Mark
-	// CommittedIn are the terms in which they were committed: that of whoever was the first to know, a leader.
+	// CommittedIn holds, for each entry, the term of the first replica that regarded it as committed.
 	CommittedIn []wire.Term
 }
 
@@ -127,7 +127,7 @@ func (m *Model) Observe(e *Event) {
 	}
 }
 
-// moved returns l as an update leaves it that moves a log to a snapshot: what that stands for are the committed entries.
+// moved returns l after u. If u moves the log to a snapshot, the result is the committed entries that the snapshot covers.
 func (m *Model) moved(l Log, u *wire.LogUpdate) Log {
 	if u.ResetTo == 0 {
 		return l

@@ -8,11 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshot is a state of a node's machine: what it is called, and the data. Storing one takes no time and is durable.
+// Snapshot is a state of a node's machine with its description. Storing one is instant and durable.
 type Snapshot struct {
 	wire.Snapshot
 	machine []wire.Entry
-	// announced is the term of the leader who sent it, 0 for one that was made here.
+	// announced is the term of the leader that sent it, 0 for one that was made here.
 	announced wire.Term
 }
 
@@ -47,8 +47,7 @@ func (d *Disk) fits(s *Snapshot) bool {
 	return err == nil && term == s.Term
 }
 
-// restorable returns the newest snapshot that the log on disk goes on after, and lets go of those that were taken over
-// by a machine and never by the log. nil stands for the state before the first entry.
+// restorable discards the snapshots that the log on disk does not continue, and returns the newest remaining one or nil.
 func (n *node) restorable() *Snapshot {
 	n.snaps = slices.DeleteFunc(n.snaps, func(s *Snapshot) bool { return !n.disk.fits(s) })
 	return n.newest()
@@ -76,8 +75,8 @@ func (c *Cluster) Stored(id wire.NodeID) wire.Index {
 	return 0
 }
 
-// Compact asks node n to let go of its log up to to, or up to its newest snapshot if that is earlier, but for the last keep entries of
-// that as far as followers need them. It returns how far the core goes.
+// Compact asks a node to discard its log up to to, at most up to its newest snapshot. The last keep of those entries stay if
+// followers need them. It returns the last index discarded.
 func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	n := c.nodes[id]
 	to = min(to, c.Stored(id))
@@ -111,8 +110,7 @@ func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
 	return wanted, nil
 }
 
-// BeginInstall has the machine of a transfer's receiver begin to take the data over. What it was given before it
-// finishes first, as it does one thing after the other.
+// BeginInstall starts the install on the transfer's receiver, after applying the entries already handed out.
 func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	n := c.nodes[t.Message.To]
 	if n.core == nil {
@@ -146,7 +144,7 @@ func (c *Cluster) Installed(id wire.NodeID) {
 	})
 }
 
-// AbandonInstall says that it does not, and is what it was.
+// AbandonInstall ends a node's install and leaves its machine unchanged.
 func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	n := c.nodes[id]
 	if n.installing == nil {
@@ -160,8 +158,8 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	})
 }
 
-// FinishInstall does for a node that is down what a host does at its start that finds a snapshot which its machine has
-// taken over and its log has not: the log moves there. Without it, Restart lets go of that snapshot.
+// FinishInstall moves the log of a stopped node to a snapshot that only its machine has loaded, as a host does at start. Without
+// it, Restart discards that snapshot.
 func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()

@@ -8,8 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// poll takes everything that the core of n has ready. An update is put on its way to the disk before messages are
-// sent, so that the model knows a log at least as long as what is said of it; that it is queued makes nothing durable.
+// poll drains the core of n. It queues each update before sending the messages, so the model knows the entries that they mention.
 func (c *Cluster) poll(n *node) {
 	for range readyLimit {
 		if c.err != nil {

@@ -60,14 +60,15 @@ const (
 // row is what the table says of a departure.
 type row struct{ id, what, why string }
 
-// table is the list of all departures. docs/divergence.md has the same rows.
+// table lists all departures. "here: ..." says what the harness does to keep both sides comparable. The byte limits of appends and
+// windows are not compared; they are unlimited on both sides.
 var table = [departures]row{
 	depCommitAdvice: {
 		"commit-advice", "our messages of elections carry a commit index and its term, and a log that holds that entry takes it (here: the reference is told)",
-		"a log that holds that entry is equal up to it, whoever says so; elections then free nodes that cannot campaign (D43)",
+		"a log that holds that entry is equal up to it, whichever node says so; elections then free nodes that cannot campaign",
 	},
 	depAdvisedNotToStand: {
-		"advised-not-to-stand", "whoever learns by such advice of a change that has not taken effect gives the election up (here: the reference loses it)",
+		"advised-not-to-stand", "any node that learns by such advice of a change that has not taken effect gives the election up (here: the reference loses it)",
 		"not standing is always safe; with the older membership it could win a majority that decides nothing",
 	},
 	depRemovedYields: {"removed-yields", "a candidate that learns that it is no voter any more becomes follower; the reference stands on (here: it loses)", "not standing is always safe"},
@@ -129,7 +130,7 @@ var table = [departures]row{
 	},
 	depStuckWithoutAdvice: {
 		"stuck-without-advice", "if only nodes that may not lead know that a change is committed, nobody is elected by the reference's messages any more; by ours somebody is (here: ours carry the rest)",
-		"as commit-advice: it is what the advice is for (D43)",
+		"as commit-advice: it is what the advice is for",
 	},
 	depAppendBeyondCommit: {
 		"append-beyond-commit", "of an append that begins below the commit index, what lies beyond is taken; the reference takes nothing (here: it gets that part only)",
@@ -157,7 +158,7 @@ var table = [departures]row{
 	depReadOfRemoved: {"read-of-removed", "the answer of a leader that is removed meanwhile counts while nobody else is known to lead; the reference drops answers of strangers", "the index was confirmed by a majority while it led"},
 	depReadTwice:     {"read-twice", "a repeated forwarded read is answered once; by the reference each time", "the first answer stands"},
 	depSnapshotAlone: {
-		"snapshot-alone", "one side sends a snapshot at another step: ours once per election timeout after a failure and not to who is silent, the reference at the next sign of life, it probes behind the snapshot as soon as the host says that it arrived, and sends one in the step that takes it out of office",
+		"snapshot-alone", "one side sends a snapshot at another step: ours once per election timeout after a failure and not to a node that is silent, the reference at the next sign of life, it probes behind the snapshot as soon as the host says that it arrived, and sends one in the step that takes it out of office",
 		"a snapshot that is not needed is answered with what is held; its index, term and membership are checked",
 	},
 	depSnapshotOfOthers: {"snapshot-of-others", "a snapshot made before its receiver was a member is installed like any other; the reference ignores it (here: delivered to neither)", "the receiver becomes a member by the log that follows"},

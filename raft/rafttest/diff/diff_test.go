@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// N11: a smoke of the differential proof. `go run . -schedules 100000` is the proof.
+// A smoke of the differential proof. `go run . -schedules 100000` is the proof.
 func TestSchedules(t *testing.T) {
 	var sum total
 	for seed := range uint64(1500) {

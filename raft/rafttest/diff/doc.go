@@ -1,4 +1,4 @@
-// Command diff is the differential proof of the core (promise N11): random schedules, one seed each, are played to our
+// Command diff is the differential proof of the core: random schedules, one seed each, are played to our
 // core and to go.etcd.io/raft/v3, and what both do is compared after each step.
 //
 // # Pairs

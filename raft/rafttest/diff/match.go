@@ -28,7 +28,7 @@ func (w *world) compareMessages(p *pair, c *cause) {
 	}
 }
 
-// offer looks for what the other side has said alike.
+// offer looks for an equal message of the other side.
 func (w *world) offer(p *pair, side int, m *message) {
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
 		p.acked = ackMark{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
@@ -77,7 +77,7 @@ func (w *world) sameRound(side int, m, o *message) bool {
 	return false
 }
 
-// explainAll takes out of what is owed whatever a departure explains.
+// explainAll removes the unmatched messages that a departure explains.
 func (w *world) explainAll(p *pair, c *cause) {
 	for side := range p.owed {
 		kept := p.owed[side][:0]
@@ -150,7 +150,7 @@ func (w *world) explainReadReply(p *pair, side int, m *message) (departure, bool
 	return p.early[m.read], true
 }
 
-// takeOther takes one message out of what the other side is owed for.
+// takeOther removes one of the other side's unmatched messages.
 func (w *world) takeOther(p *pair, side int, match func(*promise) bool) bool {
 	other := &p.owed[1-side]
 	for i := range *other {

@@ -92,7 +92,7 @@ func newPair(id wire.NodeID, birth wire.Membership, seed uint64, safety *[2]*saf
 	return p, nil
 }
 
-// forget is what a new life begins with.
+// forget resets the state that a restart loses.
 func (p *pair) forget() {
 	p.owed = [2][]promise{}
 	p.asked, p.early = map[uint64]*read{}, map[uint64]departure{}

@@ -29,8 +29,8 @@ type state struct {
 	// outgoing is not empty in a joint configuration; demoted are those of them that become learners.
 	outgoing, demoted nodeSet
 	match             [maxNodes + 1]wire.Index // a leader's followers
-	// next is where a leader goes on with followers that take everything, 0 for others. When that is so is taste, but if both
-	// sides agree on it, they must send the same.
+	// next is the leader's next index for followers in state replicate, 0 for others. The sides may enter that state at different
+	// steps, but once both have, they must send the same.
 	next [maxNodes + 1]wire.Index
 }
 

@@ -24,8 +24,7 @@ func (w *world) snapshot(p *pair) {
 	w.tracef("%5d %d stores snapshot %d\n", w.steps, p.id, s.Index)
 }
 
-// compact lets p go of some of what its snapshot holds. What goes is the core's to say; the reference leaves it to its
-// storage, which follows.
+// compact discards part of p's log below its snapshot. Our core chooses how much, and the reference's storage follows.
 func (w *world) compact(p *pair) {
 	w.sync(p, all)
 	if !p.alive || w.failure != nil {
@@ -45,7 +44,7 @@ func (w *world) compact(p *pair) {
 	w.act(p, &cause{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
 }
 
-// lag cuts p off while the others get on and let go of what it lacks.
+// lag cuts p off while the others go on and compact the entries that it lacks.
 func (w *world) lag(p *pair) {
 	leader := w.leader()
 	if leader == nil || leader == p {
@@ -91,8 +90,8 @@ func (w *world) arrived(m *message) {
 	p.theirs.node.ReportSnapshot(uint64(m.to), etcd.SnapshotFinish)
 }
 
-// rightSnapshot reports whether what a snapshot says is committed, and the membership that of its index. Who says it leads, or has
-// led until this very step took it out of the voters.
+// rightSnapshot reports whether a snapshot is committed and has the membership of its index. Its sender must lead, or have led
+// until this step removed it from the voters.
 func (w *world) rightSnapshot(p *pair, m *message) bool {
 	office := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
 	return office && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&

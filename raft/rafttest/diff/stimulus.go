@@ -150,8 +150,7 @@ func (w *world) campaign(p *pair) {
 	})
 }
 
-// levelApplied lets the writes of p come to an end if one half has applied what the other one has not: who may campaign
-// hangs on it.
+// levelApplied completes the writes of p if one half has applied more than the other, because that decides whether it may campaign.
 func (w *world) levelApplied(p *pair) {
 	if p.ours.applied != p.theirs.applied || p.ours.moving > 0 || p.theirs.moving > 0 {
 		w.sync(p, all)

@@ -277,7 +277,7 @@ func (w *world) sync(p *pair, most int) {
 	}
 }
 
-// all is how many writes sync makes durable that leaves none.
+// all makes sync complete every write.
 const all = -1
 
 // compareDisks compares what a crash would leave.

@@ -189,7 +189,7 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
 }
 
-// heals lets node n speak to each other one. Whoever is refused hears the refusal, a stamped frame itself, and speaks again.
+// heals lets node n send to each other node. If it is refused, it reads the stamp on the refusal and sends again.
 func (x *walk) heals(n int) {
 	for to := range nodes {
 		if to == n {

@@ -18,7 +18,7 @@ var (
 	lied   = World{Terms: 2, Entries: 2, Crashes: 1, Liar: true}
 )
 
-// P20, P21, P22, P24, P25, P26, P27: the real fence and the real catalog, in every state of two small worlds.
+// The real fence and the real catalog, in every state of two small worlds.
 func TestEveryState(t *testing.T) {
 	for name, w := range map[string]World{"honest": honest, "lied to": lied} {
 		if testenv.Quick() {

@@ -92,7 +92,7 @@ func (o *options) progress(out *bufio.Writer, f *found, began time.Time) {
 	_ = out.Flush()
 }
 
-// replayCheck runs some of the seeds again, each in a process of its own, and compares the hashes (N10).
+// replayCheck runs some of the seeds again, each in a process of its own, and compares the hashes.
 func (o *options) replayCheck(out *bufio.Writer, f found) bool {
 	self, err := os.Executable()
 	if err != nil {

@@ -125,7 +125,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/commit.go",
 			"c.lead.marks = marks",
-			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; slices.Sort(marks); marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
+			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; quorum.Reached(marks) /* sorts them */; marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
 		}},
 	},
 	{

@@ -29,7 +29,7 @@ func (r *raw) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, error) 
 	return r.qt.Dial(ctx, addr, r.w.credentials(r.id).DialNode(pki.PeerProtocol, to.id), conf)
 }
 
-// P27: one node that lies about the epoch, step by plausible step, must not drive honest nodes apart: what one of them
+// One node that lies about the epoch, step by plausible step, must not drive honest nodes apart: what one of them
 // has come to observe, the others still find plausible.
 func TestPoisonedEpochPartsNobody(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -51,7 +51,7 @@ func TestPoisonedEpochPartsNobody(t *testing.T) {
 }
 
 // A peer that gives no credit for streams gets no lanes, and is refused; it has had a node call a stream that was never
-// opened (P34).
+// opened.
 func TestPeerWithoutStreamCredit(t *testing.T) {
 	for _, streams := range []int64{-1, 1, 2, 3} {
 		both(t, func(t *testing.T, w *world) {
@@ -83,7 +83,7 @@ func TestPeerWithoutStreamCredit(t *testing.T) {
 	}
 }
 
-// A peer that sends requests and reads no replies is cut off before the refusals it provokes fill the memory (D73).
+// A peer that sends requests and reads no replies is cut off before the refusals it provokes fill the memory.
 func TestUnreadRefusalsAreBounded(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		const lane = 64 << 10
@@ -125,7 +125,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 	})
 }
 
-// P24: the fence loses no large frame either: a reply with the largest value is written again like any other.
+// The fence loses no large frame either: a reply with the largest value is written again like any other.
 func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -143,7 +143,7 @@ func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	})
 }
 
-// D73: above the limit, and only above it, an address has to be proved; the next second begins anew.
+// Above the limit, and only above it, an address has to be proved; the next second begins anew.
 func TestRetryIsAskedAboveTheLimit(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, func(c *Config) { c.Limits.UnvalidatedPerSecond = 3 })

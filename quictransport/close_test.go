@@ -16,7 +16,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D69, P8: starting and stopping leaves no goroutine and no file behind, however it is stopped.
+// Starting and stopping leaves no goroutine and no file behind, however it is stopped.
 func TestStartStopLeavesNothing(t *testing.T) {
 	rounds := 200
 	if testenv.Quick() {
@@ -73,7 +73,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 	files.Check(t)
 }
 
-// P7, P8, F34, F35: Close is idempotent, callers wait for the first, and work that begins after it is refused.
+// Close is idempotent, callers wait for the first, and work that begins after it is refused.
 func TestCloseIsIdempotentAndSeen(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -174,7 +174,7 @@ func TestCloseEndsClients(t *testing.T) {
 	})
 }
 
-// D71: what the system grants is known, and too little is told with what to do.
+// What the system grants is known, and too little is told with what to do.
 func TestSmallBufferIsTold(t *testing.T) {
 	w := real(t)
 	var mu sync.Mutex

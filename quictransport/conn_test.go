@@ -72,7 +72,7 @@ func TestHigherIDDialsWhenNobodyCame(t *testing.T) {
 	})
 }
 
-// P7, P8: goodbye is heard, also when datagrams are lost.
+// Goodbye is heard, also when datagrams are lost.
 func TestGoodbye(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -115,7 +115,7 @@ func TestRestartAfterKill(t *testing.T) {
 	}
 }
 
-// F36, F39: a cut is noticed after the silence, and the healed network is used long before QUIC would.
+// A cut is noticed after the silence, and the healed network is used long before QUIC would.
 func TestCutAndHeal(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -196,7 +196,7 @@ func TestLoss(t *testing.T) {
 	})
 }
 
-// D57: a second process with a copied identity is refused while the first one stands.
+// A second process with a copied identity is refused while the first one stands.
 func TestCloneIsRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -211,7 +211,7 @@ func TestCloneIsRefused(t *testing.T) {
 		if s := b.Stats(); s.Peers != 1 || s.Connected != 1 {
 			t.Fatalf("the clone disturbed the first: %+v", s)
 		}
-		// F36: once the first is gone, nothing is held against an old incarnation.
+		// Once the first is gone, nothing is held against an old incarnation.
 		a.Kill()
 		b.rec.waitPeer(t, 1, wire.PeerDown)
 		conn = qc.mustDial(b)
@@ -250,7 +250,7 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	}
 }
 
-// N8, D17: a node that came before anything was registered for it loses its connection when another data directory is
+// A node that came before anything was registered for it loses its connection when another data directory is
 // registered, which the transport learns with the next word about the peer.
 func TestGenerationRegisteredLater(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -279,7 +279,7 @@ func TestGenerationRegisteredLater(t *testing.T) {
 	})
 }
 
-// N8: a node that comes with another data directory than the one registered is refused, both ways.
+// A node that comes with another data directory than the one registered is refused, both ways.
 func TestGenerationIsChecked(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, func(c *Config) {
@@ -324,7 +324,7 @@ func TestRemovedPeer(t *testing.T) {
 	})
 }
 
-// P35: the highest common version is used, disjoint ranges never reach a handler.
+// The highest common version is used, disjoint ranges never reach a handler.
 func TestVersionRanges(t *testing.T) {
 	rows := []struct {
 		a, b framing.Versions
@@ -359,7 +359,7 @@ func TestVersionRanges(t *testing.T) {
 	})
 }
 
-// D49: nodes with swapped addresses are not taken for each other.
+// Nodes with swapped addresses are not taken for each other.
 func TestSwappedAddresses(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b, c := w.node(1, nil), w.node(2, nil), w.node(3, nil)
@@ -378,7 +378,7 @@ func TestSwappedAddresses(t *testing.T) {
 	})
 }
 
-// P27: two clusters in one process, even of one name and one CA, stay apart: the wrong one is refused before its
+// Two clusters in one process, even of one name and one CA, stay apart: the wrong one is refused before its
 // epoch is looked at, and each fence is its node's own.
 func TestTwoClustersInOneProcess(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -417,7 +417,7 @@ func TestSlowNetwork(t *testing.T) {
 	})
 }
 
-// D73: every handshake may be asked for proof of its address; connections come about all the same.
+// Every handshake may be asked for proof of its address; connections come about all the same.
 func TestRetry(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		strict := func(c *Config) { c.Limits.UnvalidatedPerSecond = 1 }

@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P24: a frame older than the receiver's applied epoch is refused whole; the sender observes the current one and is heard
+// A frame older than the receiver's applied epoch is refused whole; the sender observes the current one and is heard
 // again within one round trip.
 func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) { // 1 ms each way
@@ -51,7 +51,7 @@ func waitEpoch(t testing.TB, h *epoch.Holder, e epoch.Epoch) {
 	}
 }
 
-// P24: append lanes are fenced alike, and one refusal does not close anything.
+// Append lanes are fenced alike, and one refusal does not close anything.
 func TestStaleAppendIsRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -68,7 +68,7 @@ func TestStaleAppendIsRefused(t *testing.T) {
 	})
 }
 
-// P23: what waited in a lane while the epoch rose leaves with the new epoch.
+// What waited in a lane while the epoch rose leaves with the new epoch.
 func TestStampIsPutOnWhenWritten(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -95,7 +95,7 @@ func TestStampIsPutOnWhenWritten(t *testing.T) {
 	})
 }
 
-// P25: a forwarded request is refused while its sender has not applied the receiver's epoch, with a typed error that
+// A forwarded request is refused while its sender has not applied the receiver's epoch, with a typed error that
 // says it was not applied; then it passes.
 func TestForwardNeedsAuthority(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -127,7 +127,7 @@ func TestForwardNeedsAuthority(t *testing.T) {
 	})
 }
 
-// P23, P24: a reply in a refused frame is not lost: it is written again, stamped anew.
+// A reply in a refused frame is not lost: it is written again, stamped anew.
 func TestRefusedReplyIsWrittenAgain(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -147,7 +147,7 @@ func TestRefusedReplyIsWrittenAgain(t *testing.T) {
 	})
 }
 
-// P27: an implausible epoch is refused and counted, and a plausible jump is followed.
+// An implausible epoch is refused and counted, and a plausible jump is followed.
 func TestImplausibleEpoch(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D67: 10,000 requests that are refused early leave nothing behind; the next one passes.
+// 10,000 requests that are refused early leave nothing behind; the next one passes.
 func TestManyEarlyErrors(t *testing.T) {
 	w := real(t)
 	a, b := w.node(1, nil), w.node(2, nil)
@@ -47,7 +47,7 @@ func TestManyEarlyErrors(t *testing.T) {
 	}
 }
 
-// D68: a storm of cancelled requests, at the limit of those under way, blocks nobody and is heard by the handlers.
+// A storm of cancelled requests, at the limit of those under way, blocks nobody and is heard by the handlers.
 func TestCancelStorm(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, func(c *Config) { c.Limits.Forwards = 64 }), w.node(2, nil)

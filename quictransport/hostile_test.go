@@ -19,7 +19,6 @@ import (
 )
 
 // A peer with a valid certificate that misbehaves is cut off with a typed reason; its neighbours notice nothing.
-// (D58, F37, D75, D76, P27, P34)
 func TestHostilePeer(t *testing.T) {
 	bomb := frameOf(epoch.Stamp{}, math.MaxUint32, []byte{0})
 	huge := binary.BigEndian.AppendUint32(nil, framing.MaxFrame+1)
@@ -230,7 +229,7 @@ func TestStrangers(t *testing.T) {
 	})
 }
 
-// D73: connections are bounded per identity, for clients, and while their handshake is under way.
+// Connections are bounded per identity, for clients, and while their handshake is under way.
 func TestConnectionCaps(t *testing.T) {
 	t.Run("identity", func(t *testing.T) {
 		simulated(t, func(t *testing.T, w *world) {

@@ -37,7 +37,7 @@ func token(t *testing.T, w *world) *pki.JoinToken {
 	return tok
 }
 
-// P31: a node asks from the socket that it will serve on, by certificate or by token; refusals keep their type. The socket is good for
+// A node asks from the socket that it will serve on, by certificate or by token; refusals keep their type. The socket is good for
 // the node afterwards.
 func TestJoinersAreAnswered(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -82,7 +82,7 @@ func TestJoinersAreAnswered(t *testing.T) {
 	})
 }
 
-// D77: who may speak what. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
+// Who may speak what. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
 func TestWhoMaySpeakWhat(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, door)

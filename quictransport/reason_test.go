@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// P34: every reason has its number, for ever, and its text; those that travel come back as they were sent.
+// Every reason has its number, for ever, and its text; those that travel come back as they were sent.
 func TestReasonTable(t *testing.T) {
 	numbers := map[Reason]struct {
 		n      uint8

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P1: a peer that never answers delays no Send, whatever is sent; what is too much is refused with a type and counted,
-// all of a batch or none of it (P5, F21).
+// A peer that never answers delays no Send, whatever is sent; what is too much is refused with a type and counted,
+// all of a batch or none of it.
 func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -56,7 +56,7 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	})
 }
 
-// P5: liveness does not queue behind bulk, nor share with it: with the append lanes full, the heartbeats of ten thousand
+// Liveness does not queue behind bulk, nor share with it: with the append lanes full, the heartbeats of ten thousand
 // groups take what they take alone.
 func TestControlPassesBulk(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -92,7 +92,7 @@ func TestControlPassesBulk(t *testing.T) {
 	})
 }
 
-// P5: on a narrow link, where whatever is sent waits for its turn, control goes before forwards and forwards go before
+// On a narrow link, where whatever is sent waits for its turn, control goes before forwards and forwards go before
 // appends: with the append lanes full, either takes little more than alone.
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second
@@ -169,7 +169,7 @@ func TestEntriesMayBeKept(t *testing.T) {
 	})
 }
 
-// F38: a lane that makes no progress although the peer lives ends the connection.
+// A lane that makes no progress although the peer lives ends the connection.
 func TestStalledLaneIsCutOff(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)
@@ -190,7 +190,7 @@ func TestStalledLaneIsCutOff(t *testing.T) {
 	})
 }
 
-// P6: an unreachable peer is one failed Send, at once, typed; after Close it is another type.
+// An unreachable peer is one failed Send, at once, typed; after Close it is another type.
 func TestUnreachable(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)

@@ -93,7 +93,7 @@ func TestSnapshotStream(t *testing.T) {
 	})
 }
 
-// D73: a node takes few snapshots at a time, of one peer and of all, or none, and says so.
+// A node takes few snapshots at a time, of one peer and of all, or none, and says so.
 func TestSnapshotsAreFew(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, serves(stalls))
@@ -137,7 +137,7 @@ func TestSnapshotsAreFew(t *testing.T) {
 	})
 }
 
-// P7, D72: who stops says so on every stream, in both directions, and waits for no peer that does not move. What begins afterwards does not miss it.
+// Who stops says so on every stream, in both directions, and waits for no peer that does not move. What begins afterwards does not miss it.
 func TestCloseEndsSnapshots(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		causes := make(chan error, 2)
@@ -193,7 +193,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 	})
 }
 
-// P7: streams in flight are reset with the code for shutdown, in both directions, before the connection ends; those that begin while the
+// Streams in flight are reset with the code for shutdown, in both directions, before the connection ends; those that begin while the
 // node takes leave of its peers do not miss it.
 func TestStreamsAreResetForShutdown(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
@@ -248,7 +248,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 	})
 }
 
-// P7: a reader learns of the shutdown; of a killed peer by the end of the connection. Who serves a stream
+// A reader learns of the shutdown; of a killed peer by the end of the connection. Who serves a stream
 // hears both by its context.
 func TestReadersLearnOfShutdown(t *testing.T) {
 	for name, stop := range map[string]func(*node){
@@ -281,7 +281,7 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 	}
 }
 
-// D67: 10,000 transfers that end early, in every way there is, with bytes that nobody read: none leaves a half open, and
+// 10,000 transfers that end early, in every way there is, with bytes that nobody read: none leaves a half open, and
 // neither stream nor connection credit is lost.
 func TestEarlyEndsLeakNothing(t *testing.T) {
 	const transfers = 10_000
@@ -340,7 +340,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 	})
 }
 
-// D68: openings that are given up while all streams are taken leave nothing behind, and those that go on get their turn.
+// Openings that are given up while all streams are taken leave nothing behind, and those that go on get their turn.
 func TestCancelledOpenings(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))
@@ -388,7 +388,7 @@ func (h *slowHandler) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	h.recorder.HandleMessages(from, msgs)
 }
 
-// P5: snapshots that are not read, beside appends that are not read, take no credit of the control lane.
+// Snapshots that are not read, beside appends that are not read, take no credit of the control lane.
 func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)
@@ -421,7 +421,7 @@ func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 	})
 }
 
-// P5, N6: a snapshot under way costs the other lanes next to nothing on a link that it fills.
+// A snapshot under way costs the other lanes next to nothing on a link that it fills.
 func TestSnapshotsComeLast(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)
@@ -463,7 +463,6 @@ func TestSnapshotsComeLast(t *testing.T) {
 }
 
 // A stream for a snapshot that does not say who it is, or says otherwise than before, costs the connection; one that goes away does not.
-// (D58, D75, P27, P34)
 func TestHostileSnapshots(t *testing.T) {
 	open := func(r *raw, qc *quic.Conn, b []byte) *quic.Stream {
 		s, err := qc.OpenStream()

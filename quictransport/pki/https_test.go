@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// N14, D78: each handshake of every listener uses the certificate and the CA bundle of its moment, HTTPS too; and none hands
+// Each handshake of every listener uses the certificate and the CA bundle of its moment, HTTPS too; and none hands
 // out tickets, with which a certificate would outlive its reload.
 func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 	credentials := func(ca *Authority) *Credentials {

@@ -191,7 +191,7 @@ func TestRequestsGrantNothing(t *testing.T) {
 	}
 }
 
-// D77: whoever shows no certificate speaks the join protocol or none, whatever else it offers and in whichever order.
+// Whoever shows no certificate speaks the join protocol or none, whatever else it offers and in whichever order.
 func TestNoCertificateNoOtherProtocol(t *testing.T) {
 	ca := newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)

@@ -218,7 +218,7 @@ func TestNotYetValid(t *testing.T) {
 	})
 }
 
-// N14: a good new certificate takes effect, a bad one leaves the old in force.
+// A good new certificate takes effect, a bad one leaves the old in force.
 func TestReload(t *testing.T) {
 	ca := newCA(t)
 	dir := nodeDir(t, ca)

@@ -60,7 +60,7 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 }
 
 // Strangers are refused whichever protocol they ask for but that of joiners, and each role gets only what is its own. A
-// certificate that is shown must be good, also where none is needed (D77).
+// certificate that is shown must be good, also where none is needed.
 func TestHandshakeTable(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)
@@ -138,7 +138,7 @@ func TestDialerRefusesImpostors(t *testing.T) {
 	}
 }
 
-// D78: during a CA rotation a bundle with both authorities accepts certificates of either.
+// During a CA rotation a bundle with both authorities accepts certificates of either.
 func TestCABundleOverlap(t *testing.T) {
 	oldCA, newer := newCA(t), newCA(t)
 	server := source(t, oldCA, NodeName("alpha", 1), NodeValidity)

@@ -139,7 +139,7 @@ func boltCheck(t testing.TB, name string) {
 }
 
 // TestStoreConforms runs the suite with everything in memory, with nothing in memory, and with files so small
-// that rotation, sealing, draining and unlinking happen all the time (N3).
+// that rotation, sealing, draining and unlinking happen all the time.
 func TestStoreConforms(t *testing.T) {
 	for name, o := range map[string]logstore.Options{
 		"default":    {},

@@ -127,7 +127,7 @@ func checkKilled(t *testing.T, dir string, acked int) {
 // sectors may be there), before its meta page, and after it was acknowledged; names of files that were
 // not synced are forgotten. bbolt's order is pages, fdatasync, meta page, fdatasync: so the images follow from
 // what the file was before and after. Files are so small that most commits copy what is alive forward and let a file go, which is
-// what other stores call to defragment (D3, D4, D6, D7, D8, D14, D23).
+// what other stores call to defragment.
 func TestPowerCut(t *testing.T) {
 	steps := 120
 	if testing.Short() {
@@ -181,7 +181,7 @@ func TestPowerCut(t *testing.T) {
 
 // TestKillBeforePowerCut: a process is killed when it has written the meta page of its last commit and not synced it; or the sync failed, and the
 // system takes the page for written. The next one finds the commit in the system's cache and vouches for it from its start on, so
-// no later power cut may take it away: another vote would be given in that term (D1, D11, F2).
+// no later power cut may take it away: another vote would be given in that term.
 func TestKillBeforePowerCut(t *testing.T) {
 	dir, after := t.TempDir(), t.TempDir()
 	files := logstore.NewForgetfulFiles()

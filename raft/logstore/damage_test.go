@@ -196,7 +196,7 @@ func TestFlipWhileOpen(t *testing.T) {
 }
 
 // TestTruncatedFiles cuts a file anywhere: a typed error or a quarantine, never a SIGBUS, never less than was
-// written without a word (D6, D26).
+// written without a word.
 func TestTruncatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
@@ -236,7 +236,7 @@ func usedBytes(t *testing.T, name string) int64 {
 	return int64((n + 4095) / 4096 * 4096)
 }
 
-// TestCutWhileOpen truncates files under a running store: reads fail, the process lives (D26).
+// TestCutWhileOpen truncates files under a running store: reads fail, the process lives.
 func TestCutWhileOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
@@ -272,7 +272,7 @@ func TestCutWhileOpen(t *testing.T) {
 	}
 }
 
-// TestGarbageFiles puts noise where generations are (D7, D26).
+// TestGarbageFiles puts noise where generations are.
 func TestGarbageFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
@@ -367,7 +367,7 @@ func TestQuarantineStays(t *testing.T) {
 }
 
 // TestLostGroupIsKeptAside: what is left of a group that has lost an entry stays under other names, found by a start or by a scrub, however
-// many files go after that; it goes when the group is dropped (D13).
+// many files go after that; it goes when the group is dropped.
 func TestLostGroupIsKeptAside(t *testing.T) {
 	for name, find := range map[string]func(*logstore.Store, logstore.Options) *logstore.Store{
 		"start": func(s *logstore.Store, o logstore.Options) *logstore.Store {
@@ -459,7 +459,7 @@ func spoil(t *testing.T, name string, text []byte) {
 
 // TestLostEnd: the last commit vanishes, once with the count of its page, once with the meta page that knows of
 // it (bbolt itself then quietly takes the one before). Nobody serves the shorter log; and as the commit may have created a
-// group, which could otherwise be created anew and vote again, nothing is served at all (D12, F2).
+// group, which could otherwise be created anew and vote again, nothing is served at all.
 func TestLostEnd(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
@@ -497,7 +497,7 @@ func TestLostEnd(t *testing.T) {
 }
 
 // TestDamagedKeyHidesNoGroup: a rotten key makes its blob unreadable and no other: a group that was created after it is
-// known as damaged, and not taken for one that never was, which would be made anew and vote again (F2, D12).
+// known as damaged, and not taken for one that never was, which would be made anew and vote again.
 func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})

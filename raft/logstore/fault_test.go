@@ -86,7 +86,7 @@ func sabotage(t *testing.T, path string) (repair func()) {
 }
 
 // TestFenceAfterFailedCommit: a commit that fails fences the store for good, even when the disk is well again;
-// memory stays what the disk was known to hold; reads go on (F10, D20).
+// memory stays what the disk was known to hold; reads go on.
 func TestFenceAfterFailedCommit(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
@@ -168,7 +168,7 @@ func TestNoSpace(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestInUse: one directory, one store, in this process too; closing lets go (P8).
+// TestInUse: one directory, one store, in this process too; closing lets go.
 func TestInUse(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
@@ -197,7 +197,7 @@ func TestVerifyOpensToRead(t *testing.T) {
 }
 
 // TestReopen opens and closes a hundred times, as a host restarted in its process does: no descriptor and no
-// file is left over (P8).
+// file is left over.
 func TestReopen(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
@@ -260,7 +260,7 @@ func TestNewerFormat(t *testing.T) {
 }
 
 // TestLongReaderDelaysNobody: a read transaction held open on the active file while it grows by several times its
-// size does not hold a commit up: the map never has to move (D25).
+// size does not hold a commit up: the map never has to move.
 func TestLongReaderDelaysNobody(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 20})
@@ -286,7 +286,7 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which dies of it, sees it (D27).
+// TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which dies of it, sees it.
 func TestTooLargeBatch(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: t.TempDir()})
 	do(t, s, made(1))
@@ -305,7 +305,7 @@ func TestTooLargeBatch(t *testing.T) {
 }
 
 // TestSpaceReturns: what is compacted is given back to the file system, although one idle group has an old entry
-// that must be carried along (N3).
+// that must be carried along.
 func TestSpaceReturns(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 256 << 10})
@@ -346,7 +346,7 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: two fdatasyncs for each commit, no more and no fewer (N3, D11).
+// TestSyncs counts what the kernel sees: two fdatasyncs for each commit, no more and no fewer.
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
@@ -381,7 +381,7 @@ func TestSyncs(t *testing.T) {
 	}
 }
 
-// TestFailedRotationLeaksNothing: the commit that begins a file fails. Close lets go of that file, too (P8).
+// TestFailedRotationLeaksNothing: the commit that begins a file fails. Close lets go of that file, too.
 func TestFailedRotationLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	before := leak.Open(t)

@@ -71,7 +71,7 @@ func intact(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
 }
 
 // TestScrub flips bits in all files of a store that runs. What Scrub calls damaged is not served any more, everything else can be read;
-// and a later start finds just that: it opens, misses no group, and quarantines none that Scrub took for sound (D12, F10).
+// and a later start finds just that: it opens, misses no group, and quarantines none that Scrub took for sound.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	flips := 150
@@ -190,7 +190,7 @@ func TestScrubBesideWork(t *testing.T) {
 	}
 }
 
-// TestCloseWhileScrubFinds: Close waits for the files that a pass reads, and the pass, when it has found damage, for nothing that Close holds (P8).
+// TestCloseWhileScrubFinds: Close waits for the files that a pass reads, and the pass, when it has found damage, for nothing that Close holds.
 func TestCloseWhileScrubFinds(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := lived(t, dir)
@@ -217,7 +217,7 @@ func TestCloseWhileScrubFinds(t *testing.T) {
 }
 
 // TestSpaceReturnsAfterRot: a file that cannot be drained because one group's entry in it has rotted keeps all later ones until a pass has
-// found the rot, and no longer: then what others have in it is carried along again (N3).
+// found the rot, and no longer: then what others have in it is carried along again.
 func TestSpaceReturnsAfterRot(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})

@@ -8,7 +8,7 @@ import (
 )
 
 // TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state: none may be taken for another term, vote
-// or log. Later generations are held against what replay came to; of the first this record is all there is (D12).
+// or log. Later generations are held against what replay came to; of the first this record is all there is.
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	rec := groupRecord{state: wire.GroupState{
 		Group: 7, HardState: wire.HardState{Term: 3, Vote: 1, Commit: 5}, Membership: wire.Membership{Voters: []wire.NodeID{1}},

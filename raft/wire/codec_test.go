@@ -88,7 +88,7 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// D59: any membership survives a round trip whole, learners, outgoing and demoted voters included, and what a
+// Any membership survives a round trip whole, learners, outgoing and demoted voters included, and what a
 // decoder lets through is well formed.
 func TestMembershipsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(59, 59))

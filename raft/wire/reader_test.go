@@ -119,7 +119,7 @@ var bombs = []struct {
 	{"no bytes", nil},
 }
 
-// D75: no decoder of this package allocates for a declared count, and each refuses every bomb; wherever in a
+// No decoder of this package allocates for a declared count, and each refuses every bomb; wherever in a
 // good encoding it stands, nothing is allocated for it.
 func TestBombs(t *testing.T) {
 	for _, d := range decoders {
@@ -205,7 +205,7 @@ func TestRest(t *testing.T) {
 	}
 }
 
-// D75: a count that the bytes left could hold as values, but not as entries, allocates nothing either.
+// A count that the bytes left could hold as values, but not as entries, allocates nothing either.
 func TestPaddedBomb(t *testing.T) {
 	m := Message{Type: MsgAppend, From: 1, To: 2, Term: 1}
 	in := AppendMessage(AppendArray(nil, 1), &m)

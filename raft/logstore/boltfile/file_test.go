@@ -102,7 +102,7 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// TestShortFile: whatever the length, a file shorter than its meta pages say is damage, not a SIGBUS (D26).
+// TestShortFile: whatever the length, a file shorter than its meta pages say is damage, not a SIGBUS.
 func TestShortFile(t *testing.T) {
 	path := seed(t, 40)
 	p, err := open(path)

@@ -25,7 +25,7 @@ func started(t *testing.T) *Memory {
 	return m
 }
 
-func TestFailNext(t *testing.T) { // D20
+func TestFailNext(t *testing.T) {
 	for fate, want := range map[Fate]wire.Index{Lost: 1, Kept: 2} {
 		m := started(t)
 		cause := errors.New("EIO")
@@ -46,7 +46,7 @@ func TestFailNext(t *testing.T) { // D20
 	}
 }
 
-func TestBlockNext(t *testing.T) { // D9, D21
+func TestBlockNext(t *testing.T) {
 	m := started(t)
 	gate := m.BlockNext()
 	done := make(chan error, 1)
@@ -62,7 +62,7 @@ func TestBlockNext(t *testing.T) { // D9, D21
 	}
 }
 
-func TestHoldSyncs(t *testing.T) { // D11
+func TestHoldSyncs(t *testing.T) {
 	m := started(t)
 	m.HoldSyncs()
 	must(t, m.Commit([]wire.LogUpdate{put(1, entries(2, 1, 1)...)}))

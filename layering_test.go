@@ -34,6 +34,8 @@ var storeys = map[string]int{
 	"raft/wire":           0,
 	"internal/abspath":    0,
 	"internal/guard":      0,
+	"internal/sized":      0,
+	"internal/udpaddr":    0,
 
 	"raft/quorum":            1,
 	"raft/progress":          1,
@@ -42,7 +44,7 @@ var storeys = map[string]int{
 	"catalog/starts":         1,
 	"quictransport/framing":  1,
 	"quictransport/pki":      1,
-	"raft/logstore/boltfile": 1,
+	"raft/logstore/boltfile": 0,
 	"snapshotstream":         1,
 	"internal/testenv":       1,
 

@@ -14,7 +14,26 @@ func Write(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
+	return replace(path, f, data)
+}
+
+// WriteMode is Write with the given mode, for a directory that the caller has not locked.
+// Each call has its own temporary file, so calls may overlap, but a crash can leave that file behind for good.
+func WriteMode(path string, data []byte, mode os.FileMode) error {
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".tmp*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) // finds nothing after the rename
+	if err := f.Chmod(mode); err != nil {
+		return errors.Join(err, f.Close())
+	}
+	return replace(path, f, data)
+}
+
+// replace fills and closes the temporary file f, and renames it to path.
+func replace(path string, f *os.File, data []byte) error {
+	_, err := f.Write(data)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func TestLeakIsFound(t *testing.T) {
 	} {
 		v := &verdict{TB: t}
 		check(v)
-		if !strings.Contains(v.text, "1 goroutines are left") || !strings.Contains(v.text, "leak.leaky") {
+		if strings.Count(v.text, "created by") != 1 || !strings.Contains(v.text, "leak.leaky") {
 			t.Errorf("%s: told %q", name, v.text)
 		}
 	}

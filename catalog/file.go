@@ -1,10 +1,8 @@
 package catalog
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"io"
 	"io/fs"
 	"os"
@@ -17,13 +15,14 @@ import (
 
 	"flotilla/internal/assert"
 	"flotilla/internal/atomicfile"
+	"flotilla/raft/logstore/boltfile"
 )
 
 // tmpInfix marks files that are being created.
 const tmpInfix = ".new-"
 
 // createFile makes an empty catalog at path unless there is one. It is written whole under a temporary name
-// and linked into place, so no crash leaves half a file, and of two that race one wins without harm (D8).
+// and linked into place, so no crash leaves half a file, and concurrent calls are harmless.
 func createFile(path string, formats []format) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: it is there
@@ -55,7 +54,7 @@ func createFile(path string, formats []format) error {
 	return atomicfile.SyncDir(dir)
 }
 
-// removeLeftovers removes what creations that never ended have left beside path. The caller holds path's lock.
+// removeLeftovers removes the temporary files of interrupted createFile calls. The caller holds path's lock.
 func removeLeftovers(path string) error {
 	found, err := filepath.Glob(path + tmpInfix + "*")
 	for _, name := range found {
@@ -106,7 +105,7 @@ func openFile(path string, timeout time.Duration, a access) (*bbolt.DB, error) {
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
-		if pid := holderOf(path); pid != 0 { // its length was looked at before its lock: the holder is at work in it
+		if pid := holderOf(path); pid != 0 { // the check ran before the lock was taken, so it may have seen a write in progress
 			return nil, &InUseError{Path: path, PID: pid}
 		}
 		return nil, corrupt
@@ -116,8 +115,8 @@ func openFile(path string, timeout time.Duration, a access) (*bbolt.DB, error) {
 	return nil, err
 }
 
-// guard runs f, which reads pages that may be anything. Where bbolt trusts a flipped bit it panics, or
-// touches memory outside the map: both become a CorruptionError instead of the end of the process (D26).
+// guard runs f, which may read damaged pages. Where bbolt trusts a flipped bit it panics, or
+// touches memory outside the map: both become a CorruptionError instead of the end of the process.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -132,24 +131,18 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// The layout of bbolt's two meta pages (page.go, meta.go of go.etcd.io/bbolt): a page header of 16 bytes,
-// then magic, version, page size, flags, root page, sequence, freelist page, high water mark,
-// transaction, and FNV-64a over all before it; numbers in the machine's order.
+// A bbolt file begins with two meta pages. The catalog's page size is that of the machine that created it.
 const (
-	metaOffset    = 16
-	metaSize      = 64
-	metaSummed    = 56
-	metaMagic     = 0xED0CDAED
+	metaPageCount = 2
 	minPageSize   = 1 << 10
 	maxPageSize   = 64 << 10
-	offPageSize   = 8
-	offHighWater  = 40
-	metaPageCount = 2
 )
 
-// checkLength compares f's length with what its meta pages promise (D26: pages that are not there kill the process
-// by SIGBUS at the first touch). Both metas must be good. bbolt would go on with the older one, which silently
-// takes back the last transaction; and no crash leaves a bad one, as a meta lies within one sector.
+// checkLength compares the length of f with its meta pages, because touching a missing page kills the process with SIGBUS.
+// It also refuses an empty file, which bbolt would initialise as a new one.
+//
+// Both meta pages must be valid. With one damaged, bbolt uses the other and may silently undo the last transaction.
+// A crash cannot damage a meta page, since its content lies within one sector.
 func checkLength(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -163,20 +156,22 @@ func checkLength(f *os.File) error {
 	}
 	pageSize, needed := int64(0), int64(0)
 	for i := range int64(metaPageCount) {
-		page := make([]byte, metaOffset+metaSize)
-		if _, err := f.ReadAt(page, i*pageSize); err != nil {
-			if errors.Is(err, io.EOF) {
-				return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes and is cut off before meta page %d ends", info.Size(), i)}
-			}
+		m, err := boltfile.ReadMeta(f, i*pageSize)
+		switch {
+		case errors.Is(err, io.EOF):
+			return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes and is cut off before meta page %d ends", info.Size(), i)}
+		case errors.Is(err, boltfile.ErrBadMeta): // reported below
+		case err != nil:
 			return err
+		case m.PageSize < minPageSize || m.PageSize > maxPageSize || m.Pages > maxFileBytes/minPageSize:
+			err = fmt.Errorf("%d pages of %d bytes", m.Pages, m.PageSize)
 		}
-		size, high, err := readMeta(page[metaOffset:])
-		if err != nil || i > 0 && size != pageSize {
+		if err != nil || i > 0 && m.PageSize != pageSize {
 			return &CorruptionError{Reason: fmt.Sprintf("meta page %d is damaged", i), Cause: err}
 		}
-		pageSize, needed = size, max(needed, high)
+		pageSize, needed = m.PageSize, max(needed, int64(m.Pages))
 	}
-	// Asked for again: the file grows before a meta says so, and it may be another process that is at work.
+	// Stat again: another process may have grown the file and then written a meta page.
 	if info, err = f.Stat(); err != nil {
 		return err
 	}
@@ -184,19 +179,4 @@ func checkLength(f *os.File) error {
 		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, its meta pages speak of %d pages of %d", info.Size(), needed, pageSize)}
 	}
 	return nil
-}
-
-// readMeta returns the page size and the number of pages in use by a good meta.
-func readMeta(m []byte) (pageSize, pages int64, err error) {
-	sum := fnv.New64a()
-	sum.Write(m[:metaSummed]) // a hash never fails to write
-	if binary.NativeEndian.Uint32(m) != metaMagic || binary.NativeEndian.Uint64(m[metaSummed:]) != sum.Sum64() {
-		return 0, 0, errors.New("magic or checksum differs")
-	}
-	size := int64(binary.NativeEndian.Uint32(m[offPageSize:]))
-	high := binary.NativeEndian.Uint64(m[offHighWater:])
-	if size < minPageSize || size > maxPageSize || high > maxFileBytes/minPageSize {
-		return 0, 0, fmt.Errorf("%d pages of %d bytes", high, size)
-	}
-	return size, int64(high), nil
 }

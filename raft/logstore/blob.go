@@ -69,7 +69,7 @@ func headerSum(header, directory []byte) uint32 {
 // appendBlob appends the blob of recs to dst, which must be empty, and sets each record's offset.
 func appendBlob(dst []byte, gen uint32, seq uint64, recs []record) []byte {
 	body := blobHeaderBytes + len(recs)*dirEntryBytes
-	dst = grow(dst, body)
+	dst = slices.Grow(dst, body)[:body]
 	for i := range recs {
 		rec := &recs[i]
 		start := len(dst)
@@ -90,14 +90,6 @@ func appendBlob(dst []byte, gen uint32, seq uint64, recs []record) []byte {
 	binary.BigEndian.PutUint32(dst[24:], uint32(len(recs)))
 	binary.BigEndian.PutUint32(dst[28:], headerSum(dst, dst[blobHeaderBytes:body]))
 	return dst
-}
-
-// grow returns dst[:n] with undefined content.
-func grow(dst []byte, n int) []byte {
-	if cap(dst) < n {
-		return make([]byte, n, 2*n)
-	}
-	return dst[:n]
 }
 
 func appendPayload(dst []byte, rec *record) []byte {
@@ -210,7 +202,7 @@ type blobDamage struct {
 func readBlob(b []byte, gen uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, gen, seq)
 	if bad != nil {
-		if bad.version != 0 || !selfConsistent(b, gen, seq) {
+		if bad.version != 0 || firstRecord(b, gen, seq) == 0 {
 			return []blobDamage{*bad}
 		}
 		bad.harmless, bad.whole = true, false
@@ -302,10 +294,6 @@ func firstRecord(b []byte, gen uint32, seq uint64) int {
 		}
 	}
 	return 0
-}
-
-func selfConsistent(b []byte, gen uint32, seq uint64) bool {
-	return len(b) > blobHeaderBytes && firstRecord(b, gen, seq) != 0
 }
 
 // verified reports whether every record from off on has the right checksum.

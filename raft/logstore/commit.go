@@ -278,10 +278,7 @@ func (s *Store) applyRecord(rec *record, gen *generation, share int) {
 	g := s.mu.groups[u.Group]
 	switch {
 	case rec.moved:
-		g.place(span{
-			first: u.Entries[0].Index, seq: w.next, gen: gen.num, count: uint32(len(u.Entries)),
-			off: rec.off, bytes: sizeOf(u.Entries),
-		}, w.counts)
+		g.place(rec.span(gen.num, w.next), w.counts)
 		return
 	case u.Drop:
 		g.drop(w.counts)

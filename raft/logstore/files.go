@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"flotilla/internal/atomicfile"
 	"flotilla/raft/logstore/boltfile"
 )
 
@@ -26,13 +27,7 @@ func genName(num uint32) string { return fmt.Sprintf("%s%06d%s", genPrefix, num,
 
 // genNumber reads a name made by genName.
 func genNumber(name string) (uint32, bool) {
-	digits, ok := strings.CutPrefix(name, genPrefix)
-	if !ok {
-		return 0, false
-	}
-	if digits, ok = strings.CutSuffix(digits, genSuffix); !ok {
-		return 0, false
-	}
+	digits := strings.TrimSuffix(strings.TrimPrefix(name, genPrefix), genSuffix)
 	n, err := strconv.ParseUint(digits, 10, 32)
 	return uint32(n), err == nil && n > 0 && genName(uint32(n)) == name
 }
@@ -78,13 +73,7 @@ func (osFiles) settle(path string, off int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-func (osFiles) syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func (osFiles) syncDir(dir string) error { return atomicfile.SyncDir(dir) }
 
 func (osFiles) list(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)

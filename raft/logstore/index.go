@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"slices"
 	"sort"
 
@@ -28,6 +29,12 @@ func (s *span) trim(lo, hi wire.Index) {
 		s.bytes = uint32(uint64(s.bytes) * uint64(n) / uint64(s.count))
 		s.first, s.count = lo, n
 	}
+}
+
+// span returns the span of all entries of rec, which lies in blob seq of generation gen.
+func (rec *record) span(gen uint32, seq uint64) span {
+	entries := rec.update.Entries
+	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), gen: gen, seq: seq, off: rec.off}
 }
 
 // spanCounts says how many spans point into each generation. One that has none is needed by nobody.
@@ -65,12 +72,7 @@ func (g *group) state() wire.GroupState {
 }
 
 // fault is why g is quarantined, nil when it is not.
-func (g *group) fault() error {
-	if g.err != nil {
-		return g.err
-	}
-	return g.damage
-}
+func (g *group) fault() error { return cmp.Or(g.err, g.damage) }
 
 // term returns the term of the entry at i, which must be in [first-1, last].
 func (g *group) term(i wire.Index) wire.Term {
@@ -92,7 +94,7 @@ func (g *group) apply(rec *record, gen uint32, seq uint64, counts spanCounts) {
 		g.reset(u.ResetTo, u.ResetTerm, counts)
 	}
 	if len(u.Entries) != 0 {
-		g.append(u.Entries, span{gen: gen, seq: seq, off: rec.off}, counts)
+		g.append(u.Entries, rec.span(gen, seq), counts)
 	}
 	if u.SetMembership {
 		g.membership = u.Membership
@@ -110,8 +112,7 @@ func (g *group) setHardState(h wire.HardState) {
 
 // append adds entries, which supersede what was held from their first index on.
 func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
-	at.first, at.count, at.bytes = entries[0].Index, uint32(len(entries)), sizeOf(entries)
-	assert.That(at.first >= g.first && at.first <= g.last+1, "F9: group %d holds [%d,%d], append at %d",
+	assert.That(at.first >= g.first && at.first <= g.last+1, "group %d holds [%d,%d], append at %d",
 		g.id, g.first, g.last, at.first)
 	g.truncate(at.first, counts)
 	for i := range entries {

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"math"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -124,6 +125,6 @@ func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	l.gen.source.acquire()
 	s.mu.RUnlock()
 	defer l.gen.source.release()
-	entries, _, _, err := l.read(id, nil, sp.first, sp.end(), 0, int(^uint(0)>>1))
+	entries, _, _, err := l.read(id, nil, sp.first, sp.end(), 0, math.MaxInt)
 	return entries, err
 }

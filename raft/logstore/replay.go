@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -327,10 +328,7 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 	g := r.groups[u.Group]
 	if rec.moved {
 		if g != nil && g.err == nil {
-			g.place(span{
-				first: u.Entries[0].Index, seq: seq, gen: gen.num, count: uint32(len(u.Entries)),
-				off: rec.off, bytes: sizeOf(u.Entries),
-			}, r.counts)
+			g.place(rec.span(gen.num, seq), r.counts)
 		}
 		return
 	}
@@ -387,11 +385,8 @@ func (r *replay) finish() {
 
 // verdict returns why g cannot be trusted, nil when it can.
 func (r *replay) verdict(g *group) error {
-	if damage := r.suspects[g.id]; damage != nil {
+	if damage := cmp.Or(r.suspects[g.id], r.allSuspect); damage != nil {
 		return damage
-	}
-	if r.allSuspect != nil {
-		return r.allSuspect
 	}
 	at, is := g.hole()
 	if !is {
@@ -401,7 +396,7 @@ func (r *replay) verdict(g *group) error {
 	if len(r.gens) > 0 {
 		damage.File = r.gens[0].path
 	}
-	if cause := cmpOr(r.causes[g.id], r.anyCause); cause != nil {
+	if cause := cmp.Or(r.causes[g.id], r.anyCause); cause != nil {
 		c := *cause
 		damage = &c
 		damage.Groups = []wire.GroupID{g.id}
@@ -409,11 +404,4 @@ func (r *replay) verdict(g *group) error {
 	damage.Detail = fmt.Sprintf("group %d: entry %d is missing (%s)", g.id, at, damage.Detail)
 	r.found(Corrupted{Err: damage})
 	return damage
-}
-
-func cmpOr(a, b *CorruptionError) *CorruptionError {
-	if a != nil {
-		return a
-	}
-	return b
 }

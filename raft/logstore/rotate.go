@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -238,8 +239,8 @@ func (s *Store) unlinkUnneeded() int {
 	if n == 0 {
 		return 0
 	}
-	gone := append([]*generation(nil), w.order[:n]...)
-	w.order = append([]*generation(nil), w.order[n:]...)
+	gone := slices.Clone(w.order[:n])
+	w.order = slices.Clone(w.order[n:])
 	sources := make([]*source, n)
 	s.mu.Lock()
 	for i, g := range gone {

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -110,7 +111,7 @@ func (s *Store) freeze() (*frozen, error) {
 		g.source.acquire()
 		f.gens = append(f.gens, *g)
 	}
-	slices.SortFunc(f.gens, func(a, b generation) int { return int(int64(a.num) - int64(b.num)) })
+	slices.SortFunc(f.gens, func(a, b generation) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
 		f.groups[id], f.records[id] = g, g.record()
 	}

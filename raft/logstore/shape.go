@@ -45,10 +45,8 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 	case u.Create:
 		*s = Shape{Held: true, First: 1}
 	}
-	if u.Create || u.SetMembership {
-		if fault := membershipFault(&u.Membership); fault != "" {
-			return fault
-		}
+	if m := &u.Membership; (u.Create || u.SetMembership) && (!m.WellFormed() || uint64(m.Index) > wire.MaxNumber) {
+		return "membership is not well formed"
 	}
 	known := max(s.Hard.Commit, s.First-1)
 	if fault := s.hardState(u); fault != "" {
@@ -156,12 +154,5 @@ func (s *Shape) entries(u *wire.LogUpdate) string {
 		}
 	}
 	s.Last = u.Entries[len(u.Entries)-1].Index
-	return ""
-}
-
-func membershipFault(m *wire.Membership) string {
-	if !m.WellFormed() || uint64(m.Index) > wire.MaxNumber {
-		return "membership is not well formed"
-	}
 	return ""
 }

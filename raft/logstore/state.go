@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -190,10 +191,5 @@ func (r *groupRecord) plausible(group wire.GroupID) bool {
 	if len(r.runs) == 0 || r.runs[0].first > s.First || r.runs[len(r.runs)-1].first > s.Last {
 		return false
 	}
-	return slices.IsSortedFunc(r.runs, func(a, b termRun) int {
-		if a.first < b.first {
-			return -1
-		}
-		return 1
-	})
+	return slices.IsSortedFunc(r.runs, func(a, b termRun) int { return cmp.Compare(a.first, b.first) })
 }

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -57,18 +58,10 @@ func (o *Options) Validate() error {
 }
 
 func (o Options) populate() Options {
-	if o.RotateBytes == 0 {
-		o.RotateBytes = defaultRotateBytes
-	}
-	if o.LockTimeout == 0 {
-		o.LockTimeout = defaultLockTimeout
-	}
-	if o.CacheBytes == 0 {
-		o.CacheBytes = defaultCacheBytes
-	}
-	if o.ReserveBytes == 0 {
-		o.ReserveBytes = defaultReserveBytes
-	}
+	o.RotateBytes = cmp.Or(o.RotateBytes, defaultRotateBytes)
+	o.LockTimeout = cmp.Or(o.LockTimeout, defaultLockTimeout)
+	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
+	o.ReserveBytes = cmp.Or(o.ReserveBytes, defaultReserveBytes)
 	if o.FreeBytes == nil {
 		o.FreeBytes = diskspace.Free
 	}
@@ -278,12 +271,7 @@ func (s *Store) Groups() []wire.GroupState {
 	for _, g := range s.mu.groups {
 		states = append(states, g.state())
 	}
-	slices.SortFunc(states, func(a, b wire.GroupState) int {
-		if a.Group < b.Group {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(states, func(a, b wire.GroupState) int { return cmp.Compare(a.Group, b.Group) })
 	return states
 }
 

@@ -13,21 +13,6 @@ func (m *Message) Size() int {
 	return n
 }
 
-// FitMessages returns how many of the first msgs fit in one batch of maxBytes: the sum of their Size stays
-// within it and no limit of ReadMessages is passed. It is at least 1 if msgs is not empty, so that a caller always
-// gets on; a single message within the limits of raft.Config never passes one of ours.
-func FitMessages(msgs []Message, maxBytes int) int {
-	size, entries := 0, 0
-	for i := range msgs {
-		size += msgs[i].Size()
-		entries += len(msgs[i].Entries)
-		if i > 0 && (size > maxBytes || entries > MaxBatchEntries || i >= MaxBatchMessages) {
-			return i
-		}
-	}
-	return len(msgs)
-}
-
 // AppendMessages appends msgs as an array of arrays. Of more than FitMessages allows a reader refuses the whole.
 func AppendMessages(dst []byte, msgs []Message) []byte {
 	dst = AppendArray(dst, len(msgs))

@@ -371,34 +371,13 @@ func TestSmallValuesRefused(t *testing.T) {
 	}
 }
 
-// What FitMessages lets through is never refused and never larger than said.
+// A batch may hold MaxBatchMessages messages and no more.
 func TestFitMessages(t *testing.T) {
-	big := Entry{Term: 1, Index: 1, Kind: EntryData, Data: make([]byte, 1000)}
-	msg := Message{Type: MsgAppend, From: 1, To: 2, Term: 1, Entries: []Entry{big}}
-	msgs := []Message{msg, msg, msg}
-	for _, c := range []struct{ maxBytes, want int }{
-		{0, 1}, {msg.Size(), 1}, {2*msg.Size() - 1, 1}, {2 * msg.Size(), 2}, {math.MaxInt, 3},
-	} {
-		got := FitMessages(msgs, c.maxBytes)
-		if got != c.want {
-			t.Errorf("%d bytes fit %d, want %d", c.maxBytes, got, c.want)
-		}
-		if n := len(AppendMessages(nil, msgs[:got])); got > 1 && n > c.maxBytes {
-			t.Errorf("%d bytes written, %d allowed", n, c.maxBytes)
-		}
-	}
-	if got := FitMessages(nil, 1); got != 0 {
-		t.Errorf("of none %d fit", got)
-	}
 	beats := make([]Message, MaxBatchMessages+5)
 	for i := range beats {
 		beats[i] = Message{Type: MsgHeartbeat, From: 1, To: 2}
 	}
-	n := FitMessages(beats, math.MaxInt)
-	if n != MaxBatchMessages {
-		t.Fatalf("%d fit, want %d", n, MaxBatchMessages)
-	}
-	if _, err := ReadMessages(NewReader(AppendMessages(nil, beats[:n])), nil); err != nil {
+	if _, err := ReadMessages(NewReader(AppendMessages(nil, beats[:MaxBatchMessages])), nil); err != nil {
 		t.Error(err)
 	}
 	if _, err := ReadMessages(NewReader(AppendMessages(nil, beats)), nil); !errors.Is(err, ErrLimit) {
@@ -413,9 +392,6 @@ func TestBatchEntriesLimit(t *testing.T) {
 		half.Entries = append(half.Entries, Entry{Term: 1, Index: Index(i + 1), Kind: EntryEmpty})
 	}
 	msgs := []Message{half, half}
-	if n := FitMessages(msgs, math.MaxInt); n != 1 {
-		t.Errorf("%d fit, want 1", n)
-	}
 	if _, err := ReadMessages(NewReader(AppendMessages(nil, msgs)), nil); !errors.Is(err, ErrLimit) {
 		t.Errorf("got %v, want ErrLimit", err)
 	}

@@ -1,6 +1,9 @@
 package wire
 
-import "strconv"
+import (
+	"encoding/hex"
+	"strconv"
+)
 
 // NodeID identifies a node within its cluster. Range 1 to 2^63-1; 0 means "none".
 type NodeID uint64
@@ -40,11 +43,4 @@ type Generation uint64
 type ClusterID [16]byte
 
 // String returns 32 lower-case hex digits.
-func (c ClusterID) String() string {
-	const digits = "0123456789abcdef"
-	b := make([]byte, 0, 2*len(c))
-	for _, x := range c {
-		b = append(b, digits[x>>4], digits[x&15])
-	}
-	return string(b)
-}
+func (c ClusterID) String() string { return hex.EncodeToString(c[:]) }

@@ -1,10 +1,8 @@
 package boltfile
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"io"
 	"os"
 )
@@ -23,25 +21,17 @@ const (
 	pageHeader   = 16
 	elementBytes = 16
 	bucketHeader = 16
-	metaBytes    = 64
 
 	// maxDepth bounds the walk through a file's pages: 2^32 keys need 6 levels, a cycle needs more.
 	maxDepth = 16
 )
-
-// meta is what a meta page says.
-type meta struct {
-	root uint64 // page of the root bucket
-	end  uint64 // first page beyond those in use
-	tx   uint64 // number of the last transaction
-}
 
 // File is one bbolt file. Its methods are safe for concurrent use.
 type File struct {
 	file *os.File
 	path string
 	size int64
-	meta meta
+	meta Meta
 	// lostMeta says that one meta page is invalid.
 	lostMeta bool
 }
@@ -70,13 +60,13 @@ func Open(f *os.File, path string) (*File, error) {
 }
 
 // LastTx is the number of the last transaction in the file. The meta page that says so has a checksum.
-func (p *File) LastTx() uint64 { return p.meta.tx }
+func (p *File) LastTx() uint64 { return p.meta.Tx }
 
 // MetaAt is where in the file the meta page begins that says so.
-func (p *File) MetaAt() int64 { return int64(p.meta.tx%2) * PageSize }
+func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * PageSize }
 
 // Bytes is how much of the file is in use.
-func (p *File) Bytes() int64 { return int64(p.meta.end) * PageSize }
+func (p *File) Bytes() int64 { return int64(p.meta.Pages) * PageSize }
 
 // LostMeta says that one of the two meta pages is invalid: if it was the newer one, the file is taken for
 // what it was before the last transaction.
@@ -91,7 +81,7 @@ func (p *File) load() error {
 		return fmt.Errorf("stat log file: %w", err)
 	}
 	p.size = info.Size()
-	var metas [2]meta
+	var metas [2]Meta
 	var valid [2]bool
 	for i := range metas {
 		if metas[i], valid[i], err = p.readMeta(int64(i)); err != nil {
@@ -99,37 +89,26 @@ func (p *File) load() error {
 		}
 	}
 	newest := 0
-	if !valid[0] || valid[1] && metas[1].tx > metas[0].tx {
+	if !valid[0] || valid[1] && metas[1].Tx > metas[0].Tx {
 		newest = 1
 	}
 	if !valid[newest] {
 		return p.corrupt("meta", "both meta pages are invalid")
 	}
 	p.meta, p.lostMeta = metas[newest], !valid[1-newest]
-	if need := int64(p.meta.end) * PageSize; p.meta.end > 1<<40 || p.size < need {
+	if need := int64(p.meta.Pages) * PageSize; p.meta.Pages > 1<<40 || p.size < need {
 		return p.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", p.size, need))
 	}
 	return nil
 }
 
 // readMeta reads meta page i; the error is one of the disk only.
-func (p *File) readMeta(i int64) (meta, bool, error) {
-	var b [pageHeader + metaBytes]byte
-	if _, err := p.file.ReadAt(b[:], i*PageSize); err != nil {
-		if errors.Is(err, io.EOF) {
-			return meta{}, false, nil
-		}
-		return meta{}, false, fmt.Errorf("read meta page of %s: %w", p.path, err)
+func (p *File) readMeta(i int64) (Meta, bool, error) {
+	m, err := ReadMeta(p.file, i*PageSize)
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, ErrBadMeta) {
+		return Meta{}, false, fmt.Errorf("read meta page of %s: %w", p.path, err)
 	}
-	n := binary.NativeEndian
-	m := b[pageHeader:]
-	sum := fnv.New64a()
-	sum.Write(m[:metaBytes-8])
-	if n.Uint32(m) != magic || n.Uint32(m[4:]) != version || n.Uint32(m[8:]) != PageSize ||
-		n.Uint64(m[56:]) != sum.Sum64() {
-		return meta{}, false, nil
-	}
-	return meta{root: n.Uint64(m[16:]), end: n.Uint64(m[40:]), tx: n.Uint64(m[48:])}, true, nil
+	return m, err == nil && m.Version == version && m.PageSize == PageSize, nil
 }
 
 func (p *File) corrupt(key, detail string) *Damage {

@@ -21,7 +21,7 @@ type Page struct {
 
 // page reads the first part of page id and checks its header. buf is used if it is large enough.
 func (p *File) page(id uint64, buf []byte) (Page, error) {
-	if id < 2 || id >= p.meta.end {
+	if id < 2 || id >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page number out of bounds")
 	}
 	pg := Page{p: p, id: id, start: int64(id) * PageSize, length: PageSize}
@@ -34,7 +34,7 @@ func (p *File) page(id uint64, buf []byte) (Page, error) {
 	}
 	n := binary.NativeEndian
 	overflow := uint64(n.Uint32(pg.buf[12:]))
-	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.end {
+	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page header is wrong")
 	}
 	pg.length += int64(overflow) * PageSize
@@ -163,7 +163,7 @@ func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 
 // Bucket returns the root page of the bucket called name, and whether there is one.
 func (p *File) Bucket(name []byte) (Page, bool, error) {
-	root, err := p.page(p.meta.root, nil)
+	root, err := p.page(p.meta.Root, nil)
 	if err != nil {
 		return Page{}, false, err
 	}

@@ -34,7 +34,6 @@ type Memory struct {
 		fenced  error
 		closed  bool
 		failure *failure
-		gate    *Gate
 		commits int
 	}
 }
@@ -61,14 +60,6 @@ func NewMemory() *Memory {
 
 // Commit makes batch durable and visible. See multiraft.LogStore.
 func (m *Memory) Commit(batch []wire.LogUpdate) error {
-	m.mu.Lock()
-	gate := m.mu.gate
-	m.mu.gate = nil
-	m.mu.Unlock()
-	if gate != nil {
-		close(gate.entered)
-		<-gate.released
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -279,25 +270,6 @@ func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.failure = &failure{err, fate}
-}
-
-// Gate holds one commit back: nothing of it is durable or visible before Release.
-type Gate struct {
-	entered, released chan struct{}
-}
-
-// Entered is closed once the commit waits at the gate.
-func (g *Gate) Entered() <-chan struct{} { return g.entered }
-
-// Release lets the commit go on. Call it once.
-func (g *Gate) Release() { close(g.released) }
-
-// BlockNext makes the next commit wait, as on a hung disk, until the gate is released (D9, D21).
-func (m *Memory) BlockNext() *Gate {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.mu.gate = &Gate{make(chan struct{}), make(chan struct{})}
-	return m.mu.gate
 }
 
 // HoldSyncs makes the disk lie: commits succeed and are visible, but a crash loses them until Sync. It is

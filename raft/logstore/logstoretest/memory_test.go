@@ -46,22 +46,6 @@ func TestFailNext(t *testing.T) {
 	}
 }
 
-func TestBlockNext(t *testing.T) {
-	m := started(t)
-	gate := m.BlockNext()
-	done := make(chan error, 1)
-	go func() { done <- m.Commit([]wire.LogUpdate{put(1, entries(2, 1, 1)...)}) }()
-	<-gate.Entered()
-	if _, last := m.Bounds(1); last != 1 {
-		t.Errorf("blocked commit is visible")
-	}
-	gate.Release()
-	must(t, <-done)
-	if _, last := m.Crash().Bounds(1); last != 2 {
-		t.Errorf("released commit is lost")
-	}
-}
-
 func TestHoldSyncs(t *testing.T) {
 	m := started(t)
 	m.HoldSyncs()

@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/bbolt"
 
+	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/wire"
 )
 
@@ -69,7 +70,7 @@ func TestFlippedBits(t *testing.T) {
 		}
 	}
 	for off := 0; off < metaPageCount*4096; off += 4096 { // each byte of both metas
-		for i := range metaOffset + metaSize {
+		for i := range boltfile.MetaBytes {
 			try(off+i, 1<<rng.IntN(8))
 		}
 	}

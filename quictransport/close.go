@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/quic-go/quic-go"
@@ -104,14 +106,7 @@ func (t *Transport) allConns() []*conn {
 func (t *Transport) allClients() []*quic.Conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := make([]*quic.Conn, 0, len(t.clients))
-	for qc := range t.clients {
-		all = append(all, qc)
-	}
-	for qc := range t.joiners {
-		all = append(all, qc)
-	}
-	return all
+	return slices.AppendSeq(slices.Collect(maps.Keys(t.clients)), maps.Keys(t.joiners))
 }
 
 // adopted reports whether the connection has been put to use.

@@ -60,7 +60,7 @@ func simulated(t *testing.T, f func(t *testing.T, w *world)) {
 	})
 }
 
-func simAddr(id wire.NodeID) string { return "10.0.0." + id.String() + ":7400" }
+func simAddr(id wire.NodeID) string { return "127.0.0." + id.String() + ":7400" }
 
 // credentials issues a node's certificate.
 func (w *world) credentials(id wire.NodeID) *pki.Source {

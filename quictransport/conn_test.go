@@ -448,7 +448,7 @@ func TestConfigFaultsAreJoined(t *testing.T) {
 func TestSetPeerRefusesNonsense(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, nil)
-		for id, addr := range map[wire.NodeID]string{0: "10.0.0.2:1", 1: "10.0.0.2:1", 2: "10.0.0.2", 3: "10.0.0.2:0", 4: ":7400", 5: "10.0.0.2:99999"} {
+		for id, addr := range map[wire.NodeID]string{0: "127.0.0.2:1", 1: "127.0.0.2:1", 2: "127.0.0.2", 3: "127.0.0.2:0", 4: ":7400", 5: "127.0.0.2:99999"} {
 			if err := a.SetPeer(id, addr); err == nil {
 				t.Errorf("set peer %d at %q: accepted", id, addr)
 			}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/pause"
+	"flotilla/internal/udpaddr"
 	"flotilla/quictransport/pki"
 )
 
@@ -57,7 +59,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		}
 		up = time.Time{}
 		if backoff > 0 {
-			pause(ctx, backoff)
+			_ = pause.For(ctx, backoff) // ctx is checked below
 		}
 		if p.t.cfg.Self > p.id && rest(ctx, wake, dialPatience) {
 			continue
@@ -98,9 +100,6 @@ func rest(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	}
 	return false
 }
-
-// pause waits for the end of the time or of ctx.
-func pause(ctx context.Context, d time.Duration) { rest(ctx, nil, d) }
 
 // nextBackoff doubles the pause within its bounds and draws it anew, half to whole.
 func (t *Transport) nextBackoff(last time.Duration) time.Duration {
@@ -154,37 +153,29 @@ func dialError(err error) error {
 	return err
 }
 
-// splitAddr parses HOST:PORT.
-func splitAddr(addr string) (host string, port uint16, err error) {
+// checkAddr accepts HOST:PORT with a host and a numeric port.
+func checkAddr(addr string) error {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
-		return "", 0, err
+		return err
 	}
 	n, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || n == 0 || host == "" {
-		return "", 0, fmt.Errorf("address %q: want HOST:PORT with a port from 1 to 65535", addr)
+		return fmt.Errorf("address %q: want HOST:PORT with a port from 1 to 65535", addr)
 	}
-	return host, uint16(n), nil
+	return nil
 }
 
 // resolve finds the UDP address, anew at each attempt: names move. An IPv4 socket can reach IPv4 addresses only.
 func resolve(ctx context.Context, from net.Addr, addr string) (*net.UDPAddr, error) {
-	host, port, err := splitAddr(addr)
-	if err != nil {
+	if err := checkAddr(addr); err != nil {
 		return nil, err
-	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, port)), nil
 	}
 	network := "ip"
 	if local, ok := from.(*net.UDPAddr); ok && local.IP.To4() != nil && !local.IP.IsUnspecified() {
 		network = "ip4"
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, network, host)
-	if err != nil {
-		return nil, err
-	}
-	return net.UDPAddrFromAddrPort(netip.AddrPortFrom(ips[0].Unmap(), port)), nil
+	return udpaddr.Resolve(ctx, network, addr, func(ips []netip.Addr) netip.Addr { return ips[0] })
 }
 
 // exempt frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/sized"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -113,32 +113,30 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 	if err != nil {
 		kind, reply = joinRefusal, wire.AppendError(nil, errorOf(err))
 	}
-	if _, err := s.Write(appendSized([]byte{kind}, reply)); err != nil {
+	if _, err := s.Write(sized.Append([]byte{kind}, reply)); err != nil {
 		return err
 	}
 	return s.Close()
 }
 
-// appendSized appends a length and as many bytes.
-func appendSized(dst, b []byte) []byte {
-	return append(binary.BigEndian.AppendUint32(dst, uint32(len(b))), b...)
-}
-
 // readSized reads a length and as many bytes. Memory grows with what arrives, not with what is declared.
 func readSized(r io.Reader, limit uint32) ([]byte, error) {
-	var head [4]byte
+	var head [sized.HeaderBytes]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
-	n := binary.BigEndian.Uint32(head[:])
+	n := sized.Length(head[:])
 	if n > limit {
 		return nil, fmt.Errorf("%d bytes declared, %d at most", n, limit)
 	}
-	var b bytes.Buffer
-	if got, err := io.CopyN(&b, r, int64(n)); err != nil {
-		return nil, fmt.Errorf("%d of %d bytes: %w", got, n, err)
+	body, err := sized.ReadBody(r, nil, int(n), bytes.MinRead)
+	if err == io.ErrUnexpectedEOF { // the counts below say that
+		err = io.EOF
 	}
-	return b.Bytes(), nil
+	if err != nil {
+		return nil, fmt.Errorf("%d of %d bytes: %w", len(body), n, err)
+	}
+	return body, nil
 }
 
 // AskJoin asks the node at addr, HOST:PORT, on behalf of a node that is not running yet, and returns what its Config.Join answered.
@@ -195,7 +193,7 @@ func askOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error)
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { s.CancelRead(0); s.CancelWrite(0) })()
-	if _, err := s.Write(appendSized(nil, request)); err != nil {
+	if _, err := s.Write(sized.Append(nil, request)); err != nil {
 		return nil, err
 	}
 	if err := s.Close(); err != nil {

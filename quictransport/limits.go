@@ -1,6 +1,9 @@
 package quictransport
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // The wire versions this build speaks. The range is negotiated per connection (P35).
 const (
@@ -109,27 +112,17 @@ type Limits struct {
 
 // withDefaults returns l with its zero fields replaced.
 func (l Limits) withDefaults() Limits {
-	setInt := func(v *int, def int) {
-		if *v == 0 {
-			*v = def
-		}
-	}
-	setTime := func(v *time.Duration, def time.Duration) {
-		if *v == 0 {
-			*v = def
-		}
-	}
-	setInt(&l.LaneBytes, 8<<20)
-	setInt(&l.Forwards, 4096)
-	setInt(&l.ForwardBytes, 8<<20)
-	setInt(&l.Peers, 256)
-	setInt(&l.Clients, 1024)
-	setInt(&l.Handshakes, 128)
-	setInt(&l.UnvalidatedPerSecond, 50)
-	setTime(&l.Beacon, 100*time.Millisecond)
-	setTime(&l.Silence, time.Second)
-	setTime(&l.Dial, 700*time.Millisecond)
-	setTime(&l.BackoffMin, 20*time.Millisecond)
-	setTime(&l.BackoffMax, 250*time.Millisecond)
+	l.LaneBytes = cmp.Or(l.LaneBytes, 8<<20)
+	l.Forwards = cmp.Or(l.Forwards, 4096)
+	l.ForwardBytes = cmp.Or(l.ForwardBytes, 8<<20)
+	l.Peers = cmp.Or(l.Peers, 256)
+	l.Clients = cmp.Or(l.Clients, 1024)
+	l.Handshakes = cmp.Or(l.Handshakes, 128)
+	l.UnvalidatedPerSecond = cmp.Or(l.UnvalidatedPerSecond, 50)
+	l.Beacon = cmp.Or(l.Beacon, 100*time.Millisecond)
+	l.Silence = cmp.Or(l.Silence, time.Second)
+	l.Dial = cmp.Or(l.Dial, 700*time.Millisecond)
+	l.BackoffMin = cmp.Or(l.BackoffMin, 20*time.Millisecond)
+	l.BackoffMax = cmp.Or(l.BackoffMax, 250*time.Millisecond)
 	return l
 }

@@ -39,7 +39,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if id == wire.NoNode || id > wire.MaxNodeID || id == t.cfg.Self {
 		return fmt.Errorf("set peer %d: not the id of another node", uint64(id))
 	}
-	if _, _, err := splitAddr(addr); err != nil {
+	if err := checkAddr(addr); err != nil {
 		return fmt.Errorf("set peer %d: %w", uint64(id), err)
 	}
 	var registered wire.Generation

@@ -1,8 +1,10 @@
 package quictransport
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -43,14 +45,8 @@ func (c *conn) readLane(s *quic.ReceiveStream) {
 
 // serveLane returns why the lane could not be read any further, never nil.
 func (c *conn) serveLane(s *quic.ReceiveStream) error {
-	if err := s.SetReadDeadline(time.Now().Add(prefaceTimeout)); err != nil {
-		return err
-	}
-	p, err := framing.ReadPreface(s)
+	p, err := readPreface(s)
 	if err != nil {
-		return err
-	}
-	if err := s.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}
 	if err := c.introduce(&p); err != nil {
@@ -59,6 +55,21 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	// Entries of appends are handed on without a copy.
 	r := laneReader{c: c, kind: p.Lane, index: p.Index, frames: framing.NewReader(s, p.Lane == framing.LaneAppend)}
 	return r.serve()
+}
+
+// timedReader is the receiving half of a QUIC stream of either kind.
+type timedReader interface {
+	io.Reader
+	SetReadDeadline(time.Time) error
+}
+
+// readPreface reads the preface of a stream within prefaceTimeout.
+func readPreface(s timedReader) (framing.Preface, error) {
+	if err := s.SetReadDeadline(time.Now().Add(prefaceTimeout)); err != nil {
+		return framing.Preface{}, err
+	}
+	p, err := framing.ReadPreface(s)
+	return p, cmp.Or(err, s.SetReadDeadline(time.Time{}))
 }
 
 // introduce checks a lane's preface and waits until the lane may be read. The first preface of a connection decides

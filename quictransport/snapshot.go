@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -131,14 +132,8 @@ func (c *conn) serveSnapshot(qs *quic.Stream) {
 
 // greet reads the preface and returns nil when the stream is that of a peer whose connection is in use.
 func (c *conn) greet(qs *quic.Stream) error {
-	if err := qs.SetReadDeadline(time.Now().Add(prefaceTimeout)); err != nil {
-		return err
-	}
-	p, err := framing.ReadPreface(qs)
+	p, err := readPreface(qs)
 	if err != nil {
-		return err
-	}
-	if err := qs.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}
 	if err := c.identify(&p); err != nil {
@@ -198,11 +193,7 @@ func (c *conn) endStreams() {
 func (t *Transport) allStreams() []*Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := make([]*Stream, 0, len(t.streams))
-	for s := range t.streams {
-		all = append(all, s)
-	}
-	return all
+	return slices.Collect(maps.Keys(t.streams))
 }
 
 // Read reads what the peer writes.

@@ -2,10 +2,9 @@ package quictransport
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"golang.org/x/time/rate"
 
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -38,7 +38,6 @@ type Transport struct {
 	// peerAddrs are where known peers dial from, exempt from the limit on handshakes; replaced whole.
 	peerAddrs  atomic.Pointer[map[netip.AddrPort]bool]
 	handshakes atomic.Int64
-	retry      meter
 
 	// ctx is the transport's life; cancelled with errClosing.
 	ctx    context.Context
@@ -71,15 +70,11 @@ func New(cfg Config) (*Transport, error) {
 	if cfg.versions == (framing.Versions{}) {
 		cfg.versions = framing.Versions{Min: WireMin, Max: WireMax}
 	}
-	var boot [8]byte
-	if _, err := rand.Read(boot[:]); err != nil {
-		return nil, fmt.Errorf("draw boot id: %w", err)
-	}
 	t := &Transport{
 		cfg: cfg, limits: cfg.Limits.withDefaults(), born: time.Now(),
 		preface: framing.Preface{
 			Cluster: cfg.Cluster, Node: cfg.Self, Incarnation: cfg.Incarnation, Generation: cfg.Generation,
-			Boot: binary.BigEndian.Uint64(boot[:]), Versions: cfg.versions,
+			Boot: rand.Uint64(), Versions: cfg.versions,
 		},
 		done: make(chan struct{}), notify: make(chan struct{}, 1), dialed: make(chan struct{}, 1),
 		peers: map[wire.NodeID]*peer{}, removed: map[wire.NodeID]bool{}, clients: map[*quic.Conn]struct{}{},
@@ -92,12 +87,11 @@ func New(cfg Config) (*Transport, error) {
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
+	unvalidated := rate.NewLimiter(rate.Limit(t.limits.UnvalidatedPerSecond), t.limits.UnvalidatedPerSecond)
 	t.qt = &quic.Transport{
-		Conn:        cfg.Conn,
-		ConnContext: t.connContext,
-		VerifySourceAddress: func(net.Addr) bool {
-			return t.retry.over(t.limits.UnvalidatedPerSecond)
-		},
+		Conn:                cfg.Conn,
+		ConnContext:         t.connContext,
+		VerifySourceAddress: func(net.Addr) bool { return !unvalidated.Allow() },
 	}
 	if cfg.ResetKey != ([32]byte{}) {
 		t.qt.StatelessResetKey = (*quic.StatelessResetKey)(&t.cfg.ResetKey)

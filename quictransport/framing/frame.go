@@ -7,6 +7,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/assert"
+	"flotilla/internal/sized"
 	"flotilla/raft/wire"
 )
 
@@ -19,7 +20,7 @@ var ErrBadFrame = errors.New("bad frame")
 // in an array of 4, the notice.
 const (
 	// LengthBytes is what a frame has in front of what its length counts.
-	LengthBytes = 4
+	LengthBytes = sized.HeaderBytes
 	headBytes   = LengthBytes + 1 + 9 + 9 + 5
 
 	codeArray3  = 0x93
@@ -47,7 +48,7 @@ func setCount(frame []byte, n int) {
 func seal(frame []byte, s epoch.Stamp) {
 	assert.That(len(frame) >= headBytes && len(frame) <= LengthBytes+MaxFrame, "frame of %d bytes is about to be written", len(frame))
 	assert.That(s.Applied <= s.Observed, "stamp with applied %d above observed %d", s.Applied, s.Observed)
-	binary.BigEndian.PutUint32(frame, uint32(len(frame)-LengthBytes))
+	sized.SetLength(frame)
 	binary.BigEndian.PutUint64(frame[LengthBytes+2:], uint64(s.Observed))
 	binary.BigEndian.PutUint64(frame[LengthBytes+11:], uint64(s.Applied))
 }

@@ -1,9 +1,10 @@
 package framing
 
 import (
-	"encoding/binary"
 	"fmt"
 	"io"
+
+	"flotilla/internal/sized"
 )
 
 // Reader takes frames off one stream. One goroutine owns it.
@@ -25,25 +26,13 @@ func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err
 	}
-	n := int(binary.BigEndian.Uint32(f.head[:]))
+	n := int(sized.Length(f.head[:]))
 	if n > MaxFrame || n == 0 {
 		return nil, fmt.Errorf("frame of %d bytes, want 1 to %d: %w", n, MaxFrame, ErrBadFrame)
 	}
-	buf := f.buf[:0]
-	if f.keep {
-		buf = nil
-	}
-	for len(buf) < n {
-		if cap(buf) < n && len(buf) == cap(buf) {
-			grown := make([]byte, len(buf), min(n, max(readStep, 2*len(buf))))
-			copy(grown, buf)
-			buf = grown
-		}
-		at := len(buf)
-		buf = buf[:min(n, cap(buf))]
-		if _, err := io.ReadFull(f.src, buf[at:]); err != nil {
-			return nil, err
-		}
+	buf, err := sized.ReadBody(f.src, f.buf, n, readStep)
+	if err != nil {
+		return nil, err
 	}
 	if !f.keep && cap(buf) <= keepBuffer {
 		f.buf = buf

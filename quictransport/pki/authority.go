@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	"net"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -140,13 +139,7 @@ func (a *Authority) issueFor(name Name, hosts []string, validity time.Duration, 
 	tmpl.URIs = []*url.URL{name.uri()}
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature
 	tmpl.ExtKeyUsage = usages
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
-			tmpl.IPAddresses = append(tmpl.IPAddresses, ip)
-		} else {
-			tmpl.DNSNames = append(tmpl.DNSNames, h)
-		}
-	}
+	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if tmpl.NotAfter.After(a.Certificate.NotAfter) {
 		tmpl.NotAfter = a.Certificate.NotAfter
 	}

@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"flotilla/internal/atomicfile"
 )
 
 // The names of the files in a TLS directory and in a CA directory.
@@ -111,31 +113,11 @@ func writeFiles(dir string, files ...file) error {
 		return fmt.Errorf("make TLS directory: %w", err)
 	}
 	for _, f := range files {
-		if err := replaceFile(dir, f); err != nil {
+		if err := atomicfile.WriteMode(filepath.Join(dir, f.name), f.data, f.mode); err != nil {
 			return fmt.Errorf("write %s: %w", filepath.Join(dir, f.name), err)
 		}
 	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("sync TLS directory: %w", err)
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-func replaceFile(dir string, f file) error {
-	tmp, err := os.CreateTemp(dir, f.name+".tmp*") // made with mode 0600
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(f.data)
-	err = errors.Join(err, tmp.Chmod(f.mode), tmp.Sync(), tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), filepath.Join(dir, f.name))
-	}
-	if err != nil {
-		err = errors.Join(err, os.Remove(tmp.Name()))
-	}
-	return err
+	return nil
 }
 
 func refuseExisting(paths ...string) error {

@@ -163,13 +163,7 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 		return nil, fmt.Errorf("request certificate for %s: %w", name, err)
 	}
 	tmpl := &x509.CertificateRequest{}
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
-			tmpl.IPAddresses = append(tmpl.IPAddresses, ip)
-		} else {
-			tmpl.DNSNames = append(tmpl.DNSNames, h)
-		}
-	}
+	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if err := checkHosts(tmpl.DNSNames, tmpl.IPAddresses); err != nil {
 		return nil, fmt.Errorf("request certificate for %s: %w", name, err)
 	}
@@ -235,6 +229,18 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 		return nil, err
 	}
 	return encodeCertificates(b), nil
+}
+
+// splitHosts separates host names from IP addresses.
+func splitHosts(hosts []string) (names []string, ips []net.IP) {
+	for _, h := range hosts {
+		if ip := net.ParseIP(h); ip != nil {
+			ips = append(ips, ip)
+		} else {
+			names = append(names, h)
+		}
+	}
+	return names, ips
 }
 
 // checkHosts says what is wrong with the hosts of a request.

@@ -27,7 +27,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	q, err := NewRequest("alpha", 7, []string{"node7.example", "10.0.0.7"})
+	q, err := NewRequest("alpha", 7, []string{"node7.example", "127.0.0.7"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestRequestRefusesHostsEarly(t *testing.T) {
 			t.Errorf("%q was taken: %v", hosts, q.Name)
 		}
 	}
-	if _, err := NewRequest("alpha", 7, []string{"::1", "10.0.0.7", "Node-7.example", "node_7"}); err != nil {
+	if _, err := NewRequest("alpha", 7, []string{"::1", "127.0.0.7", "Node-7.example", "node_7"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -231,7 +231,7 @@ func FuzzParseJoinToken(f *testing.F) {
 // FuzzSignNode: whatever is signed is a certificate of the node that was granted, and of nobody's authority.
 func FuzzSignNode(f *testing.F) {
 	ca := newCA(f)
-	q, err := NewRequest("alpha", 7, []string{"seven.example", "10.0.0.7", "::1"})
+	q, err := NewRequest("alpha", 7, []string{"seven.example", "127.0.0.7", "::1"})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -1,14 +1,17 @@
 package quictest
 
 import (
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/quic-go/quic-go/testutils/simnet"
+	"golang.org/x/time/rate"
 )
 
 // Network is a simulated network. Addresses are written as IP:PORT. Safe for concurrent use.
@@ -31,7 +34,7 @@ type Endpoint struct {
 	net   *Network
 	addr  *net.UDPAddr
 	link  *simnet.SimulatedLink
-	pacer pacer
+	pacer *rate.Limiter
 	once  sync.Once
 }
 
@@ -50,8 +53,8 @@ func (n *Network) Listen(t testing.TB, addr string) *Endpoint {
 		t.Fatalf("listen on simulated %s: address in use", addr)
 	}
 	link := &simnet.SimulatedLink{Latency: n.delay}
-	e := &Endpoint{net: n, addr: udp, link: link}
-	e.PacketConn = simnet.NewBlockingSimConn(udp, uplink{router: &n.router, link: link, pacer: &e.pacer})
+	e := &Endpoint{net: n, addr: udp, link: link, pacer: rate.NewLimiter(rate.Inf, maxDatagram)}
+	e.PacketConn = simnet.NewBlockingSimConn(udp, uplink{router: &n.router, link: link, pacer: e.pacer})
 	link.Start()
 	n.router.AddNode(udp, link)
 	n.endpoints[addr] = e
@@ -80,10 +83,7 @@ func (e *Endpoint) SetWriteBuffer(int) error { return nil }
 // Close closes every socket.
 func (n *Network) Close() {
 	n.mu.Lock()
-	all := make([]*Endpoint, 0, len(n.endpoints))
-	for _, e := range n.endpoints {
-		all = append(all, e)
-	}
+	all := slices.Collect(maps.Values(n.endpoints))
 	n.mu.Unlock()
 	for _, e := range all {
 		_ = e.Close()
@@ -114,6 +114,11 @@ func (n *Network) Lose(p float64, seed uint64) {
 	n.router.set(func(r *router) { r.loss, r.rng = p, rand.New(rand.NewPCG(seed, 1)) })
 }
 
+// DropAbove drops every datagram with more than size bytes of payload, as a tunnel does. Heal does not undo it; 0 does.
+func (n *Network) DropAbove(size int) {
+	n.router.set(func(r *router) { r.maxPayload = size })
+}
+
 // Sent returns how many datagrams reached the network, dropped ones included.
 func (n *Network) Sent() int {
 	n.router.mu.Lock()
@@ -128,11 +133,12 @@ type way struct{ from, to string }
 // sees no error.
 type router struct {
 	simnet.PerfectRouter
-	mu   sync.Mutex
-	cut  map[way]bool
-	loss float64
-	rng  *rand.Rand
-	sent int
+	mu         sync.Mutex
+	cut        map[way]bool
+	loss       float64
+	rng        *rand.Rand
+	sent       int
+	maxPayload int
 }
 
 func (r *router) set(change func(*router)) {
@@ -154,5 +160,8 @@ func (r *router) drops(p simnet.Packet) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sent++
+	if r.maxPayload > 0 && len(p.Data) > r.maxPayload {
+		return true
+	}
 	return r.cut[way{p.From.String(), p.To.String()}] || r.loss > 0 && r.rng.Float64() < r.loss
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/udpaddr"
 )
 
 // errBackoff says that an address failed a moment ago and is not tried yet again.
@@ -205,21 +206,7 @@ func (c *Client) establish(addr string) (*conn, error) {
 // resolve is net.ResolveUDPAddr within ctx: nobody waits for a name service longer than for a node. It is asked at each attempt, as
 // names move.
 func resolve(ctx context.Context, addr string) (*net.UDPAddr, error) {
-	host, service, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	port, err := net.DefaultResolver.LookupPort(ctx, "udp", service)
-	if err != nil {
-		return nil, err
-	}
-	ips := []netip.Addr{netip.IPv4Unspecified()}
-	if host != "" {
-		if ips, err = net.DefaultResolver.LookupNetIP(ctx, "ip", host); err != nil {
-			return nil, err
-		}
-	}
-	return net.UDPAddrFromAddrPort(netip.AddrPortFrom(preferred(ips), uint16(port))), nil
+	return udpaddr.Resolve(ctx, "ip", addr, preferred)
 }
 
 // preferred is the first address of IPv4, which is where nodes listen that were told of a port only, else the first one.

@@ -2,14 +2,15 @@ package protocol
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+
+	"flotilla/internal/sized"
 )
 
 // headerBytes is the length that stands before every frame.
-const headerBytes = 4
+const headerBytes = sized.HeaderBytes
 
 // ErrFrame says that a frame declares a length of 0 or above MaxFrameBytes.
 var ErrFrame = errors.New("frame length out of bounds")
@@ -22,7 +23,7 @@ func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 
 // closeFrame writes the length of the frame that begins at from.
 func closeFrame(dst []byte, from int) []byte {
-	binary.BigEndian.PutUint32(dst[from:], uint32(len(dst)-from-headerBytes))
+	sized.SetLength(dst[from:])
 	return dst
 }
 
@@ -49,13 +50,17 @@ func (f *FrameReader) Next() ([]byte, error) {
 	if err != nil {
 		return nil, within(err, len(header))
 	}
-	n := binary.BigEndian.Uint32(header)
+	n := sized.Length(header)
 	if n == 0 || n > MaxFrameBytes {
 		return nil, fmt.Errorf("frame of %d bytes: %w", n, ErrFrame)
 	}
 	if int(n)+headerBytes > readBufferBytes {
 		_, _ = f.r.Discard(headerBytes)
-		return f.large(int(n))
+		body, err := sized.ReadBody(f.r, nil, int(n), growBytes)
+		if err != nil {
+			return nil, within(err, headerBytes)
+		}
+		return body, nil
 	}
 	whole, err := f.r.Peek(headerBytes + int(n))
 	if err != nil {
@@ -63,25 +68,6 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	f.used = len(whole)
 	return whole[headerBytes:], nil
-}
-
-// large reads a body that does not fit the buffer. Room grows with the bytes that arrive, so that a declared length
-// costs its sender the bytes.
-func (f *FrameReader) large(n int) ([]byte, error) {
-	body := make([]byte, 0, min(n, growBytes))
-	for len(body) < n {
-		if len(body) == cap(body) {
-			grown := make([]byte, len(body), min(n, 2*cap(body)))
-			copy(grown, body)
-			body = grown
-		}
-		room := body[len(body):cap(body)]
-		if _, err := io.ReadFull(f.r, room); err != nil {
-			return nil, within(err, 1)
-		}
-		body = body[:cap(body)]
-	}
-	return body, nil
 }
 
 // within turns an end of the stream into an unexpected one when part of a frame has been seen.

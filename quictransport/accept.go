@@ -15,13 +15,13 @@ import (
 // handshakeKey finds a connection's handshake in its context.
 type handshakeKey struct{}
 
-// handshake is one that others have begun.
+// handshake tracks one incoming handshake.
 type handshake struct {
 	t    *Transport
 	over atomic.Bool
 }
 
-// finish takes the handshake out of the books, once.
+// finish stops counting the handshake as under way. It returns true on the first call only.
 func (h *handshake) finish() bool {
 	if !h.over.CompareAndSwap(false, true) {
 		return false
@@ -33,7 +33,8 @@ func (h *handshake) finish() bool {
 // errTooManyHandshakes refuses a handshake before it costs anything.
 var errTooManyHandshakes = errors.New("too many handshakes under way")
 
-// connContext counts a handshake that another side begins. The address may be forged: Retry asks for proof when many come.
+// connContext counts an incoming handshake, or refuses it at the limit. The address may be forged; under load QUIC's Retry
+// validates it.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	known := false
 	if udp, ok := info.RemoteAddr.(*net.UDPAddr); ok {
@@ -69,7 +70,7 @@ func (t *Transport) accept() {
 	}
 }
 
-// admitConn hands an authenticated connection to where its protocol belongs.
+// admitConn dispatches a connection by its negotiated protocol.
 func (t *Transport) admitConn(qc *quic.Conn) error {
 	state := qc.ConnectionState().TLS
 	if state.NegotiatedProtocol == pki.JoinProtocol {

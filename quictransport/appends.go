@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appendLanes carry log appends: group -> lane by hash. Senders fill the outboxes, each lane's writer goroutine takes
-// all that is pending and writes it. One mutex guards both, so that a batch is taken whole or not at all.
+// appendLaneSet carries log appends. Senders fill the outboxes, and one goroutine per lane writes them. One mutex guards all
+// lanes, so a batch is queued whole or not at all.
 type appendLaneSet struct {
 	mu sync.Mutex
 	// bytes counts what waits and what is being written, in both lanes.
@@ -25,7 +25,7 @@ type appendLane struct {
 	stall  stallWatch
 }
 
-// laneOf spreads groups over the append lanes (Fibonacci hashing: neighbours part).
+// laneOf maps a group to an append lane. Fibonacci hashing spreads consecutive ids.
 func laneOf(g wire.GroupID) int {
 	return int(uint64(g) * 0x9e3779b97f4a7c15 >> 32 % appendLanes)
 }

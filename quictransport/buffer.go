@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// checkBuffers tells when the system grants smaller UDP buffers than QUIC has asked for (D71).
+// checkBuffers emits an event if the system grants a smaller UDP buffer than QUIC asked for.
 func (t *Transport) checkBuffers() {
 	sock, ok := t.cfg.Conn.(interface {
 		SyscallConn() (syscall.RawConn, error)

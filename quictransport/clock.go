@@ -26,8 +26,7 @@ func (t *Transport) tick() {
 		before := t.now()
 		now := clock(time.Since(t.born)) + 1 // never 0, which means "not set"
 		t.coarse.Store(int64(now))
-		// After a pause of the whole process (SIGSTOP, a busy machine) it is not the peers that were silent: what
-		// they sent waits in the socket.
+		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their frames wait in the socket.
 		paused := now.since(before) > t.limits.Silence/2
 		for _, c := range *t.routes.Load() {
 			if paused {

@@ -14,8 +14,8 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// Close says goodbye to the peers, waits a moment for them to take leave, closes what is left with the reason for
-// shutdown, joins every goroutine and closes the socket. ctx shortens the courtesy, never the joining. Idempotent.
+// Close says goodbye to the peers and waits briefly for them to disconnect. It then closes the remaining connections with
+// ReasonShutdown, joins every goroutine and closes the socket. ctx bounds only the wait for the peers. Close is idempotent.
 func (t *Transport) Close(ctx context.Context) error {
 	if !t.beginClosing() {
 		<-t.done
@@ -23,7 +23,7 @@ func (t *Transport) Close(ctx context.Context) error {
 	}
 	courtesy, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	for _, s := range t.allStreams() { // first: a peer that hears goodbye closes the connection (P7)
+	for _, s := range t.allStreams() { // first: a peer that hears goodbye closes the connection
 		s.Reset(ReasonShutdown)
 	}
 	conns := t.allConns()
@@ -53,7 +53,7 @@ func (t *Transport) Close(ctx context.Context) error {
 	return t.finish()
 }
 
-// Kill stops without any courtesy: peers hear nothing, as after kill -9. It joins every goroutine and closes the socket.
+// Kill stops without telling the peers, as kill -9 would. It joins every goroutine and closes the socket.
 func (t *Transport) Kill() {
 	if !t.beginClosing() {
 		<-t.done
@@ -62,7 +62,7 @@ func (t *Transport) Kill() {
 	_ = t.finish()
 }
 
-// beginClosing refuses new connections and dials, and reports whether the caller is the one to close.
+// beginClosing stops new connections and dials. It returns true on the first call only.
 func (t *Transport) beginClosing() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

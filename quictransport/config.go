@@ -25,21 +25,21 @@ type Config struct {
 	Generation  wire.Generation
 	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it.
 	Conn net.PacketConn
-	// TLS holds this node's credentials; each handshake uses the current ones (N14).
+	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
 	// Fence stamps and admits frames. It belongs to the node, which raises it.
 	Fence *epoch.Holder
-	// ClientConn is given each connection of the client protocol, in a goroutine of its own, and returns when it is
-	// done with it, at the latest soon after the connection's context has ended. Nil refuses clients.
+	// ClientConn serves one client connection, in its own goroutine. It must return soon after the connection's context ends. If
+	// nil, clients are refused.
 	ClientConn func(*quic.Conn)
-	// Join answers nodes that ask their way into the cluster, each in a goroutine of its own; nil refuses them. An error that is
-	// a *wire.Error travels. It must return soon after ctx has ended.
+	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the joiner with its code. It must
+	// return soon after ctx ends. If nil, joiners are refused.
 	Join func(ctx context.Context, from Joiner, request []byte) ([]byte, error)
-	// Snapshot is given each stream on which a peer sends a snapshot, in a goroutine of its own, and the stream ends when it returns.
-	// ctx ends with the connection and with the transport; it returns soon after. Nil refuses them.
+	// Snapshot serves one incoming snapshot stream, in its own goroutine. The stream is closed when it returns. It must return
+	// soon after ctx ends, which happens when the connection or the transport closes. If nil, snapshots are refused.
 	Snapshot func(ctx context.Context, from wire.NodeID, s *Stream)
-	// Generations returns the data generation registered for a node, 0 if none is; a peer that comes with another one is
-	// refused (N8). Nil knows none. It must not block.
+	// Generations returns the data generation registered for a node, or 0. A peer with a different generation is refused. It must
+	// not block. If nil, generations are not checked.
 	Generations func(wire.NodeID) wire.Generation
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
@@ -108,17 +108,16 @@ func (l Limits) validate() error {
 	return nil
 }
 
-// Handler takes what comes from peers. It is called from many goroutines at the same time and must not block, but for
-// HandleForward, which runs in a goroutine of its own.
+// Handler receives what peers send. It is called concurrently. Only HandleForward may block: it runs in its own goroutine.
 type Handler interface {
 	// HandleMessages takes one frame's messages, all from one peer and addressed to this node. msgs is valid during
 	// the call; the data of entries is never written again and may be kept.
 	HandleMessages(from wire.NodeID, msgs []wire.Message)
-	// HandleForward serves one forwarded request and returns its reply. An error that is a *wire.Error travels; any
-	// other reaches the caller as CodeUnknownOutcome. ctx ends when the caller gives up or its time is over, and with
-	// the connection; the handler returns soon after. It owns request.
+	// HandleForward serves one forwarded request, which it may keep. A *wire.Error reaches the caller with its code, any other
+	// error as CodeUnknownOutcome. It must return soon after ctx ends, which happens when the caller cancels or times out, or the
+	// connection closes.
 	HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error)
-	// HandlePeer is told about a peer's connection, in order, from one goroutine. First messages may come earlier than
-	// PeerUp. A connection replaced by another one of the same process of the peer is not told.
+	// HandlePeer receives connection events in order, from one goroutine. The first messages may arrive before PeerUp. There is
+	// no event if a connection is replaced by another to the same process.
 	HandlePeer(id wire.NodeID, event wire.PeerEvent)
 }

@@ -21,7 +21,7 @@ type conn struct {
 	peer wire.NodeID
 	// dialed is true when this side dialled.
 	dialed bool
-	// preface is what this side says on every lane.
+	// preface is sent first on every lane.
 	preface framing.Preface
 	// ctx ends with the QUIC connection.
 	ctx context.Context
@@ -37,13 +37,13 @@ type conn struct {
 	ending chan struct{}
 
 	mu sync.Mutex
-	// why is what fail was first called with; guarded by mu.
+	// why holds the arguments of the first fail; guarded by mu.
 	why *CloseError
 	// hello is the peer's preface; guarded by mu until ready is closed, then immutable.
 	hello *framing.Preface
 	// stood is when the connection was put to use; guarded by the transport's mutex.
 	stood time.Time
-	// rival is the last other process that was refused because this connection stands; guarded by the transport's mutex.
+	// rival is the last process that was refused in favour of this connection; guarded by the transport's mutex.
 	rival rival
 	// seen are the lanes the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
@@ -78,7 +78,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // started is joined.
 func (c *conn) run() {
 	if err := c.open(); err != nil {
-		// No lane is read or written then: the peer's frames would be answered on streams that do not exist.
+		// Start no readers: they would answer the peer on streams that do not exist.
 		c.fail(ReasonOverload, err.Error())
 	} else {
 		c.wg.Go(c.acceptLanes)
@@ -164,7 +164,8 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 // heard notes that the peer lives.
 func (c *conn) heard() { c.lastHeard.Store(int64(c.t.now())) }
 
-// tend is called at each tick of the transport's clock: it ends what is silent, stuck or stubborn, and sends beacons.
+// tend runs at each tick. It closes the connection if the peer is silent or keeps sending stale frames, or if a lane is stuck.
+// Otherwise it sends a beacon.
 func (c *conn) tend(now clock) {
 	l := &c.t.limits
 	if now.since(clock(c.lastHeard.Load())) > l.Silence {
@@ -184,7 +185,7 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", stallTimeout))
 		return
 	}
-	_ = c.beacon(now - clock(l.Beacon)*3/4) // a beacon that finds no room is not needed: the lane is full of life
+	_ = c.beacon(now - clock(l.Beacon)*3/4) // a full lane needs no beacon
 }
 
 // peerError builds the error of a request to this connection's peer.

@@ -12,7 +12,7 @@ import (
 )
 
 // controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of its own: a
-// frame is stamped and handed to QUIC at once, or refused at once when the stream has no credit (P5, P23).
+// frame is stamped and handed to QUIC at once, or refused at once when the stream has no credit.
 type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
@@ -44,7 +44,7 @@ func (c *conn) sendNotice(n framing.Notice) error {
 	return c.flushControl(1)
 }
 
-// beacon writes an empty frame unless something was written since the given time, if one is given.
+// beacon writes an empty frame unless the lane was used after since. If since is never, it always writes.
 func (c *conn) beacon(since clock) error {
 	l := &c.control
 	l.mu.Lock()

@@ -37,8 +37,7 @@ func (p *peer) stop() {
 	}
 }
 
-// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other one only after it
-// has waited for that.
+// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other after dialPatience.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
 		backoff time.Duration
@@ -53,7 +52,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			rest(ctx, wake, 0)
 			continue
 		}
-		// A connection that did not last is no reason to hurry.
+		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is not hammered.
 		if !up.IsZero() && time.Since(up) >= p.t.limits.Silence {
 			backoff = 0
 		}
@@ -66,12 +65,12 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		}
 		c, err := p.dial(ctx, addr)
 		if ctx.Err() != nil {
-			return // whatever came of it; a connection that was begun is ended by who cancelled
+			return // the code that cancelled ctx also ends the peer's connections
 		}
 		if err == nil {
 			select {
 			case <-c.ready:
-			case <-c.ctx.Done(): // why is told where the connection is dropped
+			case <-c.ctx.Done(): // drop reports the reason
 			case <-ctx.Done():
 			}
 		} else {
@@ -84,7 +83,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// rest waits for a signal (true), the end of the time, or that of ctx; 0 is for ever.
+// rest waits until wake is signalled, d has passed or ctx ends, and reports whether it was woken. A d of 0 means no timeout.
 func rest(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	var over <-chan time.Time
 	if d > 0 {
@@ -101,7 +100,7 @@ func rest(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	return false
 }
 
-// nextBackoff doubles the pause within its bounds and draws it anew, half to whole.
+// nextBackoff doubles the pause within its bounds, then takes a random 50 to 100 % of it.
 func (t *Transport) nextBackoff(last time.Duration) time.Duration {
 	next := min(max(2*last, t.limits.BackoffMin), t.limits.BackoffMax)
 	return next/2 + rand.N(next/2+1)
@@ -113,7 +112,7 @@ func (p *peer) target() (addr string, connected bool) {
 	return p.addr, p.conn != nil
 }
 
-// failed notes why an attempt failed and reports whether that is worth telling.
+// failed records a failed attempt and reports whether to emit an event for it.
 func (p *peer) failed(err error) bool {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
@@ -121,7 +120,7 @@ func (p *peer) failed(err error) bool {
 	return p.t.newsLocked(p.id, err)
 }
 
-// dial makes one attempt. Without an error the other side is authenticated and being introduced.
+// dial makes one attempt. On success the peer is authenticated and the exchange of prefaces has begun.
 func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t := p.t
 	t.counters.dials.Add(1)
@@ -192,7 +191,7 @@ func (t *Transport) exemptLocked(addr netip.AddrPort) {
 		return
 	}
 	addrs := map[netip.AddrPort]bool{key: true}
-	if len(known) <= 2*t.limits.Peers { // else peers have moved often: begin anew
+	if len(known) <= 2*t.limits.Peers { // otherwise start afresh, to shed the old addresses of peers that moved
 		maps.Copy(addrs, known)
 	}
 	t.peerAddrs.Store(&addrs)

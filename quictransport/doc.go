@@ -1,10 +1,10 @@
-// Package quictransport carries messages between the nodes of one cluster over QUIC. It hides sockets,
-// connections, streams, certificates and reconnecting; it guarantees that whatever reaches a Handler came from a node
-// of this cluster whose certificate names it, was addressed to this node, is well formed, and passed the fence.
+// Package quictransport carries messages between the nodes of one cluster over QUIC. It handles sockets, streams, certificates
+// and reconnecting. Every message that reaches a Handler is well formed, is addressed to this node, has passed the epoch fence,
+// and comes from the cluster node that its certificate names.
 //
-// One Transport has one UDP socket. Between two nodes stands one connection at most, with a control lane that
-// never waits for bulk, append lanes, and a forward lane for requests and replies. Send never blocks. A peer
-// that is silent, slow, hostile or gone costs nobody else anything.
+// A Transport has one UDP socket and uses one connection per peer. The connection has several streams, called lanes: a control
+// lane that never waits behind bulk data, append lanes, and a forward lane for requests and replies. Send never blocks. A slow,
+// dead or hostile peer does not hold up the others.
 //
 //	t, err := quictransport.New(quictransport.Config{Cluster: id, ClusterName: "flotilla", Self: 1, ...})
 //	err = t.Start(handler)

@@ -7,25 +7,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EventKind is what an Event tells.
+// EventKind classifies an Event.
 type EventKind uint8
 
 // The events.
 const (
-	// EventConnected: a connection to Peer stands.
+	// EventConnected: a connection to Peer is established.
 	EventConnected EventKind = 1
-	// EventClosed: a connection that stood has ended; Err is a *CloseError.
+	// EventClosed: an established connection has ended; Err is a *CloseError.
 	EventClosed EventKind = 2
-	// EventRefused: a connection of an authenticated peer ended before it stood; Err says why.
+	// EventRefused: a connection of an authenticated peer ended before it was established; Err says why.
 	EventRefused EventKind = 3
-	// EventDialFailed: dialling Peer failed. This and EventRefused are told once for each text until Peer has stood for a
-	// while; one with ever more texts, a few and then one a minute.
+	// EventDialFailed: dialling Peer failed. Like EventRefused, it is emitted once per error text until Peer has stayed connected
+	// for a while. After eight different texts, at most one a minute is emitted.
 	EventDialFailed EventKind = 4
 	// EventGoodbye: Peer is stopping on purpose.
 	EventGoodbye EventKind = 5
-	// EventStale: Peer's frames are refused by the fence since its last good one; Err is an *epoch.StaleError.
+	// EventStale: the fence has begun to refuse Peer's frames; Err is an *epoch.StaleError.
 	EventStale EventKind = 6
-	// EventSmallBuffer: the system grants smaller UDP buffers than QUIC wants (D71); Err says how much and what to do.
+	// EventSmallBuffer: the system grants smaller UDP buffers than QUIC wants; Err says how much and what to do.
 	EventSmallBuffer EventKind = 7
 )
 
@@ -52,7 +52,7 @@ type Event struct {
 	Err  error
 }
 
-// Trouble reports whether somebody should look at it. Both sides dialling at once, of which one connection stays, is none.
+// Trouble reports whether an operator should look at the event. A duplicate connection is normal when both sides dial at once.
 func (e Event) Trouble() bool {
 	switch e.Kind {
 	case EventDialFailed, EventSmallBuffer:

@@ -8,9 +8,9 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// admit holds a frame's stamp against the fence, once per frame and before anything else in it is looked at (P24).
-// A stale frame is refused with a notice whose own stamp carries the current epoch, so that the sender observes it and is
-// heard again within a round trip. An implausible one ends the connection.
+// admit checks a frame's stamp against the fence, before the rest of the frame is decoded. A stale frame is refused with a
+// notice. The notice's own stamp carries the current epoch, so the sender catches up in one round trip. An implausible epoch ends
+// the connection.
 func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 	err := c.t.cfg.Fence.Admit(s)
 	if err == nil {
@@ -33,7 +33,7 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 	return false, nil
 }
 
-// takeNotice handles what the peer says apart from any group. Kinds this version does not know are ignored.
+// takeNotice handles a notice from the peer. Unknown kinds are ignored.
 func (c *conn) takeNotice(n framing.Notice) {
 	switch n.Kind {
 	case framing.NoticeRefused:

@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forwardLane carries requests to the peer and replies to its requests, each found again by a correlation id of the
-// side that asked. One stream each way for ever: no stream is opened per request (D67, D68).
+// forwardLane carries requests and replies, matched by an id that the requester chooses. All requests share one stream each way,
+// because opening a stream can block and a half-closed stream leaks credit.
 type forwardLane struct {
 	stream *quic.SendStream
 	wake   chan struct{}
@@ -52,7 +52,7 @@ type result struct {
 	err   *wire.Error
 }
 
-// request queues one request and returns where its reply will come.
+// request queues one request and returns its id and the call that will receive the reply.
 func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) {
 	timeout := uint64(0)
 	if deadline, ok := ctx.Deadline(); ok {
@@ -90,7 +90,7 @@ func (l *forwardLane) add(it framing.Item) {
 	signal(l.wake)
 }
 
-// settle takes a call out of the books and reports whether it was still there; mu is held.
+// settle removes a pending call and reports whether it existed; the lane's mutex is held.
 func (c *conn) settle(id uint64) (*call, bool) {
 	l := &c.forward
 	k, ok := l.calls[id]
@@ -122,7 +122,7 @@ func (c *conn) abandon(id uint64) {
 	}
 }
 
-// await waits for the reply to a call.
+// reply waits for the reply to a call.
 func (c *conn) reply(ctx context.Context, id uint64, k *call) ([]byte, error) {
 	select {
 	case r := <-k.done:
@@ -138,7 +138,7 @@ func (c *conn) reply(ctx context.Context, id uint64, k *call) ([]byte, error) {
 	}
 }
 
-// endForwards answers every call once the connection has ended, and takes no more.
+// endForwards fails all pending calls after the connection has ended, and refuses new ones.
 func (c *conn) endForwards() {
 	l := &c.forward
 	l.mu.Lock()
@@ -180,7 +180,7 @@ func (c *conn) writeForwards() {
 	}
 }
 
-// resend queues a refused frame once more; its new stamp is put on when it is written (P23, P24).
+// resend queues a refused frame once more; its new stamp is put on when it is written.
 func (c *conn) resend(seq uint64) {
 	l := &c.forward
 	l.mu.Lock()
@@ -217,7 +217,7 @@ func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 	return c.reply(ctx, id, k)
 }
 
-// errorOf makes what a handler returned fit to travel. An error without a code says nothing about the outcome.
+// errorOf converts a handler's error for the wire. An error without a code becomes CodeUnknownOutcome.
 func errorOf(err error) *wire.Error {
 	var e *wire.Error
 	if errors.As(err, &e) {

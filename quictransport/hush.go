@@ -7,15 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hush keeps the troubles of one peer from filling the operator's log. It outlives the peer's connections, and the peer itself
-// where that is known by nothing else: who is refused comes back a few times a second.
+// hush keeps one peer's repeated errors from filling the log. A refused peer comes back several times a second, so a hush
+// outlives both the connection and the peer struct.
 type hush struct {
-	texts []string // what was told, hushTexts at most
-	next  int      // the place of the oldest once all are taken
+	texts []string // the errors already reported, at most hushTexts
+	next  int      // index of the oldest text once texts is full
 	last  time.Time
 }
 
-// tells reports whether text is to be told, and notes that it is.
+// tells reports whether text should be logged, and if so records it.
 func (h *hush) tells(text string, now time.Time) bool {
 	switch {
 	case slices.Contains(h.texts, text):
@@ -32,11 +32,11 @@ func (h *hush) tells(text string, now time.Time) bool {
 	return true
 }
 
-// newsLocked reports whether a trouble with a peer is worth telling; mu is held.
+// newsLocked reports whether to emit an event for a peer's error; mu is held.
 func (t *Transport) newsLocked(id wire.NodeID, err error) bool {
 	h := t.hushes[id]
 	if h == nil {
-		if len(t.hushes) >= t.limits.Peers { // of nodes that came and went: begin anew
+		if len(t.hushes) >= t.limits.Peers { // bound the map when many nodes come and go
 			clear(t.hushes)
 		}
 		h = &hush{}

@@ -18,7 +18,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Joiner is who asks to be taken into the cluster.
+// Joiner is the sender of a request to join the cluster.
 type Joiner struct {
 	// Name is what its certificate says, the zero Name when it showed none.
 	Name pki.Name
@@ -46,7 +46,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) error 
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, most := 0, perIdentity // as whom it comes
+	same, most := 0, perIdentity // joiners with the same name, and their limit
 	if from.stranger() {
 		most = maxStrangers
 	}
@@ -84,7 +84,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	defer context.AfterFunc(qc.Context(), cancel)()
 	if err := t.answerJoin(ctx, qc, from); err != nil {
 		reason := ReasonBadFrame
-		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // both count the same time
+		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
 			reason = ReasonSilence
 		}
 		_ = qc.CloseWithError(quic.ApplicationErrorCode(reason), "join: "+err.Error())
@@ -119,7 +119,7 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 	return s.Close()
 }
 
-// readSized reads a length and as many bytes. Memory grows with what arrives, not with what is declared.
+// readSized reads one length-prefixed frame of at most limit bytes.
 func readSized(r io.Reader, limit uint32) ([]byte, error) {
 	var head [sized.HeaderBytes]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -139,9 +139,9 @@ func readSized(r io.Reader, limit uint32) ([]byte, error) {
 	return body, nil
 }
 
-// AskJoin asks the node at addr, HOST:PORT, on behalf of a node that is not running yet, and returns what its Config.Join answered.
-// It dials from conn, which stays open and which nobody else may use meanwhile, or from a socket of its own if conn is nil. Errors are
-// *wire.Error when the node said no, *CloseError when it closed, or of the network.
+// AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join. It is for a node that is not
+// running yet. It needs exclusive use of conn and leaves it open; if conn is nil, it opens its own socket. Errors: *wire.Error if
+// the node refused, *CloseError if it closed the connection, or a network error.
 func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr string, request []byte) (reply []byte, err error) {
 	if conn == nil {
 		own, err := net.ListenPacket("udp", ":0")

@@ -82,7 +82,7 @@ func TestJoinersAreAnswered(t *testing.T) {
 	})
 }
 
-// Who may speak what. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
+// The certificate decides the protocol. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
 func TestWhoMaySpeakWhat(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, door)

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// The wire versions this build speaks. The range is negotiated per connection (P35).
+// The wire versions this build speaks. The range is negotiated per connection.
 const (
 	WireMin = 1
 	WireMax = 1
 )
 
-// Fixed limits, each with its reason; those of bytes on a stream are in framing. Those an embedder may want to change are in Limits.
+// Fixed limits. Frame sizes are in package framing, and configurable limits in Limits.
 const (
 	// writeStep is how much is given to QUIC in one piece; progress is watched per piece.
 	writeStep = 256 << 10
@@ -19,17 +19,16 @@ const (
 	appendLanes = 2
 	// maxUniStreams is how many one-way streams a peer may open: control, forward, the append lanes.
 	maxUniStreams = 2 + appendLanes
-	// maxBidiStreams is for snapshots: twice those that are served, so that one that is refused, or whose end has yet to
-	// cross, keeps no other one waiting. The protocols of clients and joiners use one.
+	// maxBidiStreams is twice the number of snapshots served, so a refused or closing stream does not block a new one. Clients
+	// and joiners use one stream.
 	maxBidiStreams = 2 * maxSnapshotsOfPeer
-	// maxSnapshotsOfPeer and maxSnapshots are how many snapshots are taken in at a time, of one peer and of all (D73): each is
-	// a goroutine, a chunk in memory and work for the disk.
+	// maxSnapshotsOfPeer and maxSnapshots bound the incoming snapshots per peer and in total. Each costs a goroutine, a chunk of
+	// memory and disk work.
 	maxSnapshotsOfPeer = 2
 	maxSnapshots       = 4
-	// maxJoiners is how many joins are served at a time: each is a person's doing, and strangers may try. Each may have QUIC
-	// hold a connWindow of unread data.
+	// maxJoiners bounds concurrent joins. Joins are rare, and each can make QUIC buffer a connWindow of unread data.
 	maxJoiners = 16
-	// maxStrangers is how many of them may show no certificate, so that they leave room for those who do.
+	// maxStrangers bounds the joiners without a certificate, so they cannot crowd out the others.
 	maxStrangers = 4
 	// maxJoinRequest and maxJoinReply bound what a joiner asks and gets: the catalog of 10,000 groups has some megabytes.
 	maxJoinRequest = 64 << 10
@@ -40,16 +39,15 @@ const (
 	connWindow   = (maxUniStreams + maxBidiStreams) * streamWindow
 	// maxRemoved bounds the ids remembered as removed; a cluster has tens of nodes.
 	maxRemoved = 4096
-	// hushTexts is how many troubles of one peer are told that read differently; further ones follow every hushEvery, since
-	// the peer may choose the words. An honest peer has one or two.
+	// hushTexts is how many different errors of one peer are reported before hushEvery applies. The bound is needed because the
+	// peer chooses the text. An honest peer has one or two.
 	hushTexts = 8
-	// perIdentity is how many connections of one node may stand at a time, as a peer and as a joiner: the old one and its
-	// replacement (D73).
+	// perIdentity bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
 	perIdentity = 2
 	// firstPacket is the UDP payload that a connection begins with. It is the least that QUIC allows, and fits a path that carries
 	// 1,280 bytes in all, as tunnels do. Larger sizes are found by probing.
 	firstPacket = 1200
-	// wantBuffer is the UDP buffer QUIC wants, in bytes; less drops datagrams before the wire (D71).
+	// wantBuffer is the UDP buffer QUIC wants, in bytes; less drops datagrams before the wire.
 	wantBuffer = 7 << 20
 )
 
@@ -59,23 +57,22 @@ const (
 	handshakeIdle = 2 * time.Second
 	// prefaceTimeout is how long an authenticated peer may take to say who it is.
 	prefaceTimeout = 2 * time.Second
-	// idleTimeout and keepAlive are QUIC's own, behind ours.
+	// idleTimeout and keepAlive configure QUIC's own liveness check, a fallback for the beacons.
 	idleTimeout = 3 * time.Second
 	keepAlive   = time.Second
-	// strangerTimeout is how long somebody without a certificate is served, joinTimeout how long a node is: several elections.
+	// strangerTimeout bounds a join without a certificate. joinTimeout bounds any other, and allows for several elections.
 	strangerTimeout = 10 * time.Second
 	joinTimeout     = 30 * time.Second
-	// stallTimeout is how long a lane may be stuck on one writeStep, about 50 KB/s (F38).
+	// stallTimeout is how long a lane may be stuck on one writeStep, about 50 KB/s.
 	stallTimeout = 5 * time.Second
-	// refuseTimeout is how long a peer may go on with stale frames although it is told with each one. An honest
-	// peer needs a round trip.
+	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest peer stops after a round trip.
 	refuseTimeout = 5 * time.Second
 	// dialPatience is how long the node with the higher id waits for the other to dial before it does itself,
 	// for networks in which only one direction can be dialled.
 	dialPatience = time.Second
-	// hushEvery spaces what is told of a peer that has too much trouble: enough to see that it goes on.
+	// hushEvery is the least time between reports about a peer that has used up hushTexts.
 	hushEvery = time.Minute
-	// goodbyeTimeout is how long Close waits for peers to take leave in turn.
+	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
 )
 
@@ -95,8 +92,8 @@ type Limits struct {
 	Clients int
 	// Handshakes bounds handshakes under way from addresses that are not a peer's. Default 128.
 	Handshakes int
-	// UnvalidatedPerSecond is how many handshakes a second may begin without proof of their address; beyond
-	// it QUIC's Retry asks for one. Default 50.
+	// UnvalidatedPerSecond is the rate, and the burst, of handshakes that may begin from unvalidated addresses. Further ones must
+	// answer a QUIC Retry first. Default 50.
 	UnvalidatedPerSecond int
 	// Beacon is the interval of liveness frames on a control lane that carries nothing else. Default 100 ms.
 	Beacon time.Duration
@@ -106,7 +103,7 @@ type Limits struct {
 	// Dial bounds one attempt to connect; it must hold two round trips. Default 700 ms.
 	Dial time.Duration
 	// BackoffMin and BackoffMax are the bounds of the jittered pause between attempts, far below the election
-	// timeout (F39). Defaults 20 ms and 250 ms.
+	// timeout. Defaults 20 ms and 250 ms.
 	BackoffMin, BackoffMax time.Duration
 }
 

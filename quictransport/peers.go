@@ -11,17 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// peer is one other node: one that is dialled, one that came by itself, or both. The transport's mutex guards it.
+// peer is another node, known from SetPeer or from an incoming connection. The transport's mutex guards it.
 type peer struct {
 	t  *Transport
 	id wire.NodeID
-	// addr is where to dial; empty for a peer that only comes.
+	// addr is where to dial; empty if the peer is known only from incoming connections.
 	addr string
-	// conn is the connection in use, conns all that stand or are being introduced, oldest first.
+	// conn is the connection in use. conns also holds those still in their handshake, oldest first.
 	conn  *conn
 	conns []*conn
-	// wake tells the dialling goroutine that addr or conn has changed; cancel ends it. Each such goroutine has a wake of
-	// its own, so that one that is ending takes nothing from the next.
+	// wake tells the dialling goroutine that addr or conn has changed; cancel ends it. Each goroutine gets a new channel, so one
+	// that is exiting cannot consume its successor's signal.
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	lastErr error
@@ -33,8 +33,8 @@ type peerNews struct {
 	event wire.PeerEvent
 }
 
-// SetPeer makes a node known under an address, HOST:PORT, and keeps a connection to it from Start on. A removed node
-// becomes welcome again. One that came before its data directory was registered is held against it now (N8).
+// SetPeer sets a node's address (HOST:PORT) and keeps a connection to it from Start on. It undoes RemovePeer. If the node is
+// connected with a data generation other than the one registered by now, it is disconnected.
 func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if id == wire.NoNode || id > wire.MaxNodeID || id == t.cfg.Self {
 		return fmt.Errorf("set peer %d: not the id of another node", uint64(id))
@@ -67,7 +67,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	return nil
 }
 
-// RemovePeer forgets a node: its connection is closed with the reason for removal, and so is every later one.
+// RemovePeer forgets a node. Its current and future connections are closed with ReasonRemoved.
 func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -120,8 +120,8 @@ func (t *Transport) tidyLocked(p *peer) {
 	}
 }
 
-// begin takes in a connection whose other side is authenticated, and runs it. One identity has few places: the oldest
-// connection that is not in use makes room (D73).
+// begin registers and runs an authenticated connection. If the peer already has perIdentity connections, the oldest unused one is
+// closed.
 func (t *Transport) begin(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,7 +150,7 @@ func (t *Transport) begin(c *conn) error {
 	return nil
 }
 
-// adopt puts a connection to use that both sides have vetted, or says why not. Both sides come to the same choice.
+// adopt starts using a connection that both sides have vetted. If there are two, both sides choose the same one.
 func (t *Transport) adopt(c *conn) error {
 	if err := t.choose(c); err != nil {
 		return err
@@ -165,7 +165,7 @@ func (t *Transport) choose(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.vetLocked(c); err != nil {
-		return err // the world may have changed since it was vetted
+		return err // the peer's state may have changed since vet
 	}
 	p := t.peers[c.peer]
 	old := p.conn
@@ -212,16 +212,16 @@ func (t *Transport) vetLocked(c *conn) error {
 	return nil
 }
 
-// refuseSecond says why the second connection of a pair is not the one to keep, or nothing. A newer incarnation at the
-// same address wins: the old process has let go of the socket. Between the same two processes
-// the one dialled by the lower id wins; of two dialled by the same side, the newer: the dialler has given the older up.
+// refuseSecond returns why c must not replace old, or "". A newer incarnation at the same address wins, because the old process
+// must have released the socket. Between the same two processes, the connection dialled by the lower id wins. If one side dialled
+// both, the newer wins, because that side has given up the older.
 func (t *Transport) refuseSecond(old, c *conn) string {
 	was, is := old.hello, c.hello
 	switch {
 	case is.Incarnation < was.Incarnation:
 		return fmt.Sprintf("incarnation %d, a connection of incarnation %d stands", is.Incarnation, was.Incarnation)
 	case is.Incarnation == was.Incarnation && is.Boot != was.Boot:
-		return "another process with the same identity is connected: was the data directory copied?" // D57
+		return "another process with the same identity is connected: was the data directory copied?"
 	case is.Boot == was.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):
 		return "the connection dialled by the lower node id is kept"
 	}
@@ -241,10 +241,10 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if c.adopted() {
 		e.Kind = EventClosed
 		if time.Since(c.stood) >= t.limits.Silence {
-			delete(t.hushes, c.peer) // it was all right for a while: from now on everything is news
+			delete(t.hushes, c.peer) // the connection lasted, so report old errors again if they recur
 		}
 	} else {
-		if c.dialed && !end.Reason.travels() { // nobody said no: it is starting, or gone
+		if c.dialed && !end.Reason.travels() { // the peer did not refuse: it is starting or gone
 			e.Kind = EventDialFailed
 		}
 		tell = t.newsLocked(c.peer, end)
@@ -277,8 +277,8 @@ func (t *Transport) publishLocked() {
 	t.routes.Store(&routes)
 }
 
-// tellGoodbye tells that a connected peer is stopping. A node that stops itself hears peers take leave in turn; that
-// says nothing about them.
+// tellGoodbye reports that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
+// its own goodbye.
 func (t *Transport) tellGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]

@@ -8,14 +8,13 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Reason is why a connection ended (P34). Most reasons travel as QUIC application error codes and
-// never change; the others are this side's view of what happened.
+// Reason is why a connection ended. Most reasons are sent as QUIC application error codes, so their numbers never change.
 type Reason uint8
 
 // ReasonNone ends the stream of a snapshot whose owner is done with it. A connection never ends with it.
 const ReasonNone Reason = 0
 
-// The reasons that travel.
+// The reasons that are sent to the peer.
 const (
 	// ReasonShutdown: the node that closed is stopping on purpose.
 	ReasonShutdown Reason = 1
@@ -27,13 +26,13 @@ const (
 	ReasonDuplicate Reason = 4
 	// ReasonBadFrame: the other side sent something that is not the protocol.
 	ReasonBadFrame Reason = 5
-	// ReasonOverload: the other side does not take what it is sent, or there are too many connections.
+	// ReasonOverload: the other side does not read, or there are too many connections.
 	ReasonOverload Reason = 6
 	// ReasonRemoved: the other side is no longer a member of the cluster.
 	ReasonRemoved Reason = 7
 	// ReasonVersion: the ranges of wire versions are disjoint.
 	ReasonVersion Reason = 8
-	// ReasonGeneration: the other side's data directory is not the one known under its id (N8).
+	// ReasonGeneration: the other side's data directory is not the one known under its id.
 	ReasonGeneration Reason = 9
 	// ReasonIdentity: the certificate and the preface name different nodes.
 	ReasonIdentity Reason = 10
@@ -47,7 +46,7 @@ const (
 	ReasonClone Reason = 18
 )
 
-// The reasons that do not travel.
+// The reasons that are only seen locally.
 const (
 	// ReasonIdle: QUIC's own idle timeout.
 	ReasonIdle Reason = 13
@@ -78,7 +77,7 @@ func (r Reason) String() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// travels reports whether r may stand in a close frame.
+// travels reports whether r may be sent to a peer.
 func (r Reason) travels() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone
 }
@@ -88,7 +87,7 @@ type CloseError struct {
 	Reason Reason
 	// Remote is true when the other side closed.
 	Remote bool
-	// Text is what the side that closed said, for people.
+	// Text is the closing side's explanation.
 	Text string
 }
 

@@ -25,8 +25,7 @@ func (c *conn) acceptLanes() {
 	}
 }
 
-// readLane reads one lane until the connection ends. Whatever is wrong with it ends the connection with a typed
-// reason, and nothing else.
+// readLane reads one lane until the connection ends. Any error on the lane closes this connection with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
 	err := c.serveLane(s)
 	var refused *CloseError
@@ -72,9 +71,9 @@ func readPreface(s timedReader) (framing.Preface, error) {
 	return p, cmp.Or(err, s.SetReadDeadline(time.Time{}))
 }
 
-// introduce checks a lane's preface and waits until the lane may be read. The first preface of a connection decides
-// whether the peer is accepted; later ones must agree with it. The connection is put to use with the peer's first frame on the
-// control lane, which says that it has accepted this side too. The order is part of the protocol: the cluster first (P27), before anything else is looked at.
+// introduce checks a lane's preface and waits until the lane may be read. The first preface of a connection decides whether the
+// peer is accepted; later ones must agree with it. The other lanes wait for the peer's first control frame, which shows that the
+// peer has accepted this side too.
 func (c *conn) introduce(p *framing.Preface) error {
 	if err := c.identify(p); err != nil {
 		return err
@@ -99,7 +98,7 @@ func (c *conn) introduce(p *framing.Preface) error {
 	}
 	gate := c.ready
 	if p.Lane == framing.LaneControl {
-		gate = c.vetted // its first frame opens the other gate
+		gate = c.vetted // its first frame closes c.ready
 	}
 	return c.pass(gate)
 }
@@ -114,7 +113,7 @@ func (c *conn) pass(gate <-chan struct{}) error {
 	}
 }
 
-// identify says why a preface is not one of this connection's peer, or nil.
+// identify validates a preface. The cluster id is checked first, because no other field of a foreign cluster means anything here.
 func (c *conn) identify(p *framing.Preface) error {
 	t := c.t
 	switch {
@@ -233,7 +232,7 @@ func (l *laneReader) take(frame []byte) error {
 	return nil
 }
 
-// check holds each message against who sent it, who is to get it, and the lane it travels on (D58, F37).
+// check verifies the sender, receiver and lane of each message, so that a peer cannot speak for another node.
 func (l *laneReader) check() error {
 	self, lane := l.c.t.cfg.Self, wire.LaneControl
 	if l.kind == framing.LaneAppend {

@@ -29,11 +29,11 @@ func (l *laneReader) takeForwards(stamp epoch.Stamp) error {
 	return nil
 }
 
-// takeItem handles one item. What it keeps it copies: the frame's memory is used again.
+// takeItem handles one item. It copies bodies, because the frame's buffer is reused.
 func (c *conn) takeItem(it framing.Item, stamp epoch.Stamp) error {
 	switch it.Kind {
 	case framing.ItemRequest:
-		// A request acts with authority: its sender must have applied the current epoch too (P25).
+		// The sender of a request must have applied the current epoch, not just observed it.
 		if err := c.t.cfg.Fence.AdmitAuthority(stamp); err != nil {
 			c.t.counters.authorityRefused.Add(1)
 			c.answer(it.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
@@ -91,8 +91,8 @@ func (c *conn) serve(it framing.Item) error {
 	return nil
 }
 
-// answer queues the reply to the peer's request id. A reply for which there is no room becomes a short error that
-// says so: the request may have been applied.
+// answer queues the reply to the peer's request id. If the reply does not fit, it sends CodeUnknownOutcome instead, because the
+// request may have been applied.
 func (c *conn) answer(id uint64, reply []byte, err error) {
 	it := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {
@@ -101,8 +101,8 @@ func (c *conn) answer(id uint64, reply []byte, err error) {
 	l := &c.forward
 	l.mu.Lock()
 	if l.bytes > 2*c.t.limits.LaneBytes {
-		// Errors go in above the lane's bound, as somebody waits for each. A peer that asks on and on and takes no answer
-		// is cut off.
+		// Errors may exceed the lane's limit, because a caller waits for each. At twice the limit, disconnect a peer that keeps
+		// asking and never reads.
 		l.mu.Unlock()
 		c.fail(ReasonOverload, "replies are not read")
 		return

@@ -17,11 +17,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshotUrgency is that of the last in line: whatever else a connection carries goes first.
+// snapshotUrgency is the lowest priority: all other traffic goes first.
 const snapshotUrgency = 7
 
-// Stream carries one snapshot between two nodes, in both directions. It has neither frames nor a fence: what is in it is its
-// owners' (P25). Reading and writing may happen at the same time, each from one goroutine; SetDeadline and Reset any time.
+// Stream is the two-way byte stream of one snapshot transfer. Its user does the framing and the epoch checks. One goroutine may
+// read while another writes. SetDeadline and Reset may be called at any time.
 //
 // Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when either side has given the
 // stream up, *CloseError when the connection has ended.
@@ -29,7 +29,7 @@ type Stream struct {
 	c        *conn
 	qs       *quic.Stream
 	incoming bool
-	// cancel ends the context of who serves an incoming one; nil otherwise.
+	// cancel ends the context of Config.Snapshot; nil for an outgoing stream.
 	cancel context.CancelCauseFunc
 	ended  atomic.Bool
 }
@@ -50,9 +50,11 @@ func (e *ResetError) Error() string {
 	return "snapshot stream reset here: " + e.Reason.String()
 }
 
-// OpenSnapshot opens a stream for a snapshot to a peer and returns once it has been handed to QUIC: a peer that takes none resets it.
-// ctx bounds the opening only. The caller ends the stream, by Close or Reset. Errors are *wire.Error: CodeUnreachable without a
-// connection, CodeOverloaded when too many streams stand until ctx ends, CodeStopped.
+// OpenSnapshot opens a snapshot stream to a peer. It does not wait for an answer: a peer that refuses resets the stream. ctx
+// bounds only the opening. The caller must call Close or Reset.
+//
+// Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded if no stream becomes free before ctx ends,
+// CodeStopped.
 func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, error) {
 	c, err := t.route(to)
 	if err != nil {
@@ -98,8 +100,8 @@ func (c *conn) acceptSnapshots() {
 	}
 }
 
-// serveSnapshot serves one stream to its end. Who does not say who it is, or says something else than before, loses the connection;
-// who goes away meanwhile does not.
+// serveSnapshot serves one incoming stream. A malformed or contradictory preface closes the connection. An incomplete preface
+// only resets the stream.
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
 	var refused *CloseError
@@ -130,7 +132,7 @@ func (c *conn) serveSnapshot(qs *quic.Stream) {
 	c.t.cfg.Snapshot(ctx, c.peer, s)
 }
 
-// greet reads the preface and returns nil when the stream is that of a peer whose connection is in use.
+// greet checks the stream's preface and waits until the connection is in use.
 func (c *conn) greet(qs *quic.Stream) error {
 	p, err := readPreface(qs)
 	if err != nil {
@@ -148,7 +150,7 @@ func (c *conn) greet(qs *quic.Stream) error {
 	return c.hello.Confirms(&p)
 }
 
-// enterStream takes a stream into the books, or says why it has to end.
+// enterStream registers a stream and returns ReasonNone, or returns the reason to refuse it.
 func (t *Transport) enterStream(s *Stream) Reason {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -162,9 +164,9 @@ func (t *Transport) enterStream(s *Stream) Reason {
 		}
 	}
 	switch {
-	case t.closing: // nothing that begins now could miss it (P7)
+	case t.closing: // Close may already have reset the registered streams
 		return ReasonShutdown
-	case s.c.ctx.Err() != nil: // endStreams has been here, or is about to
+	case s.c.ctx.Err() != nil: // endStreams may already have run
 		return ReasonOther
 	case s.incoming && t.cfg.Snapshot == nil:
 		return ReasonRefused
@@ -175,21 +177,21 @@ func (t *Transport) enterStream(s *Stream) Reason {
 	return ReasonNone
 }
 
-// leaveStream takes a stream out of the books: an outgoing one with its end, an incoming one once nobody serves it any more.
+// leaveStream unregisters a stream: an outgoing one when it ends, an incoming one when its handler returns.
 func (t *Transport) leaveStream(s *Stream) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.streams, s)
 }
 
-// endStreams takes what an ended connection had opened out of the books: its owners find out, but may take their time.
+// endStreams unregisters the outgoing streams of an ended connection, without waiting for their owners to notice.
 func (c *conn) endStreams() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
 	maps.DeleteFunc(c.t.streams, func(s *Stream, _ struct{}) bool { return s.c == c && !s.incoming })
 }
 
-// allStreams returns the streams of snapshots that stand.
+// allStreams returns the open snapshot streams.
 func (t *Transport) allStreams() []*Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -205,19 +207,18 @@ func (s *Stream) Read(p []byte) (int, error) {
 
 // Write writes p; it waits while the peer does not read.
 func (s *Stream) Write(p []byte) (int, error) {
-	// The plain Write of quic-go v0.65.0 puts its last bytes aside for the next packet even if the peer has stopped reading meanwhile; then
-	// the stream never completes, and the credit for it is lost (D67). A write with a limit puts nothing aside.
-	// docs/upstream/quic-go-credit.md has the whole of it.
+	// The plain Write of quic-go v0.65.0 buffers its last bytes even if the peer has stopped reading. The stream then never
+	// completes and its credit is lost. WriteWithLimit does not buffer. See docs/upstream/quic-go-credit.md.
 	n, err := s.qs.WriteWithLimit(p, func(n int) int { return n })
 	s.c.t.counters.lanes[framing.LaneSnapshot].sentBytes.Add(uint64(n))
 	return n, streamError(err)
 }
 
-// SetDeadline bounds reads and writes under way and to come; the zero time does not.
+// SetDeadline sets the deadline of pending and future reads and writes. The zero time clears it.
 func (s *Stream) SetDeadline(t time.Time) error { return s.qs.SetDeadline(t) }
 
-// Close ends both halves: what was written still arrives, what was not read is let go of (D67: no half stays open). It is for the
-// goroutine that writes. It may be called again, and after Reset. The error is nil: that the peer has given the stream up before is none.
+// Close ends both directions, because a half-open stream would leak credit. Written data is still delivered; unread data is
+// discarded. Call it from the writing goroutine. It may be repeated, also after Reset, and always returns nil.
 func (s *Stream) Close() error {
 	if s.end(nil) {
 		_ = s.qs.Close()
@@ -226,7 +227,7 @@ func (s *Stream) Close() error {
 	return nil
 }
 
-// Reset gives both halves up at once; the peer learns why. ReasonNone says that this side is done with it.
+// Reset aborts both directions and sends r to the peer. ReasonNone means that this side is simply done.
 func (s *Stream) Reset(r Reason) {
 	if s.end(&ResetError{Reason: r}) {
 		s.qs.CancelWrite(quic.StreamErrorCode(r))
@@ -234,7 +235,7 @@ func (s *Stream) Reset(r Reason) {
 	}
 }
 
-// end reports whether the stream has not been ended before. Who serves it hears of a reset by its context, too.
+// end marks the stream as ended and returns true on the first call only. A non-nil cause also cancels the handler's context.
 func (s *Stream) end(cause error) bool {
 	if s.ended.Swap(true) {
 		return false

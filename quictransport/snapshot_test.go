@@ -137,7 +137,7 @@ func TestSnapshotsAreFew(t *testing.T) {
 	})
 }
 
-// Who stops says so on every stream, in both directions, and waits for no peer that does not move. What begins afterwards does not miss it.
+// Close resets every stream in both directions and waits for no stuck peer. Later streams are refused.
 func TestCloseEndsSnapshots(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		causes := make(chan error, 2)
@@ -248,7 +248,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 	})
 }
 
-// A reader learns of the shutdown; of a killed peer by the end of the connection. Who serves a stream
+// A reader learns of the shutdown; of a killed peer by the end of the connection. The handler of a stream
 // hears both by its context.
 func TestReadersLearnOfShutdown(t *testing.T) {
 	for name, stop := range map[string]func(*node){

@@ -18,23 +18,23 @@ type LaneStats struct {
 // Stats is a snapshot of a Transport's counters.
 type Stats struct {
 	Control, Append, Forward LaneStats
-	// Snapshot counts streams where the others count frames: those opened, those served, and those of peers turned away.
+	// Snapshot counts streams instead of frames: opened (sent), served (received) and refused (dropped).
 	Snapshot LaneStats
-	// SnapshotsOut and SnapshotsIn are the streams of snapshots that stand now.
+	// SnapshotsOut and SnapshotsIn are the open snapshot streams.
 	SnapshotsOut, SnapshotsIn int
 	// FenceRefused counts frames refused as stale, FenceImplausible those with an epoch out of reach,
 	// AuthorityRefused forwarded requests whose sender had not applied the current epoch.
 	FenceRefused, FenceImplausible, AuthorityRefused uint64
-	// RefusalsHeard counts refusals of own frames by peers, Resent the forward frames written again for one.
+	// RefusalsHeard counts this node's frames that peers refused. Resent counts the forward frames that were then sent again.
 	RefusalsHeard, Resent uint64
 	// Unreachable counts sends without a connection.
 	Unreachable uint64
-	// Peers and Clients are the connections that stand now; Connected counts all that ever stood.
+	// Peers and Clients are the current connections. Connected counts all peer connections ever established.
 	Peers, Clients int
 	Connected      uint64
 	// Dials counts attempts, DialsFailed those without success.
 	Dials, DialsFailed uint64
-	// HandshakesRefused counts handshakes begun by others that came to nothing: strangers, floods, lost packets.
+	// HandshakesRefused counts incoming handshakes that failed: bad certificates, floods, lost packets.
 	HandshakesRefused uint64
 	// Closed counts ended peer connections by reason.
 	Closed map[Reason]uint64
@@ -48,7 +48,7 @@ type Stats struct {
 type PeerStatus struct {
 	ID   wire.NodeID
 	Addr string
-	// Connected says that it was heard of within Limits.Silence, and accepts what it is sent.
+	// Connected means that the peer was heard from within Limits.Silence and reads what it is sent.
 	Connected bool
 	// Incarnation and Generation are what the peer said in its preface; 0 while not connected.
 	Incarnation wire.Incarnation

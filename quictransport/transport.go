@@ -25,7 +25,7 @@ var errClosing = errors.New("transport is closing")
 type Transport struct {
 	cfg     Config
 	limits  Limits
-	preface framing.Preface // but for the lane
+	preface framing.Preface // the template; each stream adds its lane
 	qt      *quic.Transport
 	handler Handler
 	// receiveBuffer is what the system granted, in bytes.
@@ -147,7 +147,7 @@ func quicConfig() *quic.Config {
 // Addr returns the socket's address.
 func (t *Transport) Addr() net.Addr { return t.cfg.Conn.LocalAddr() }
 
-// Send queues one turn's messages for one peer on one lane (P5). It never blocks, reads msgs before it returns and keeps
+// Send queues one turn's messages for one peer on one lane. It never blocks, reads msgs before it returns and keeps
 // nothing of them. Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded when the lane is full,
 // CodeTooLarge, CodeStopped; then none of msgs is sent.
 func (t *Transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {

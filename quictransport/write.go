@@ -6,8 +6,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// stallWatch tells whether a lane's writer is stuck. The writer notes when it begins a piece; the transport's
-// clock goroutine looks. So a write has a deadline without a timer per write (F38).
+// stallWatch detects a stuck lane without a timer per write. The writer records when it begins each piece, and the transport's
+// ticker checks that time.
 type stallWatch struct {
 	since atomic.Int64 // clock at which the piece under way began; 0 when none is
 }

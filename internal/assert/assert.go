@@ -1,6 +1,5 @@
-// Package assert holds invariants. A broken one is a bug in flotilla, never bad luck: unlucky worlds
-// return errors, impossible states panic here. Cheap checks are always on; those behind Costly run
-// under the build tag "invariants".
+// Package assert checks invariants. A broken invariant is a bug in flotilla and panics; a failure of the environment returns an
+// error instead. Cheap checks are always on. Checks guarded by Costly need the build tag "invariants".
 package assert
 
 import "fmt"

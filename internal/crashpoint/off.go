@@ -2,5 +2,5 @@
 
 package crashpoint
 
-// Here is nothing.
+// Here does nothing in this build.
 func Here(Point) {}

@@ -9,7 +9,7 @@ import (
 
 var deadly = Point(os.Getenv(Variable))
 
-// Here kills the process if p is the deadly point.
+// Here kills the process if Variable names p.
 func Here(p Point) {
 	if p == deadly {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)

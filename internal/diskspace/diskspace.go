@@ -1,6 +1,6 @@
-// Package diskspace asks for room before something is written. A commit that meets a full disk half way has an unknown
-// outcome and fences its file until the next start; one that was not begun can be tried again. What it cannot guarantee is
-// that nobody else takes the room meanwhile, so whoever asks leaves a reserve alone.
+// Package diskspace checks for free space before a write. A commit that hits a full disk half way has an unknown outcome and
+// fences its file until the next start. A commit that was refused beforehand can be retried. Another writer may take the space
+// after the check, so callers include a reserve.
 package diskspace
 
 import (
@@ -17,8 +17,8 @@ func Free(dir string) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-// Check asks ask, such as Free, for the space in dir and returns it. Errors: *LowError when it is less than need bytes,
-// or what ask said.
+// Check returns the free space of dir as reported by ask, which is usually Free. Errors: *LowError if it is less than need bytes,
+// or the error of ask.
 func Check(ask func(dir string) (int64, error), dir string, need int64) (free int64, err error) {
 	free, err = ask(dir)
 	switch {

@@ -1,5 +1,5 @@
-// Package eventlog writes the typed events of the lower storeys as structured log lines: the event's type becomes
-// the message, each of its fields an attribute, so that operators filter by field and events need no logging code.
+// Package eventlog writes typed events as structured log lines. The event's type becomes the message and each field an attribute,
+// so operators can filter by field and events need no logging code.
 //
 //	eventlog.Write(log, slog.LevelWarn, "raft", multiraft.DiskFull{Err: err}) // msg="raft: disk full" error="..."
 package eventlog
@@ -13,8 +13,8 @@ import (
 	"unicode"
 )
 
-// Write logs event, a struct, as coming from source. A field named FreeBytes is logged as free_bytes, Err as error like everywhere
-// in the log; a struct among them is a group of its fields. No error and an empty list say nothing and are left out.
+// Write logs the struct event as coming from source. A field FreeBytes is logged as free_bytes, Err as error, and a nested struct
+// as a group. Nil errors and empty slices are left out.
 func Write(log *slog.Logger, level slog.Level, source string, event any) {
 	v := reflect.ValueOf(event)
 	log.LogAttrs(context.Background(), level, source+": "+words(v.Type().Name(), ' '), fields(v)...)
@@ -38,7 +38,7 @@ func fields(v reflect.Value) []slog.Attr {
 	return attrs
 }
 
-// isPlain reports whether a struct is no more than its fields: all may be seen, and it does not say itself how it reads.
+// isPlain reports whether a struct has only exported fields and no String or Error method.
 func isPlain(t reflect.Type) bool {
 	for field := range t.Fields() {
 		if !field.IsExported() {
@@ -48,7 +48,7 @@ func isPlain(t reflect.Type) bool {
 	return !t.Implements(reflect.TypeFor[fmt.Stringer]()) && !t.Implements(reflect.TypeFor[error]())
 }
 
-// words writes a Go name as people do, with between its words.
+// words lower-cases a Go name and separates its words: DiskFull becomes "disk full" or "disk_full".
 func words(name string, between rune) string {
 	var b strings.Builder
 	for i, r := range name {

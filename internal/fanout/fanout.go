@@ -1,5 +1,5 @@
-// Package fanout tells many listeners what happens, without ever waiting for one of them: each has a bounded queue, and who
-// does not keep up loses the oldest of what waits and learns how many were lost.
+// Package fanout broadcasts values without blocking the sender. Each listener has a bounded queue. A slow listener loses the
+// oldest values and learns how many it lost.
 //
 //	var news fanout.Topic[Event]
 //	for e, missed := range news.Listen(ctx, 64) { ... }
@@ -19,7 +19,7 @@ type Topic[T any] struct {
 	closed    bool
 }
 
-// listener is one queue. The topic's mutex guards it but for ring.
+// listener is one queue. The topic's mutex guards all fields except ring.
 type listener[T any] struct {
 	queue  []T
 	limit  int
@@ -27,7 +27,7 @@ type listener[T any] struct {
 	ring   chan struct{} // capacity 1
 }
 
-// Tell tells v to everybody who listens. It waits for nobody.
+// Tell queues v for every listener. It never blocks.
 func (t *Topic[T]) Tell(v T) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,7 +40,7 @@ func (t *Topic[T]) Tell(v T) {
 	}
 }
 
-// Close ends every listening once what waits is heard. Nothing more may be told.
+// Close ends each listener's sequence after its queued values. Do not call Tell afterwards.
 func (t *Topic[T]) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -57,8 +57,8 @@ func (l *listener[T]) wake() {
 	}
 }
 
-// Listen returns what is told from this call on, until ctx ends, the topic is closed or the loop is left; queue at least 1 bounds what may
-// wait. The second value is how many were lost right before the first. The sequence may be ranged over once.
+// Listen yields the values told from this call on, until ctx ends or the topic is closed. At most queue values wait, but at least
+// 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
 func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 	l := &listener[T]{limit: max(queue, 1), ring: make(chan struct{}, 1)}
 	t.mu.Lock()
@@ -96,7 +96,7 @@ func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 	}
 }
 
-// take empties l's queue; last says that nothing will ever be in it again.
+// take empties l's queue. last is true if the topic is closed.
 func (t *Topic[T]) take(l *listener[T]) (batch []T, missed int, last bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

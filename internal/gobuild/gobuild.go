@@ -1,6 +1,7 @@
-// Package gobuild builds this module's program for tests that run it as a process. `go test` keeps the result of a test as long as
-// the files are the same that it looked at, and knows nothing of those that a compiler looked at on its behalf: such a test
-// would pass from memory whatever had become of the program. So Build looks at them too.
+// Package gobuild builds the flotilla binary for tests that run it as a process.
+//
+// `go test` caches a result until a file that the test touched changes, and it does not see the files that a child compiler
+// reads. So Build stats every source file. Otherwise the test would pass from the cache after the program has changed.
 package gobuild
 
 import (
@@ -14,7 +15,7 @@ import (
 // Program is the import path of what Build builds.
 const Program = "flotilla/cmd/flotilla"
 
-// Build compiles the program into the file or directory out, with build tags if any are given. An error has what the go command said.
+// Build compiles the program with the given build tags into the file or directory out. An error includes the compiler's output.
 func Build(out string, tags ...string) error {
 	with := "-tags=" + strings.Join(tags, ",")
 	if _, err := run("build", "-buildvcs=false", "-ldflags=-w", with, "-o", out, Program); err != nil {

@@ -10,10 +10,10 @@ import (
 
 const descriptors = "/proc/self/fd"
 
-// Files is what this process holds open: how many descriptors by the name of what they stand for.
+// Files counts the open descriptors of this process by the file or socket that they refer to.
 type Files map[string]int
 
-// Open returns the files and sockets that are open now. Where the system does not tell, the test is skipped.
+// Open returns the files and sockets that are open now. It skips the test on a system without /proc.
 func Open(t testing.TB) Files {
 	t.Helper()
 	links, err := os.ReadDir(descriptors)
@@ -30,7 +30,7 @@ func Open(t testing.TB) Files {
 	return open
 }
 
-// Check fails t for each file that more descriptors hold now than in before.
+// Check fails t for each file that has more open descriptors now than before.
 func (before Files) Check(t testing.TB) {
 	t.Helper()
 	now := Open(t)

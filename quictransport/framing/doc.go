@@ -1,7 +1,8 @@
-// Package framing is what stands on the streams between two nodes, byte for byte: the preface, frames with their stamp and their
-// elements, notices, and the items of the forward lane. It knows no socket, goroutine or clock and decides nothing: who may say what, and
-// what follows from it, is quictransport's. It guarantees that whatever it reads is bounded and well formed, that memory follows what
-// arrived and not what was declared (D75), and that a frame's stamp can be put on after its elements, when it is written (P23).
+// Package framing encodes and decodes the streams between two nodes: prefaces, stamped frames, notices and the items of the
+// forward lane. It has no sockets, goroutines or clocks; package quictransport makes the decisions.
+//
+// Decoded values are bounded and well formed. Memory grows with the bytes that arrive, not with a declared length. A frame is
+// filled first and gets its epoch stamp only when it is written.
 //
 //	var box framing.Outbox // the sending end of a lane
 //	box.AddMessage(&m)
@@ -10,7 +11,7 @@
 //	frames := framing.NewReader(stream, false) // the receiving end
 //	frame, err := frames.Next()
 //	r := wire.NewReader(frame)
-//	stamp, withNotice, err := framing.ReadHead(r) // the fence looks at the stamp before anything else is read (P24)
+//	stamp, withNotice, err := framing.ReadHead(r) // the fence looks at the stamp before anything else is read
 //
 // The tables of bytes are in docs/format.md.
 package framing

@@ -11,15 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrBadFrame says that the peer sent something that is not the protocol. Every error of this package is one, but those of the stream that
-// is read, and those that a wire.Reader keeps.
+// ErrBadFrame means that the peer violated the protocol. Every error of this package wraps it, except I/O errors and failures
+// recorded in a wire.Reader.
 var ErrBadFrame = errors.New("bad frame")
 
-// The fixed layout of a frame's head, so that a frame can be filled first and stamped when it is written (P23):
+// The fixed layout of a frame's head, so that a frame can be filled first and stamped when it is written:
 // u32 length, array of 3 or 4, uint64 observed, uint64 applied, array32 count. The elements follow, and after them,
 // in an array of 4, the notice.
 const (
-	// LengthBytes is what a frame has in front of what its length counts.
+	// LengthBytes is the size of a frame's length prefix.
 	LengthBytes = sized.HeaderBytes
 	headBytes   = LengthBytes + 1 + 9 + 9 + 5
 
@@ -54,7 +54,7 @@ func seal(frame []byte, s epoch.Stamp) {
 }
 
 // ReadHead reads a frame's stamp, and whether a notice follows the elements. Nothing else is looked at before the fence
-// has admitted the stamp (P24).
+// has admitted the stamp.
 func ReadHead(r *wire.Reader) (s epoch.Stamp, withNotice bool, err error) {
 	n := r.ArrayLen(4)
 	if n < 3 && r.Err() == nil {

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ItemKind is what an item of the forward lane is. Numbers never change.
+// ItemKind classifies an item of the forward lane. The numbers are part of the wire format.
 type ItemKind uint8
 
 // The items.

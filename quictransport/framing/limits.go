@@ -12,8 +12,8 @@ const (
 	maxPreface = 1 << 10
 	// readStep is what is allocated for a frame before any of it arrived; then it doubles.
 	readStep = 64 << 10
-	// frameTarget is where a frame under way is closed and the next one begun: big enough that headers and
-	// system calls do not count, small enough that a receiver works while the rest is still coming.
+	// frameTarget is the size at which a new frame is begun. It is large enough to amortise headers and system calls, and small
+	// enough that the receiver can work while more data arrives.
 	frameTarget = 1 << 20
 	// keepBuffer is the largest lane buffer kept for reuse once a burst is over.
 	keepBuffer = 2 << 20

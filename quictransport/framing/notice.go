@@ -15,7 +15,7 @@ const (
 	NoticeCommits NoticeKind = 3
 )
 
-// Notice is what a node says to a node, apart from any group.
+// Notice is a message between two nodes that belongs to no group.
 type Notice struct {
 	Kind  NoticeKind
 	Lane  Lane

@@ -10,7 +10,7 @@ import (
 type Outbox struct {
 	buf    []byte
 	frames []pendingFrame
-	// entries counts those of the last frame, whose elements may still grow.
+	// entries counts the log entries in the last frame.
 	entries int
 }
 
@@ -21,8 +21,7 @@ type pendingFrame struct {
 	closed bool
 }
 
-// open makes sure that the last frame may take one more element of about size bytes and as many log entries,
-// and begins a new one if not.
+// open begins a new frame unless the last one has room for an element with the given size and number of log entries.
 func (o *Outbox) open(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]
@@ -37,7 +36,7 @@ func (o *Outbox) open(size, entries int) {
 	o.entries = entries
 }
 
-// added says that one element was appended to buf after open.
+// added counts the element that was appended to buf after open.
 func (o *Outbox) added() { o.frames[len(o.frames)-1].count++ }
 
 // AddMessage appends one message.
@@ -60,19 +59,19 @@ func (o *Outbox) AddNotice(n Notice) {
 	o.buf = appendNotice(o.buf, n)
 }
 
-// AddFrame appends a frame of its own whose count elements are encoded already; none makes a beacon.
+// AddFrame appends a separate frame of count encoded elements. A frame without elements is a beacon.
 func (o *Outbox) AddFrame(count int, elements []byte) {
 	o.frames = append(o.frames, pendingFrame{start: len(o.buf), count: count, closed: true})
 	o.buf = append(appendHead(o.buf), elements...)
 }
 
-// Len is how many bytes its frames have.
+// Len returns the total size of the frames.
 func (o *Outbox) Len() int { return len(o.buf) }
 
-// Frames is how many there are.
+// Frames returns the number of frames.
 func (o *Outbox) Frames() int { return len(o.frames) }
 
-// Bytes returns all frames, one after the other: what is left to be written once each was sealed. Valid until the next change.
+// Bytes returns all frames, valid until the next change. Call Sealed for each frame before writing them.
 func (o *Outbox) Bytes() []byte { return o.buf }
 
 // Elements returns how many elements frame i has, and their bytes. Valid until the next change.

@@ -20,7 +20,7 @@ type Preface struct {
 	Node        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
-	// Boot is random per process life: it tells a cloned data directory from a reconnect (D57).
+	// Boot is random per process life: it tells a cloned data directory from a reconnect.
 	Boot uint64
 	Lane Lane
 	// Index tells lanes of one kind apart, from 0.
@@ -35,7 +35,7 @@ type Preface struct {
 // Versions is an inclusive range of wire versions.
 type Versions struct{ Min, Max uint64 }
 
-// Negotiate returns the highest version both ranges hold, and whether there is one (P35).
+// Negotiate returns the highest version both ranges hold, and whether there is one.
 func (v Versions) Negotiate(o Versions) (uint64, bool) {
 	lo, hi := max(v.Min, o.Min), min(v.Max, o.Max)
 	return hi, lo <= hi && lo >= 1
@@ -85,7 +85,7 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	return parsePreface(body)
 }
 
-// Confirms says whether a later preface of the same connection agrees with the first.
+// Confirms returns an error if a later preface of the same connection differs from p in more than its lane.
 func (p *Preface) Confirms(later *Preface) error {
 	same := *p
 	same.Lane, same.Index = later.Lane, later.Index

@@ -16,12 +16,11 @@ type Reader struct {
 	buf  []byte
 }
 
-// NewReader returns a reader of what follows a preface. With keep each frame has memory of its own and may be handed on; otherwise it is
-// valid until the next one is asked for.
+// NewReader returns a reader of the frames after a preface. If keep is set, the caller may keep each frame. Otherwise a frame is
+// valid until the next call of Next.
 func NewReader(src io.Reader, keep bool) Reader { return Reader{src: src, keep: keep} }
 
-// Next returns the next frame without its length. It believes in the declared length only as far as bytes arrive. Errors are ErrBadFrame,
-// or those of the stream as they are.
+// Next returns the next frame without its length prefix. Errors are ErrBadFrame or the stream's own.
 func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err

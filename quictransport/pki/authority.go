@@ -127,7 +127,7 @@ func (a *Authority) issue(name Name, hosts []string, validity time.Duration, usa
 	return &Bundle{Name: name, Certificate: cert, CAs: []*x509.Certificate{a.Certificate}, key: key}, nil
 }
 
-// issueFor makes the certificate of whoever has the key that belongs to public.
+// issueFor makes a certificate for the given public key.
 func (a *Authority) issueFor(name Name, hosts []string, validity time.Duration, public *ecdsa.PublicKey, usages ...x509.ExtKeyUsage) (*x509.Certificate, error) {
 	if err := name.Validate(); err != nil {
 		return nil, fmt.Errorf("issue certificate: %w", err)

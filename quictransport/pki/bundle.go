@@ -38,15 +38,14 @@ type Bundle struct {
 	key         *ecdsa.PrivateKey
 }
 
-// WriteDir writes ca.crt, NAME.crt and NAME.key (NAME is node or client; keys with mode 0600) to dir, making dir with
-// mode 0700. Each file is replaced whole; the key goes first, so a reader sees a mismatch at worst, which Reload
-// refuses and a second Reload heals.
+// WriteDir writes ca.crt, NAME.crt and NAME.key to dir, where NAME is node or client. The key gets mode 0600 and a new dir 0700.
+// Each file is replaced atomically, the key first. A concurrent Reload may find a mismatch and fail; the next one succeeds.
 func (b *Bundle) WriteDir(dir string) error {
 	return b.write(dir, file{CAFile, encodeCertificates(b.CAs...), 0o644})
 }
 
-// WriteNew is WriteDir into a directory that holds no such certificate yet: a key is never overwritten. A ca.crt that is
-// there must hold the authority that signed, and stays as it is: what a node trusts does not change by the way.
+// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must contain the signing authority.
+// It is left unchanged, so that issuing a certificate never changes what a node trusts.
 func (b *Bundle) WriteNew(dir string) error {
 	certFile, keyFile := fileNames(b.Name.Role)
 	if err := refuseExisting(filepath.Join(dir, keyFile), filepath.Join(dir, certFile)); err != nil {
@@ -107,7 +106,7 @@ type file struct {
 	mode os.FileMode
 }
 
-// writeFiles writes each file under a temporary name and renames it, then syncs the directory.
+// writeFiles creates dir and replaces each file atomically, in order.
 func writeFiles(dir string, files ...file) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make TLS directory: %w", err)

@@ -18,7 +18,7 @@ import (
 
 // Credentials is one checked set of certificate, key and CA bundle. Immutable.
 type Credentials struct {
-	// Name is who these credentials make their holder.
+	// Name is the identity in the certificate.
 	Name Name
 	// Certificate is what is shown to others.
 	Certificate tls.Certificate
@@ -27,7 +27,7 @@ type Credentials struct {
 	pool *x509.CertPool
 }
 
-// Expires returns when the certificate does.
+// Expires returns the end of the certificate's validity.
 func (c *Credentials) Expires() time.Time { return c.Certificate.Leaf.NotAfter }
 
 // LoadNode reads and checks ca.crt, node.crt and node.key of dir for one node. Errors are *Error.
@@ -68,7 +68,7 @@ func load(dir string, want Name) (*Credentials, error) {
 	return newCredentials(want, cert, cas, o)
 }
 
-// newCredentials checks everything that can be wrong with a set, most telling fault first.
+// newCredentials validates a certificate, its key and its authorities. The checks with the most helpful errors come first.
 func newCredentials(want Name, cert tls.Certificate, cas []*x509.Certificate, o origin) (*Credentials, error) {
 	leaf := cert.Leaf
 	name, err := NameOf(leaf)
@@ -93,7 +93,7 @@ func newCredentials(want Name, cert tls.Certificate, cas []*x509.Certificate, o 
 	for _, ca := range cas {
 		c.pool.AddCert(ca)
 	}
-	usage := x509.ExtKeyUsageClientAuth // both kinds have it
+	usage := x509.ExtKeyUsageClientAuth // node and client certificates both have it
 	if _, err := c.verifyChain([]*x509.Certificate{leaf}, usage); err != nil {
 		return nil, chainError(err, o.cert)
 	}
@@ -195,7 +195,7 @@ func readFile(path string, mode fs.FileMode) (data []byte, err error) {
 		return nil, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	info, err := f.Stat() // of the open file: a swap in between is not missed
+	info, err := f.Stat() // on the descriptor, so the mode belongs to the file that is read
 	if err != nil {
 		return nil, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
 	}

@@ -12,5 +12,5 @@
 //	err = node.WriteDir("data/tls")
 //	source, err := pki.OpenNode("data/tls", "flotilla", 1)
 //	...
-//	err = source.Reload() // new files, same process (N14)
+//	err = source.Reload() // new files, same process
 package pki

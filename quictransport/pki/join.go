@@ -21,8 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// JoinProtocol is that of nodes which ask their way into the cluster. It is the only one that may be spoken without a
-// certificate: whoever shows none may ask for one.
+// JoinProtocol is for nodes that ask to join the cluster. It is the only protocol that needs no certificate, so that a new node
+// can request one.
 const JoinProtocol = "flotilla-join/1"
 
 // tokenPrefix says what the text is and in which version.
@@ -34,8 +34,8 @@ const secretBytes = 24
 // maxHosts bounds the names in a request for a certificate.
 const maxHosts = 16
 
-// JoinToken lets a node without a certificate get one. Its secret is known to nobody else but its bearer: the cluster keeps
-// the hash. It names the cluster's authority, so that the bearer knows whom to tell the secret.
+// JoinToken lets a node without a certificate get one. The cluster stores only the hash of its secret. The token also names the
+// cluster's authority, so the bearer can authenticate a member before it sends the secret.
 type JoinToken struct {
 	secret    []byte
 	authority [sha256.Size]byte
@@ -52,7 +52,7 @@ func NewJoinToken(c *Credentials) (*JoinToken, error) {
 	return t, nil
 }
 
-// ParseJoinToken reads what Text returns, with space around it.
+// ParseJoinToken parses the result of Text. It ignores surrounding white space.
 func ParseJoinToken(text string) (*JoinToken, error) {
 	malformed := errors.New("join token: want flotilla-join-1.SECRET.AUTHORITY, as 'flotilla member token' prints it")
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
@@ -72,7 +72,7 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 	return t, nil
 }
 
-// Text is the token as people carry it. It is a secret.
+// Text returns the token in printable form. It contains the secret.
 func (t *JoinToken) Text() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.secret) + "." + hex.EncodeToString(t.authority[:])
 }
@@ -91,7 +91,8 @@ func HashSecret(secret []byte) [32]byte {
 // Names reports whether the token names ca as the cluster's authority.
 func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.authority }
 
-// TLS is the configuration by which the bearer dials a member: the member shows the authority that the token names.
+// TLS returns the configuration for dialling a member with this token. The member must be signed by the authority that the token
+// names, and present it.
 func (t *JoinToken) TLS(cluster string) *tls.Config {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{JoinProtocol}, InsecureSkipVerify: true}
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -122,8 +123,8 @@ func (c *Credentials) issuer() *x509.Certificate {
 	return c.CAs[i]
 }
 
-// joinConfig is the server's side of JoinProtocol: a certificate need not be shown, one that is must be a node's. The chain shown
-// has the authority in it, for those who know no more of it than its hash.
+// joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a node's. The server's chain
+// includes the authority, because the bearer of a token knows only its hash.
 func (s *Source) joinConfig() *tls.Config {
 	c := s.Current()
 	conf := s.serverConfig(JoinProtocol, RoleNode)
@@ -151,8 +152,8 @@ type Request struct {
 	key *ecdsa.PrivateKey
 }
 
-// NewRequest makes a key for a node. Hosts are as in IssueNode; what SignNode would refuse is refused here, before a token is
-// spent for it.
+// NewRequest makes a key and a certificate request for a node. Hosts are as in IssueNode. It refuses hosts that SignNode would
+// refuse, so that no token is wasted.
 func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error) {
 	name := NodeName(cluster, id)
 	if err := name.Validate(); err != nil {
@@ -174,8 +175,8 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 	return &Request{Name: name, CSR: der, key: key}, nil
 }
 
-// WriteDir writes key, certificate and authority (PEM, as a member answered) to a TLS directory, once they fit together and the
-// authority is the one that t names: a node trusts it from then on.
+// WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the certificate matches the request
+// and that t names the authority, because the node will trust that authority.
 func (q *Request) WriteDir(dir string, t *JoinToken, certificate, authority []byte) error {
 	leaf, err := oneCertificate(certificate)
 	if err != nil {
@@ -206,8 +207,7 @@ func oneCertificate(text []byte) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// SignNode signs the request of a node whose identity the caller has checked: what the request says of identity plays no part.
-// The answer is PEM.
+// SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Any identity in csr is ignored.
 func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte, error) {
 	q, err := x509.ParseCertificateRequest(csr)
 	if err != nil {

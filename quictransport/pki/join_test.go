@@ -21,7 +21,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The authority gives what its caller granted, whatever the request says, and only to whoever has the key.
+// The authority gives what its caller granted, whatever the request says, and only to the holder of the key.
 func TestRequestsAreSigned(t *testing.T) {
 	ca, err := CreateCA("alpha")
 	if err != nil {
@@ -191,7 +191,7 @@ func TestRequestsGrantNothing(t *testing.T) {
 	}
 }
 
-// Whoever shows no certificate speaks the join protocol or none, whatever else it offers and in whichever order.
+// A caller without a certificate speaks the join protocol or none, whatever else it offers and in whichever order.
 func TestNoCertificateNoOtherProtocol(t *testing.T) {
 	ca := newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)

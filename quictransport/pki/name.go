@@ -13,12 +13,12 @@ import (
 // Scheme is the URI scheme of names in certificates.
 const Scheme = "flotilla"
 
-// Role is what the holder of a certificate may be.
+// Role says whether a certificate belongs to a node or a client.
 type Role uint8
 
 // The roles. 0 is no role.
 const (
-	// RoleNode is a member of the cluster: it may speak both protocols.
+	// RoleNode is a member of the cluster. It may use every protocol.
 	RoleNode Role = 1
 	// RoleClient may speak the client protocol only.
 	RoleClient Role = 2
@@ -35,7 +35,7 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// Name is who a certificate belongs to.
+// Name is the identity in a certificate.
 type Name struct {
 	Cluster string
 	Role    Role
@@ -62,7 +62,7 @@ func (n Name) uri() *url.URL {
 	return &url.URL{Scheme: Scheme, Host: n.Cluster, Path: path}
 }
 
-// Validate says whether n may stand in a certificate.
+// Validate returns an error if n is not a legal name for a certificate.
 func (n Name) Validate() error {
 	if err := ValidateCluster(n.Cluster); err != nil {
 		return err
@@ -125,7 +125,7 @@ func parseURI(u *url.URL) (Name, error) {
 	return n, nil
 }
 
-// NameOf returns the one flotilla name in cert. None and two are errors.
+// NameOf returns the flotilla name in cert. It fails unless there is exactly one.
 func NameOf(cert *x509.Certificate) (Name, error) {
 	var found []*url.URL
 	for _, u := range cert.URIs {

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Source hands out the current credentials and can be told to read them anew (N14). Each new TLS handshake
-// uses what is current then; connections that stand are not touched. Safe for concurrent use.
+// Source holds the current credentials and can reload them. A reload affects new TLS handshakes, not established connections.
+// Safe for concurrent use.
 type Source struct {
 	current atomic.Pointer[Credentials]
 	reload  func() (*Credentials, error)

@@ -11,16 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The application protocols. Both live on one UDP port.
+// The application protocols (ALPN). They share one UDP port with JoinProtocol.
 const (
 	PeerProtocol   = "flotilla-peer/1"
 	ClientProtocol = "flotilla-client/1"
 )
 
-// ServerConfig returns the configuration of a node's listener. Who asks for PeerProtocol must be a node of the
-// cluster, who asks for ClientProtocol a client or a node of it, who asks for JoinProtocol a node or somebody without a
-// certificate; anything else fails the handshake. Credentials are
-// taken anew for each handshake.
+// ServerConfig returns the configuration of a node's listener. PeerProtocol needs a node certificate of this cluster,
+// ClientProtocol a node or client certificate, and JoinProtocol a node certificate or none. Each handshake uses the current
+// credentials.
 func (s *Source) ServerConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -31,7 +30,7 @@ func (s *Source) ServerConfig() *tls.Config {
 			if slices.Contains(hello.SupportedProtos, JoinProtocol) {
 				return s.joinConfig(), nil
 			}
-			// A hello with neither protocol dies of this configuration with the alert made for it.
+			// A hello with an unknown protocol also gets this configuration, and fails with the standard ALPN alert.
 			return s.serverConfig(PeerProtocol, RoleNode), nil
 		},
 	}
@@ -56,12 +55,12 @@ func (s *Source) serverConfig(protocol string, roles ...Role) *tls.Config {
 }
 
 // DialNode returns the configuration for dialling one node on the given protocol. The node that answers must
-// be the one asked for (D49, D58); NoNode accepts any node of the cluster.
+// be the one asked for; NoNode accepts any node of the cluster.
 func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 	c := s.Current()
 	conf := c.baseConfig(protocol)
-	// The standard check wants a host name. Who a node is does not depend on its address, so the chain and
-	// the name are checked in VerifyConnection instead, which runs on every handshake.
+	// The standard check needs a host name, but a node's identity does not depend on its address. So VerifyConnection, which runs
+	// on every handshake, checks the chain and the name instead.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		name, err := c.verify(cs, x509.ExtKeyUsageServerAuth)
@@ -160,7 +159,7 @@ func faultOf(err error) Fault {
 	return FaultUnknownCA
 }
 
-// PeerName returns who the other side of an established connection is.
+// PeerName returns the identity of the other side of an established connection.
 func PeerName(cs tls.ConnectionState) (Name, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Name{}, &Error{Fault: FaultName, Detail: "no certificate shown"}

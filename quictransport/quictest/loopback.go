@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// Ports of nodes lie below those the kernel gives to sockets that ask for any (net.ipv4.ip_local_port_range), so that
-// nobody who runs beside a test takes a node's port between two lives of the node.
+// Test nodes use ports below the ephemeral range (net.ipv4.ip_local_port_range). Otherwise the kernel could give a node's port to
+// another socket while the node restarts.
 const (
 	FirstPort = 20000
 	LastPort  = 32000
 )
 
-// AnyPort returns some port for a node. Whether it is free shows when somebody listens on it.
+// AnyPort returns a random port for a node. It may be in use.
 func AnyPort() int { return FirstPort + rand.IntN(LastPort-FirstPort) }
 
 // Loopback opens a real UDP socket on 127.0.0.1 with a free port.

@@ -90,7 +90,7 @@ func (n *Network) Close() {
 	}
 }
 
-// Cut drops every datagram between a and b, CutOneWay those from one to the other.
+// Cut drops every datagram between a and b.
 func (n *Network) Cut(a, b string) {
 	n.CutOneWay(a, b)
 	n.CutOneWay(b, a)

@@ -20,8 +20,8 @@ func (n *Network) Limit(addr string, bytesPerSecond int) {
 	n.endpoints[addr].pacer.SetLimit(cmp.Or(rate.Limit(bytesPerSecond), rate.Inf))
 }
 
-// uplink puts what a socket sends on the network, at once or as fast as its pacer allows: a datagram that was written
-// before the socket is closed still arrives, as with a real one. What comes in takes the link, with its delay.
+// uplink sends a socket's datagrams as fast as its pacer allows. The delay is applied by the receiver's link, so a datagram
+// written just before Close still arrives.
 type uplink struct {
 	router *router
 	link   *simnet.SimulatedLink

@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// Files aside: a group that is taken out of service for what it has lost needs its files no more, but they may hold all of it but one
-// entry, and this may be its last replica (ADR 0007). So they are given another name each, under which they stay for whoever can make
-// something of them, until no group is out of service any more: then all were dropped, which nobody does to a last replica.
+// A quarantined group no longer keeps its files alive. But it may have lost just one entry, and this may be its last replica (ADR
+// 0007). So each file gets a hard link with the suffix ".bad", for manual recovery. The links are removed when every quarantined
+// group has been dropped, which never happens to a last replica.
 
-// setAside gives the files of gens their other names. One that cannot be read is in none, and stays as it is.
+// setAside links the files of gens. An unreadable file is not among gens and stays where it is.
 func (s *Store) setAside(gens []*generation) {
 	s.writer.aside = true
 	var errs []error
@@ -23,7 +23,7 @@ func (s *Store) setAside(gens []*generation) {
 	}
 }
 
-// clearAside removes them when no group is out of service.
+// clearAside removes the links if no group is quarantined.
 func (s *Store) clearAside() {
 	if !s.writer.aside || slices.ContainsFunc(slices.Collect(maps.Values(s.mu.groups)), func(g *group) bool { return g.fault() != nil }) {
 		return

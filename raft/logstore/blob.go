@@ -189,11 +189,11 @@ type blobDamage struct {
 	what      string
 	group     wire.GroupID
 	want, got uint32
-	// whole says that the groups concerned cannot be told.
+	// whole means that the affected groups are unknown.
 	whole bool
 	// harmless says that every record was found intact nevertheless.
 	harmless bool
-	// version is not 0 when an intact header names a version this one does not know.
+	// version is set if an intact header names an unknown format version.
 	version uint32
 }
 
@@ -281,8 +281,8 @@ func readDirectory(b []byte, gen uint32, seq uint64) ([]byte, *blobDamage) {
 	return dir, nil
 }
 
-// firstRecord finds where the records begin without the help of header and directory: the first offset from
-// which verified records fill the blob to its last byte, one for each place the directory has; 0 when none.
+// firstRecord finds the records when header or directory is damaged. It tries each directory size until that many valid records
+// fill the rest of the blob exactly. It returns their offset, or 0.
 func firstRecord(b []byte, gen uint32, seq uint64) int {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
 		count := (off - blobHeaderBytes) / dirEntryBytes
@@ -312,8 +312,8 @@ func verified(b []byte, off int, gen uint32, seq uint64) bool {
 	return true
 }
 
-// walkRecords follows the records' own lengths from off to the end and counts them, -1 when they do not end
-// with the blob. With use, which needs them verified, it decodes each.
+// walkRecords counts the records from off on by following their lengths. It returns -1 if they do not end where the blob does. If
+// use is not nil, it gets each decoded record; verify the checksums first.
 func walkRecords(b []byte, off int, use func(record)) int {
 	n := 0
 	for off < len(b) {

@@ -13,11 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable, all of it or none, in one transaction of two fdatasyncs (N3), and then visible.
+// Commit makes batch durable atomically, in one transaction of two fdatasyncs, and then visible. It keeps the batch's slices, so
+// entry data and member lists must not change afterwards.
 //
-// Errors: wire.ErrNoSpace and *UpdateError say that nothing was attempted and the store goes on. Any other
-// error comes with wire.ErrFenced: the outcome is unknown and the store takes nothing more, ever. Reads go on.
-// The batch's slices are kept: entries' data and members must not change afterwards.
+// After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After wire.ErrFenced, the outcome
+// is unknown and every later Commit fails; reads still work. A closed store returns ErrClosed.
 func (s *Store) Commit(batch []wire.LogUpdate) error {
 	assert.That(s.committing.CompareAndSwap(false, true), "two commits at once: one goroutine owns Commit")
 	defer s.committing.Store(false)
@@ -55,7 +55,7 @@ func (s *Store) isClosed() bool {
 	return s.mu.closed
 }
 
-// check holds batch against the contract. Only this goroutine changes the index, so it reads without the lock.
+// check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index, so it reads without the lock.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
 	clear(w.shapes)
@@ -130,7 +130,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	}
 	if err := s.write(next, gen); err != nil {
 		s.mu.Lock()
-		s.mu.gens[gen.num] = gen // one that was to begin here: Close lets go of it, too
+		s.mu.gens[gen.num] = gen // if gen is new, Close must still find it
 		s.mu.Unlock()
 		return s.fenceOff(fmt.Errorf("commit blob %d to %s: %w", w.next, gen.path, err))
 	}
@@ -241,7 +241,7 @@ func (s *Store) writeState(tx *bolt.Tx, gen *generation) error {
 	return b.Put(markerKey, appendMarker(&m))
 }
 
-// record returns the state record of g. Of a quarantined group nothing is kept but that it is one.
+// record returns the state record of g. For a quarantined group it holds only the reason.
 func (g *group) record() groupRecord {
 	if fault := g.fault(); fault != nil {
 		reason := fault.Error()
@@ -256,7 +256,7 @@ func (g *group) record() groupRecord {
 	return groupRecord{state: g.state(), runs: runs}
 }
 
-// apply makes what was committed visible. Memory follows the disk, never the other way round (F10).
+// apply makes the committed records visible. The index changes only after the disk has, so readers see only durable data.
 func (s *Store) apply(gen *generation) {
 	w := &s.writer
 	s.mu.Lock()
@@ -294,7 +294,7 @@ func (s *Store) applyRecord(rec *record, gen *generation, share int) {
 	}
 }
 
-// cache puts entries just appended into the tail, but for those compacted in the same update.
+// cache adds newly appended entries to the tail, except those that the same update compacted.
 func (g *group) cache(entries []wire.Entry, share int) {
 	if skip := int(g.first) - int(entries[0].Index); skip > 0 {
 		entries = entries[min(skip, len(entries)):]

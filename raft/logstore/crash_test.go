@@ -58,7 +58,7 @@ func TestKillChild(t *testing.T) {
 }
 
 // TestKill kills a process that commits, again and again, at moments of chance: whatever was acknowledged is
-// there, and the files are sound (D3, D6, D8, D10, D14, D16 of the log's side, F2).
+// there, and the files are sound.
 func TestKill(t *testing.T) {
 	rounds := 12
 	if testing.Short() {

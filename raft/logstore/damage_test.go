@@ -119,7 +119,7 @@ func generations(t *testing.T, dir string) []string {
 }
 
 // TestBitFlips flips one bit anywhere: it is found, or what it was in does not matter; wrong data is never
-// served, and no group silently loses its end (D12, D7, reliability: bit rot in log and state).
+// served, and no group silently loses its end.
 func TestBitFlips(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)

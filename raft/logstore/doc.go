@@ -1,15 +1,13 @@
-// Package logstore keeps the logs and hard states of all groups of a node on disk, in bbolt files.
+// Package logstore keeps the logs and hard states of all groups of a node in bbolt files.
 //
-// It hides where an entry is. What one Commit is given, for however many groups, becomes one value under one
-// key in one transaction: two fdatasyncs. Truncation and compaction change an index in memory; no key is ever
-// deleted. Files ("generations") are written by one process life, in turn, and go as a whole when nothing in
-// them is alive. DESIGN.md tells why and how.
+// One Commit writes the updates of any number of groups as one value, a blob, at the cost of two fdatasyncs. Truncation and
+// compaction change an index in memory; no key is ever deleted. The files are called generations. One is written at a time, each
+// start begins a new one, and an old one is removed when it holds no live entry. See DESIGN.md.
 //
-// Guarantee: what Commit returned nil for is there after a crash or a power cut; bytes that changed on disk
-// are found by checksum and never served. After a failed commit the store takes nothing more.
+// A successful Commit survives a crash or power cut. Checksums keep damaged data from being served. After a failed write the
+// store refuses all further commits.
 //
-// Who owns what: one goroutine calls Commit; any number read. Entries' data given to Commit is shared with
-// readers and never changes.
+// One goroutine calls Commit; any number may read. Entry data is shared with readers and must not change.
 //
 //	store, err := logstore.Open(logstore.Options{Dir: "data/log"})
 //	err = store.Commit([]wire.LogUpdate{{Group: 7, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}})

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sentinels of this package. wire.ErrFenced and wire.ErrNoSpace belong to the port.
+// Sentinel errors. Commit also returns wire.ErrFenced and wire.ErrNoSpace.
 var (
 	// ErrInUse says that another process, or another Store of this one, holds the directory. Stop it first.
 	ErrInUse = errors.New("log directory in use")
@@ -16,8 +16,7 @@ var (
 	ErrClosed = errors.New("log store closed")
 )
 
-// CorruptionError says that bytes on disk are not those that were written. It never comes from a crash or a
-// power cut: what those leave behind is complete.
+// CorruptionError means that the bytes on disk differ from those written. A crash or power cut never causes it.
 type CorruptionError struct {
 	// File is the path of the generation.
 	File string

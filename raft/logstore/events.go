@@ -30,7 +30,7 @@ type Draining struct {
 	LiveBytes  int64
 }
 
-// Corrupted says that damage was found. Harmless: everything could be read nevertheless.
+// Corrupted reports damage. If Harmless is set, all data could still be read.
 type Corrupted struct {
 	Err      *CorruptionError
 	Harmless bool

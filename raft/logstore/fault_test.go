@@ -183,7 +183,7 @@ func TestInUse(t *testing.T) {
 }
 
 // Verify reads where nothing can be written, as on a disk mounted to be read only: here the lock is a directory, which opens to be
-// read alone, whoever one is.
+// read alone, even by root.
 func TestVerifyOpensToRead(t *testing.T) {
 	dir := t.TempDir()
 	opened(t, logstore.Options{Dir: dir}).Close()

@@ -32,22 +32,22 @@ func genNumber(name string) (uint32, bool) {
 	return uint32(n), err == nil && n > 0 && genName(uint32(n)) == name
 }
 
-// fileSystem is what the store asks of a directory. Tests put one there that forgets what was not synced.
+// fileSystem is the store's access to its directory. Tests substitute one that loses unsynced changes.
 type fileSystem interface {
 	// open opens or creates a file, mode 0600.
 	open(path string, flag int) (*os.File, error)
 	rename(from, to string) error
-	// link gives a file another name, too; that it has it already is no error.
+	// link makes a hard link. It is no error if to exists.
 	link(from, to string) error
 	remove(path string) error
-	// settle writes the page at off of a file again, as it is, and makes durable what is in the file, whoever wrote it.
+	// settle rewrites the page at off unchanged and syncs the file, including the writes of earlier processes.
 	settle(path string, off int64) error
-	// syncDir makes the directory's entries durable: a rename without it may not survive a power cut (D8).
+	// syncDir makes the directory's entries durable: a rename without it may not survive a power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
 }
 
-// osFiles is the operating system's.
+// osFiles is the real file system.
 type osFiles struct{}
 
 func (osFiles) open(path string, flag int) (*os.File, error) { return os.OpenFile(path, flag, 0o600) }
@@ -92,11 +92,11 @@ func absent(fs fileSystem, path string) error {
 	return nil
 }
 
-// MakeDir creates dir and what is above it, mode 0700, as far as it is missing. Each new name is durable when it
-// returns: synced files are of no use in a directory that a power cut takes away (D8).
+// MakeDir is like os.MkdirAll with mode 0700, but syncs the parent of each new directory. Otherwise a power cut could lose the
+// directory together with the synced files in it.
 func MakeDir(dir string) error { return makeDir(osFiles{}, dir) }
 
-// makeDir creates dir and what is above it, 0700, and makes each new name durable.
+// makeDir is MakeDir on fs.
 func makeDir(fs fileSystem, dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -111,7 +111,7 @@ func makeDir(fs fileSystem, dir string) error {
 	return fs.syncDir(parent)
 }
 
-// lockDir takes the directory's lock in mode how (syscall.LOCK_EX, LOCK_SH), on its file opened with flags, waiting up to timeout.
+// lockDir opens the lock file with flags and locks it, waiting up to timeout. how is syscall.LOCK_EX or LOCK_SH.
 func lockDir(dir string, how, flags int, timeout time.Duration) (*os.File, error) {
 	path := filepath.Join(dir, lockName)
 	f, err := os.OpenFile(path, flags, 0o600)

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// generation is one file of the log. Who uses source holds a handle on it.
+// generation is one file of the log. Acquire source before reading from it.
 type generation struct {
 	num  uint32
 	path string
@@ -22,7 +22,7 @@ type generation struct {
 	bytes int64
 	// base is the sequence of its first blob, tx the transaction that wrote it.
 	base, tx uint64
-	// data is the sum of its blobs' lengths: what of it is not alive is garbage.
+	// data is the total size of its blobs, live or not.
 	data   int64
 	source *source
 }
@@ -90,8 +90,8 @@ func (s *source) record(g *generation, seq uint64, off uint32) ([]byte, error) {
 	return s.file.record(g, seq, off)
 }
 
-// activeRecord reads through bbolt's map. The file is one that this process has written, so what can go wrong
-// is a disk that lies; a fault in the map becomes an error too.
+// activeRecord reads through bbolt's memory map. This process wrote the file, so only a faulty disk can have damaged it. A memory
+// fault becomes an error.
 func activeRecord(db *bolt.DB, g *generation, seq uint64, off uint32) (payload []byte, err error) {
 	defer onPanic(func(v any) {
 		err = &CorruptionError{File: g.path, Key: journalKey(seq), Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
@@ -108,8 +108,7 @@ func activeRecord(db *bolt.DB, g *generation, seq uint64, off uint32) (payload [
 	return payload, err
 }
 
-// onPanic turns memory faults of the calling goroutine into panics and gives what to defer: it hands a
-// panic's value to report.
+// onPanic turns memory faults of the calling goroutine into panics. Defer its result, which recovers and calls report.
 func onPanic(report func(any)) func() {
 	was := debug.SetPanicOnFault(true)
 	return func() {
@@ -152,9 +151,9 @@ func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get fu
 	return payload, nil
 }
 
-// boltOptions are those of every file: a map that need not grow (D25), no NoSync ever. The freelist is not
-// written: a file is written by one process life only, so nobody will read it (and a flipped bit in it cannot
-// make bbolt overwrite what is alive).
+// boltOptions returns the options of every log file. The map is large from the start, because growing it waits for all readers.
+// NoSync is never set. The freelist is not written: no file is reopened for writing, and a flipped bit in a stored freelist could
+// make bbolt overwrite live pages.
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
 	return &bolt.Options{
 		Timeout:         lockTimeout,
@@ -167,8 +166,7 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 	}
 }
 
-// createGeneration makes a file with the two empty buckets, durable under its final name. It holds nothing
-// yet: the first blob brings the state along.
+// createGeneration makes a durable file with two empty buckets. The state records are written with its first blob.
 func createGeneration(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
 	if err := absent(fs, tmp); err != nil {

@@ -24,8 +24,8 @@ func (f *fullFiles) rename(from, to string) error {
 	return f.osFiles.rename(from, to)
 }
 
-// TestPreparationFails: a file that cannot be prepared, which happens in the background, is an error to whoever needs it
-// and no more; it is prepared again when there is room, and nothing of it stays open (P8; ENOSPC heals) or on the disk, where there
+// TestPreparationFails: a file that cannot be prepared, which happens in the background, is an error for the commit that needs it
+// and no more; it is prepared again when there is room, and nothing of it stays open or on the disk, where there
 // would soon be no room for anything else.
 func TestPreparationFails(t *testing.T) {
 	before := leak.Open(t)

@@ -40,7 +40,7 @@ func (rec *record) span(gen uint32, seq uint64) span {
 // spanCounts says how many spans point into each generation. One that has none is needed by nobody.
 type spanCounts map[uint32]int
 
-// group is the index of one group: everything but the entries' data, and of that the tail.
+// group is the in-memory index of one group's log. It holds entry data only for the tail.
 //
 // Invariants: I1 first >= 1 and last+1 >= first. I2 runs cover [first, last]. I3 spans cover [first, last] without gap
 // or overlap (but in replay, where holes are filled later). I4 tail ends at last.
@@ -54,9 +54,9 @@ type group struct {
 	runs       []termRun
 	spans      []span
 	tail       tail
-	// err is not nil for a group that a start found damaged; nothing else of it counts then.
+	// err is set if a start found the group damaged. The other fields are then meaningless.
 	err error
-	// damage is what Scrub found since: the group is not read any more and has no spans of before (I3), but takes updates.
+	// damage is set by Scrub. The group then refuses reads and has dropped its spans, despite I3, but still accepts updates.
 	damage error
 }
 
@@ -104,7 +104,7 @@ func (g *group) apply(rec *record, gen uint32, seq uint64, counts spanCounts) {
 	}
 }
 
-// setHardState takes h, but never a lower commit index: a later update may have been made from an earlier one.
+// setHardState stores h but never lowers the commit index: h may have been built from an older state.
 func (g *group) setHardState(h wire.HardState) {
 	h.Commit = max(h.Commit, g.hard.Commit)
 	g.hard = h
@@ -133,7 +133,7 @@ func sizeOf(entries []wire.Entry) uint32 {
 	return uint32(n)
 }
 
-// truncate lets go of everything from i on; i must be at least first.
+// truncate removes the entries from i on; i >= first.
 func (g *group) truncate(i wire.Index, counts spanCounts) {
 	if i > g.last {
 		return
@@ -147,7 +147,7 @@ func (g *group) truncate(i wire.Index, counts spanCounts) {
 	g.tail.truncate(i)
 }
 
-// compact lets go of everything up to and including i; first <= i <= last.
+// compact removes the entries up to and including i; first <= i <= last.
 func (g *group) compact(i wire.Index, counts spanCounts) {
 	assert.That(i <= g.last, "group %d compacted to %d beyond its last index %d", g.id, i, g.last)
 	g.prevTerm = g.term(i)
@@ -175,7 +175,7 @@ func (g *group) clipRuns() {
 	}
 }
 
-// place makes at the span of [at.first, at.end()), clipped to what the log holds (entries copied forward).
+// place points the index at entries that were copied forward. It ignores those that the log no longer holds.
 func (g *group) place(at span, counts spanCounts) {
 	lo, hi := max(at.first, g.first), min(at.end(), g.last+1)
 	if lo >= hi {
@@ -212,7 +212,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	}
 	switch {
 	case len(kept) == 0 && from == 0:
-		g.spans = g.spans[to:] // compaction: no copying, whatever is left
+		g.spans = g.spans[to:] // compaction: reslice instead of copying
 	case len(kept) == 0 && to == len(g.spans):
 		g.spans = g.spans[:from]
 	default:
@@ -249,13 +249,12 @@ func (g *group) hole() (wire.Index, bool) {
 	return next, next != g.last+1
 }
 
-// spansIn appends to dst the spans that intersect [lo, hi), as long as the sum of their bytes before the
-// last one is below maxBytes.
+// spansIn appends the spans that intersect [lo, hi) to dst. It stops once they are certain to hold maxBytes.
 func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	for n := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || n < maxBytes); k++ {
 		s := g.spans[k]
-		if s.first >= lo { // of the first one, an unknown part lies before lo
+		if s.first >= lo { // a span that begins before lo is not counted
 			n += entryOverhead * int(s.count)
 		}
 		dst = append(dst, s)

@@ -24,7 +24,7 @@ const (
 	defaultCacheBytes = 64 << 20
 	// minGroupCacheBytes keeps a few entries for each group however many groups there are.
 	minGroupCacheBytes = 4 << 10
-	// maxGroupCacheBytes is one full append window (8 MiB, architecture section 3): a follower further behind reads from disk.
+	// maxGroupCacheBytes is one full append window (8 MiB): a follower further behind reads from disk.
 	maxGroupCacheBytes = 8 << 20
 
 	// defaultReserveBytes is the free space below which entries are refused: several commits at their worst, so
@@ -38,14 +38,13 @@ const (
 	// writes as a plain value and 1.01 MiB in a bucket. Up to a quarter page bbolt would inline the bucket.
 	ownBucketBytes = boltfile.PageSize / 4
 
-	// moveBytesPerCommit bounds what one commit copies forward out of an old generation (architecture section 4).
+	// moveBytesPerCommit bounds what one commit copies forward out of an old generation.
 	moveBytesPerCommit = 1 << 20
 
-	// maxBlobBytes bounds one commit. bbolt takes values of 2 GiB and dies beyond (D27); the engine's doors let
-	// 64 MiB in.
+	// maxBlobBytes bounds one commit. bbolt fails on values above 2 GiB; the engine admits 64 MiB at a time.
 	maxBlobBytes = 256 << 20
 
-	// minMmapBytes is the least that is mapped at once, so that the map never has to grow under readers (D25).
+	// minMmapBytes is the least that is mapped at once, so that the map never has to grow under readers.
 	minMmapBytes = 1 << 30
 
 	// maxReasonBytes bounds the stored reason of a quarantine.

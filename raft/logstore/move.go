@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Draining: what is alive in the oldest generation is copied into the blobs of coming commits, so that the file
-// can go. Generations leave from the oldest end only, so one idle group would keep every later file alive.
+// Draining copies the live entries of the oldest generation into the next commits, so that its file can be removed. Files are
+// removed oldest first, so without draining one idle group would keep every later file.
 
 // moving is a drain in progress.
 type moving struct {
@@ -16,9 +16,8 @@ type moving struct {
 	groups []wire.GroupID // those that may have entries in gen, ascending
 }
 
-// chooseDrain decides whether to drain the oldest generation: it is nearly empty, or all files together are
-// more than twice what is alive. So the space used is bounded by the space needed, and each byte is copied
-// once for each byte freed.
+// chooseDrain starts draining the oldest generation if it is nearly empty, or if the log holds more than twice its live data plus
+// three files. This bounds the space used, and copies about one byte per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.moving = nil
@@ -67,7 +66,7 @@ func (s *Store) leftovers(recs []record) []record {
 		if g != nil {
 			var err error
 			if recs, done, err = s.moveGroup(recs, g, m.gen, &budget); err != nil {
-				// Keep the file: a scrub, or the next start, tells what is lost. It is tried again when the next file is begun.
+				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
 				s.writer.moving = nil
 				return recs
 			}
@@ -106,7 +105,7 @@ func (s *Store) moveGroup(recs []record, g *group, gen *generation, budget *int)
 	return recs, true, nil
 }
 
-// appendMoved appends entries as moved, to the last record if they go on where it ends.
+// appendMoved adds a record of moved entries, or extends the last record if the entries continue it.
 func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record {
 	if n := len(recs); n > 0 && recs[n-1].update.Group == id {
 		last := &recs[n-1].update

@@ -29,8 +29,8 @@ func (s *Store) Bounds(id wire.GroupID) (first, last wire.Index) {
 	return 0, 0
 }
 
-// Term returns the term of the entry at i. One before the first index is legal and answers the compacted
-// entry's. Errors: wire.ErrCompacted, wire.ErrUnavailable, ErrClosed, and why the group is quarantined.
+// Term returns the term of the entry at i. i may be one before the first index. Errors: wire.ErrCompacted, wire.ErrUnavailable,
+// ErrClosed, or the cause of the group's quarantine.
 func (s *Store) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -75,14 +75,13 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	case len(g.tail.entries) != 0 && g.tail.first() <= lo:
 		dst = g.tail.read(dst, lo, hi, 0, maxBytes)
 	default:
-		return s.coldEntries(g, dst, lo, hi, maxBytes) // lets go of mu
+		return s.coldEntries(g, dst, lo, hi, maxBytes) // unlocks mu
 	}
 	s.mu.RUnlock()
 	return dst, err
 }
 
-// coldEntries is Entries for a range whose beginning is not in memory. It lets go of mu, held by the
-// caller, before it reads.
+// coldEntries is Entries for a range that begins on disk. The caller holds mu; coldEntries unlocks it before reading.
 func (s *Store) coldEntries(g *group, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	cached := hi
 	var rest []wire.Entry
@@ -131,8 +130,8 @@ func (s *Store) plan(g *group, lo, hi wire.Index, maxBytes int) []located {
 	return plan
 }
 
-// read appends the span's entries of [lo, hi) to dst; used counts the bytes dst was given, full says that
-// maxBytes are reached.
+// read appends the span's entries within [lo, hi) to dst. used is the size of the entries collected so far. It returns dst, the
+// new used, and whether maxBytes is reached.
 func (l *located) read(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, used, maxBytes int) ([]wire.Entry, int, bool, error) {
 	payload, err := l.gen.source.record(&l.gen, l.seq, l.off)
 	if err != nil {
@@ -157,7 +156,7 @@ func (l *located) read(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, use
 	return dst, used, used >= maxBytes, nil
 }
 
-// readFault tells what a failed read means.
+// readFault adds context to a read error, and emits an event if it is corruption.
 func (s *Store) readFault(id wire.GroupID, lo wire.Index, err error) error {
 	var damage *CorruptionError
 	if errors.As(err, &damage) {

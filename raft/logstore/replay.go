@@ -12,13 +12,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay reads the generations from the oldest to the newest and builds the index. Where a generation begins, its
-// state records are compared with what its predecessors came to: the two were written independently, so a
-// blob that vanished with its page is seen there, group by group.
+// replay builds the index from the generations, oldest first. Each generation begins with state records, which are compared with
+// the result so far. This detects a blob that vanished with its page.
 //
-// Damage makes groups suspect: at once those it names, every group when it names none. The next generation's state
-// records tell what a suspect group's log must be; what is missing of that is a hole, unless compaction
-// or a copy closes it later. Suspects and holes left at the end are quarantined.
+// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next generation's state
+// records clear the suspicion and say what each log must hold. Missing entries form a hole, which a later compaction or copy may
+// close. Groups that are still suspect or have a hole at the end are quarantined.
 type replay struct {
 	fs     fileSystem
 	groups map[wire.GroupID]*group
@@ -34,12 +33,12 @@ type replay struct {
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
-	// empty are files that were prepared and never begun; broken ones cannot be read at all.
+	// empty lists the files that were prepared but never used. broken is set if the latest file so far is unreadable.
 	empty  []string
 	broken *CorruptionError
-	newly  bool // a group is in quarantine that was not before
+	newly  bool // this replay has quarantined a group
 	found  func(Corrupted)
-	// pace, when not nil, is told of the bytes of each blob, and takes its time. Its error ends the replay.
+	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
 	pace func(n int) error
 }
 
@@ -73,7 +72,7 @@ func (r *replay) file(num uint32, path string) error {
 	return nil
 }
 
-// content replays gen, which is in p, and reports whether it could be placed behind the one before.
+// content replays gen from p. placed is false if the marker is unreadable, so that the blobs have no known position.
 func (r *replay) content(gen *generation, p *sealed) (placed bool, err error) {
 	records, mark, err := r.stateIn(gen, p)
 	if err != nil {
@@ -109,7 +108,7 @@ func (r *replay) journal(gen *generation, p *sealed, m *marker) error {
 	return nil
 }
 
-// end notes that the journal of gen goes up to want, which is the next one's.
+// end checks that the last blob replayed from gen was want-1.
 func (r *replay) end(gen *generation, want uint64) {
 	if r.next != want {
 		r.suspectAll(&CorruptionError{File: gen.path, Key: journalKey(r.next), Detail: fmt.Sprintf("journal should go up to %d", want-1)})
@@ -144,7 +143,7 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	}
 }
 
-// stateIn reads the state records of gen and its marker. A marker that is missing is nil, damage to others is told.
+// stateIn reads the state records and the marker of gen. mark is nil if it is missing. Damaged pages are reported to found.
 func (r *replay) stateIn(gen *generation, p *sealed) (records map[wire.GroupID][]byte, mark []byte, err error) {
 	records = map[wire.GroupID][]byte{}
 	root, ok, err := p.Bucket(bucketState)
@@ -158,15 +157,15 @@ func (r *replay) stateIn(gen *generation, p *sealed) (records map[wire.GroupID][
 			records[id] = slices.Clone(v)
 		}
 		return nil
-	}, Bad: func(d *boltfile.Damage) error { // the records say what is missing
+	}, Bad: func(d *boltfile.Damage) error { // align finds out which records are missing
 		r.found(Corrupted{Err: &CorruptionError{File: gen.path, Key: d.Key, Detail: d.Detail}})
 		return nil
 	}}
 	return records, mark, w.Walk(root)
 }
 
-// begin begins gen, whose state records and marker are given, and brings the index in line with them. It returns nil without
-// a readable marker: what follows cannot be placed.
+// begin aligns the index with the state records of gen and returns the decoded marker. If the marker is unreadable it returns
+// nil, and gen cannot be replayed.
 func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]byte) (*marker, error) {
 	m, bad := decodeMarker(mark, gen.num)
 	switch {
@@ -178,7 +177,7 @@ func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]
 		return nil, &FormatError{File: gen.path, Detail: fmt.Sprintf("format %d; this version reads %d", m.version, stateVersion)}
 	}
 	if r.next != 0 && r.next != m.base && r.anyCause == nil {
-		// An unlinked file that came back, or a lost end: either way the records below decide.
+		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records settle both.
 		r.allSuspect = &CorruptionError{File: gen.path, Key: journalKey(r.next), Detail: fmt.Sprintf("journal goes on at %d", m.base)}
 		r.anyCause = r.allSuspect
 	}
@@ -188,7 +187,7 @@ func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]
 	return &m, nil
 }
 
-// align makes the groups what the state records say.
+// align sets each group to its state record, and drops the groups that the marker does not list.
 func (r *replay) align(gen *generation, m *marker, records map[wire.GroupID][]byte) {
 	oldest := r.next == 0 && len(r.gens) == 0
 	for _, id := range m.groups {
@@ -230,8 +229,8 @@ func (r *replay) align(gen *generation, m *marker, records map[wire.GroupID][]by
 // trusted says that nothing seen so far concerns group id.
 func (r *replay) trusted(id wire.GroupID) bool { return r.allSuspect == nil && r.suspects[id] == nil }
 
-// agrees compares what replay came to with a state record. Damage may have been found while the store was open, so a replay need
-// not come to a quarantine.
+// agrees reports whether the replayed group matches its state record. A record of a quarantine always matches, because a scrub
+// may have found damage that this replay did not see.
 func agrees(g *group, rec *groupRecord) bool {
 	a, b := g.state(), rec.state
 	return rec.reason != "" || a.HardState == b.HardState && a.First == b.First &&
@@ -239,8 +238,8 @@ func agrees(g *group, rec *groupRecord) bool {
 		slices.Equal(g.runs, rec.runs)
 }
 
-// reconcile makes g what rec says. Of its spans those entries stay that rec's log has too: index and term
-// name an entry (log matching, thesis section 3.5).
+// reconcile sets g to rec. It keeps the entries whose index and term are in rec's log too, since those two identify an entry (log
+// matching, thesis section 3.5).
 func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	s := &rec.state
 	lo, hi := s.First, s.Last+1
@@ -266,7 +265,7 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	}
 }
 
-// cutForeign takes out of the spans, all inside next's log, the entries whose term next has not.
+// cutForeign removes the entries whose term differs in next. All spans must lie within next's log.
 func (g *group) cutForeign(next *group, counts spanCounts) {
 	for _, s := range slices.Clone(g.spans) {
 		for i := s.first; i < s.end(); i++ {
@@ -277,8 +276,8 @@ func (g *group) cutForeign(next *group, counts spanCounts) {
 	}
 }
 
-// blob replays one key of the journal, whose keys end before end. One outside that range was never written: only its
-// blob is lost, and those after it are read, as they may be the only ones that know of a group.
+// blob replays one key of the journal. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
+// blobs are still read, because they may hold the only trace of a group.
 func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
@@ -360,7 +359,7 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 	g.apply(rec, gen.num, seq, r.counts)
 }
 
-// close lets go of the files of a replay that was only to see.
+// close closes the files of a replay that no Store takes over.
 func (r *replay) close() {
 	for _, g := range r.gens {
 		if g.source != nil {

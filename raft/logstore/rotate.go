@@ -20,20 +20,20 @@ type prepared struct {
 	db  *bolt.DB
 }
 
-// outcome is what became of a preparation.
+// outcome is the result of prepareGeneration.
 type outcome struct {
 	next *prepared
 	err  error
 }
 
-// housekeeper does in the background what a commit must not wait for: it prepares the next file, seals the last
-// one, and removes what nobody needs. Its fields belong to the committing goroutine; ready is the way back.
+// housekeeper prepares, seals and removes files in the background, so that commits need not wait. Its fields belong to the
+// committing goroutine. Prepared files come back through ready.
 type housekeeper struct {
 	work    sync.WaitGroup
 	ready   chan outcome
 	pending bool
 	spare   *prepared
-	// renew has the next file begun early.
+	// renew requests a rotation before the active file is full.
 	renew bool
 }
 
@@ -53,13 +53,13 @@ func (h *housekeeper) prepare(s *Store) {
 	})
 }
 
-// prepareGeneration makes a file. One that fails is removed: it is tried again with each commit that needs it, and under another name.
+// prepareGeneration makes an empty file. On failure it removes the file; a later commit retries with the next number.
 func prepareGeneration(o *Options, num uint32) (*prepared, error) {
 	path := filepath.Join(o.Dir, genName(num))
 	db, err := createGeneration(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	if err == nil {
-		// Room for the whole generation (a hole, no blocks): bbolt would grow it step by step, each with a sync of its
-		// own in the middle of a commit.
+		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync inside a
+		// commit.
 		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err != nil {
 			err = errors.Join(fmt.Errorf("size %s: %w", path, err), db.Close())
 		}
@@ -109,7 +109,7 @@ const (
 	waitForIt
 )
 
-// takeOver returns the file that the coming commit begins, nil to go on with the active one.
+// takeOver returns the new file if the coming commit should rotate, and otherwise nil.
 func (h *housekeeper) takeOver(s *Store) (*prepared, error) {
 	w := &s.writer
 	if w.db == nil {
@@ -125,7 +125,7 @@ func (h *housekeeper) takeOver(s *Store) (*prepared, error) {
 		wait = waitForIt
 	}
 	if due {
-		_ = h.collect(s, wait) // the active file takes more; the event tells
+		_ = h.collect(s, wait) // on failure keep the active file; collect has emitted an event
 	}
 	h.prepare(s)
 	if !due || h.spare == nil {
@@ -137,8 +137,7 @@ func (h *housekeeper) takeOver(s *Store) (*prepared, error) {
 	return next, nil
 }
 
-// first returns the file for the first commit of this process life. Without one nothing can be committed, but
-// nothing has been attempted either.
+// first returns the file for the first commit after Open. A full disk does not fence the store, because nothing was written yet.
 func (h *housekeeper) first(s *Store) (*prepared, error) {
 	err := h.collect(s, waitForIt)
 	if err != nil || h.spare == nil {
@@ -163,7 +162,7 @@ func (h *housekeeper) giveBack(next *prepared) {
 	}
 }
 
-// stop waits for what runs and closes and removes a file that was not begun.
+// stop waits for background work and removes the unused spare file.
 func (h *housekeeper) stop(s *Store) error {
 	_ = h.collect(s, waitForIt)
 	h.work.Wait()
@@ -193,7 +192,7 @@ func (s *Store) switchTo(next *prepared) {
 	}
 }
 
-// seal hands a generation that is no longer written from bbolt to preads.
+// seal switches the reads of a finished generation from bbolt to preads.
 func (s *Store) seal(gen *generation) {
 	p, err := openSealed(s.opts.files, gen.path)
 	if err == nil {
@@ -220,7 +219,7 @@ func (s *Store) seal(gen *generation) {
 	}
 }
 
-// cutToLength gives back the room made at the end of a file that is not written any more.
+// cutToLength truncates the unused end of a sealed file.
 func cutToLength(path string, p *sealed) error {
 	if err := os.Truncate(path, p.Bytes()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -228,8 +227,8 @@ func cutToLength(path string, p *sealed) error {
 	return nil
 }
 
-// unlinkUnneeded removes, from the oldest on, the generations that no entry is in. Always a prefix: what
-// remains can be replayed from its first state records on. It returns how many went.
+// unlinkUnneeded removes the oldest generations that hold no live entry, and returns their number. It never leaves a gap, so the
+// rest can be replayed from its first state records.
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0

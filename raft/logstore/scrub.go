@@ -14,32 +14,32 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Scrubbed is what one Scrub came to.
+// Scrubbed is the result of one Scrub.
 type Scrubbed struct {
 	// Blobs and Bytes were read.
 	Blobs uint64
 	Bytes int64
-	// Damaged are the groups that lost something and were not known to have, with a *CorruptionError each.
+	// Damaged holds a *CorruptionError for each group that this pass quarantined.
 	Damaged map[wire.GroupID]error
-	// Renewed says that the file that commits go to has damage which may concern nothing but what is in memory: one of the next
-	// commits begins another file, which needs nothing of it.
+	// Renewed means that the active file is damaged and will be rotated early. The new file's state records are written from
+	// memory, which repairs all damage except lost entries.
 	Renewed bool
 }
 
-// Scrub reads all files again, as a start would, and checks every record in them. It tells which groups a start would find
-// incomplete now, and quarantines them here: they are not read any more, and are in quarantine after the next start, until
-// dropped. Commits for them are taken, as some may be under way; the caller takes the replicas out of service.
+// Scrub verifies every record of every file, as a start would, and quarantines the groups that have lost entries. Such a group
+// refuses reads until it is dropped, also after a restart. Its commits are still accepted, since some may be in flight. The
+// caller must take the replica out of service.
 //
-// pace is told of the bytes of each blob that is read, and may take its time; nothing is held up meanwhile. Its error, most
-// likely ctx's end, ends the pass. Other errors: ErrClosed, wire.ErrFenced, and those of the disk. One Scrub at a time.
+// pace is called with the size of each blob. It may sleep without delaying commits or reads, and its error ends the pass. Other
+// errors: ErrClosed, wire.ErrFenced and I/O errors. Run one Scrub at a time.
 //
-// What was read a moment ago comes from the system's page cache, so a pass says of it only what the memory holds.
+// Reads go through the page cache, so Scrub misses damage on disk under a cached page.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	if err := s.Fenced(); err != nil {
 		return out, err
 	}
-	// Events and the writer come after the files are let go of: Close holds the writer, and waits for them.
+	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
 	lost, renew, found, err := s.inspect(func(n int) error {
 		out.Blobs++
 		out.Bytes += int64(n)
@@ -59,7 +59,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, nil
 }
 
-// inspect replays everything as it is at one moment, and says what it has come upon, what is lost, and whether a new file would be of use.
+// inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early, and all damage found.
 func (s *Store) inspect(pace func(n int) error) (lost []loss, renew bool, found []Corrupted, err error) {
 	f, err := s.freeze()
 	if err != nil {
@@ -78,9 +78,9 @@ func (s *Store) inspect(pace func(n int) error) (lost []loss, renew bool, found 
 	return lost, renew, found, nil
 }
 
-// renew has another file begun by the first commit that finds it prepared.
+// renew requests a rotation as soon as the next file is prepared.
 func (s *Store) renew() {
-	s.writing.Lock() // the housekeeper is the committing goroutine's
+	s.writing.Lock() // guards the housekeeper
 	defer s.writing.Unlock()
 	if !s.isClosed() {
 		s.house.renew = true
@@ -88,7 +88,7 @@ func (s *Store) renew() {
 	}
 }
 
-// frozen is what a start would find if the node died now: the files, up to where in the newest one, and what they come to.
+// frozen is the log at one moment: its files, its end, and the state that a replay should arrive at.
 type frozen struct {
 	gens    []generation // by number, their sources acquired
 	next    uint64       // sequence after the last blob
@@ -96,7 +96,7 @@ type frozen struct {
 	records map[wire.GroupID]groupRecord
 }
 
-// freeze takes hold of everything at one moment.
+// freeze captures the log's state and keeps its files open until release.
 func (s *Store) freeze() (*frozen, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -131,12 +131,12 @@ func (f *frozen) replay(r *replay, i int) error {
 	if g.source.db == nil {
 		err := r.file(g.num, g.path)        // opened anew: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
-			_, err = r.content(gen, &sealed{File: g.source.file.File}) // places of its own: the source's are being read
+			_, err = r.content(gen, &sealed{File: g.source.file.File}) // a separate table of blobs, because readers use the source's
 		}
 		return err
 	}
 	end := f.next
-	if i+1 < len(f.gens) { // it could not be sealed
+	if i+1 < len(f.gens) { // an older file that is not sealed
 		end = f.gens[i+1].base
 	}
 	return f.active(r, gen, g.source.db, g.base, end)
@@ -167,7 +167,7 @@ func (f *frozen) active(r *replay, gen *generation, db *bolt.DB, base, end uint6
 			return nil
 		})
 		if len(blob) == 0 || err != nil {
-			continue // the next one, or the end, tells
+			continue // the next r.blob or r.end reports the gap
 		}
 		if err := r.blob(gen, end, sequenceKey(seq), blob); err != nil {
 			return err
@@ -177,7 +177,7 @@ func (f *frozen) active(r *replay, gen *generation, db *bolt.DB, base, end uint6
 	return nil
 }
 
-// viewed has look look into db; whatever bbolt makes of damage is a *CorruptionError.
+// viewed runs look in a read transaction. Any error, panic or memory fault becomes a *CorruptionError.
 func viewed(db *bolt.DB, gen *generation, key string, look func(*bolt.Tx) error) (err error) {
 	defer onPanic(func(v any) {
 		err = &CorruptionError{File: gen.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
@@ -188,8 +188,8 @@ func viewed(db *bolt.DB, gen *generation, key string, look func(*bolt.Tx) error)
 	return err
 }
 
-// verdict says which groups miss something of what memory knows they have, and whether a new file would be of use: damage at the
-// end of the log counts for nothing once a later file begins with what memory knows.
+// verdict aligns the replay with the frozen state, as if a new file began here, and returns the groups that then have holes.
+// renew is true if the end of the log has damage that a real new file would supersede.
 func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	renew = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &generation{num: math.MaxUint32}
@@ -210,20 +210,21 @@ func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	return lost, renew
 }
 
-// loss is what a group has lost: at is the first entry.
+// loss names a group's first missing entry.
 type loss struct {
 	group *group
 	at    wire.Index
 	err   error
 }
 
-// condemn quarantines those that still are what they were, and returns why.
+// condemn quarantines the groups in lost and returns their errors. It skips a group that was meanwhile dropped, quarantined, or
+// compacted past the loss.
 func (s *Store) condemn(lost []loss) map[wire.GroupID]error {
 	out := map[wire.GroupID]error{}
 	if len(lost) == 0 {
 		return out
 	}
-	s.writing.Lock() // the index is the committing goroutine's
+	s.writing.Lock() // guards changes to the index
 	defer s.writing.Unlock()
 	if !s.isClosed() {
 		s.setAside(s.writer.order)

@@ -276,7 +276,7 @@ func rot(t *testing.T, dir string, data []byte) {
 	}
 }
 
-// TestScrubRenews: damage in the file that is written, to a blob of which memory knows everything and that holds no entries, is worth no
+// TestScrubRenews: damage in the file that is written, to a blob whose content is all in memory and that holds no entries, is worth no
 // group: another file is begun. Without it no start would know what the blob held, and refuse (TestLostEnd).
 func TestScrubRenews(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")

@@ -16,8 +16,8 @@ const preparedTx = 2
 // sealed is a generation that nobody writes any more. Its methods are safe for concurrent use.
 type sealed struct {
 	*boltfile.File
-	// blobs are the places of the blobs from base on; an empty one is not there. Reads go by these and not by the
-	// tree, whose arrows may have rotted. Set before the file is shared.
+	// blobs holds the place of each blob from sequence base on; a zero place means missing. Reads use it instead of the tree,
+	// whose pointers have no checksum. It is set before the file is shared.
 	base  uint64
 	blobs []boltfile.Place
 }
@@ -35,7 +35,7 @@ func openSealed(fs fileSystem, path string) (*sealed, error) {
 	return &sealed{File: file}, nil
 }
 
-// corruption makes a *CorruptionError of damage to a file; other errors stay what they are.
+// corruption converts a *boltfile.Damage to a *CorruptionError, and returns other errors unchanged.
 func corruption(err error) error {
 	var d *boltfile.Damage
 	if errors.As(err, &d) {

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Shape is what the rules of wire.LogUpdate depend on. Every LogStore checks a batch with it before anything is
-// written, and this one also checks what it reads back: a record that breaks the rules was not written by us.
+// Shape is the part of a group's state that is needed to validate a wire.LogUpdate. Every LogStore checks a batch with it before
+// writing. Replay uses it too: a stored record that breaks the rules is damaged.
 type Shape struct {
 	Held bool
 	// First, Last and Hard are those of a held group.
@@ -79,7 +79,7 @@ func (s *Shape) drop(u *wire.LogUpdate) string {
 	return ""
 }
 
-// hardState checks F1's other half: a term never goes back, a vote given in a term never changes.
+// hardState checks that the term never falls and that a vote never changes within its term.
 func (s *Shape) hardState(u *wire.LogUpdate) string {
 	h := u.HardState
 	switch {
@@ -101,8 +101,8 @@ func (s *Shape) hardState(u *wire.LogUpdate) string {
 	return ""
 }
 
-// reset checks that a log moves to a snapshot together with what belongs to it, and forward; known is the highest index
-// that the group knew to be committed before.
+// reset checks that a reset goes forward and comes with a matching hard state and membership. known is the highest index that was
+// committed or compacted before u.
 func (s *Shape) reset(u *wire.LogUpdate, known wire.Index) string {
 	switch {
 	case u.ResetTo == 0:
@@ -124,7 +124,7 @@ func (s *Shape) reset(u *wire.LogUpdate, known wire.Index) string {
 	return ""
 }
 
-// entries checks continuity (F9, D29) and that each entry can be read back.
+// entries checks continuity and that each entry can be read back.
 func (s *Shape) entries(u *wire.LogUpdate) string {
 	if len(u.Entries) == 0 {
 		return ""

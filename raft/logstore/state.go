@@ -179,10 +179,10 @@ func decodeGroupRecord(value []byte, gen uint32, group wire.GroupID) (groupRecor
 	return rec, nil
 }
 
-// plausible checks what every state we write fulfils.
+// plausible checks the invariants that hold for every state record written.
 func (r *groupRecord) plausible(group wire.GroupID) bool {
 	s := &r.state
-	if s.Group != group || s.First == 0 || s.Last+1 < s.First || s.HardState.Commit > s.Last { // D10
+	if s.Group != group || s.First == 0 || s.Last+1 < s.First || s.HardState.Commit > s.Last {
 		return false
 	}
 	if s.Last < s.First {

@@ -12,8 +12,8 @@ import (
 type Stats struct {
 	// Commits that succeeded. Each is one bbolt transaction.
 	Commits uint64
-	// Fdatasyncs on the way of those commits: two for each, pages and meta page; bbolt issues exactly these as long as
-	// the file need not grow, which its preparation sees to (docs: DESIGN.md, checked with strace).
+	// Fdatasyncs is two per commit, for the pages and the meta page. It is computed, not measured; TestSyncs checks it with
+	// strace.
 	Fdatasyncs uint64
 	// BlobBytes is what the blobs of those commits hold.
 	BlobBytes uint64

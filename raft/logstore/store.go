@@ -30,15 +30,15 @@ type Options struct {
 	LockTimeout time.Duration
 	// CacheBytes is shared by the tails of all groups. Default 64 MiB.
 	CacheBytes int
-	// ReserveBytes of free disk space are left alone: below it entries are refused with wire.ErrNoSpace, while
-	// compactions and drops go on down to a quarter of it. Default 64 MiB; negative switches the check off.
+	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Compactions and drops need only a
+	// quarter of it. Default 64 MiB; a negative value disables the check.
 	ReserveBytes int64
 	// FreeBytes tells the free space of Dir. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
-	// Events gets what is worth telling. It must not block.
+	// Events receives events for the operator. It must not block.
 	Events func(Event)
 
-	// files is where the files are; tests put one there that loses things.
+	// files is replaced in tests.
 	files fileSystem
 }
 
@@ -80,12 +80,12 @@ type Store struct {
 	opts Options
 	lock *os.File
 
-	// writing is held by Commit and Close; committing tells a second Commit at the same time, a bug of the caller.
+	// writing is held by Commit and Close. committing detects concurrent Commits, which are a bug of the caller.
 	writing    sync.Mutex
 	committing atomic.Bool
 	writer     writer
 
-	// mu guards the index. It is never held over disk.
+	// mu guards the index. It is never held during I/O.
 	mu struct {
 		sync.RWMutex
 		groups map[wire.GroupID]*group
@@ -119,10 +119,10 @@ type writer struct {
 	shapes map[wire.GroupID]Shape
 }
 
-// Open opens the log in o.Dir, creating it if there is none, and replays it. Errors: ErrInUse, *FormatError, and
-// *CorruptionError when the newest file cannot be read at all, or when something is missing in it of which not even
-// the group is known: it may have been the group's creation or its vote. Damage that concerns single groups is no error:
-// their GroupState.Err is set.
+// Open opens or creates the log in o.Dir and replays it. Damage to single groups is no error; their GroupState.Err is set.
+//
+// Errors: ErrInUse, *FormatError, *CorruptionError. The last means that the newest file is unreadable, or has lost a record of an
+// unknown group. That record could have been any group's creation or vote.
 func Open(o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -200,9 +200,9 @@ func (s *Store) load() error {
 	return nil
 }
 
-// settle makes the last commit durable before anybody is told of it, so that no power cut takes it back after that. A process that was killed may
-// have left its meta page in the system's cache alone; or its sync failed, and the system takes the page for written since, so it is
-// written again. All else was synced before that page was written.
+// settle makes the last commit durable before Open exposes it. A killed process may have left that commit's meta page only in the
+// page cache. After a failed sync Linux even marks the page clean, so it is rewritten as well as synced. The commit's other pages
+// were synced before the meta page was written.
 func (s *Store) settle(gens []*generation) error {
 	if len(gens) == 0 {
 		return nil
@@ -275,7 +275,7 @@ func (s *Store) Groups() []wire.GroupState {
 	return states
 }
 
-// Close waits for readers and for work in the background, and lets go of every file. It may be called again.
+// Close waits for readers and background work, and closes every file. It is idempotent.
 func (s *Store) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -289,7 +289,7 @@ func (s *Store) Close() error {
 	return errors.Join(s.house.stop(s), s.closeSources(), s.cutActive(), s.lock.Close())
 }
 
-// cutActive gives back the room at the end of the file that was active.
+// cutActive truncates the unused end of the active file.
 func (s *Store) cutActive() error {
 	if s.writer.gen == nil || s.Fenced() != nil {
 		return nil

@@ -2,9 +2,9 @@ package logstore
 
 import "flotilla/raft/wire"
 
-// tail caches the latest entries of one group: followers that keep up and appliers are served from here. Their data is
-// immutable, shared with readers, and lies in arrays of its own: what Commit is given aliases a peer's frame, which
-// one small entry would keep alive for as long as its group is idle.
+// tail caches the latest entries of one group, for appliers and up-to-date followers. Their data is immutable and shared with
+// readers. It is a copy: the data given to Commit aliases a peer's frame, so one small entry of an idle group would pin the whole
+// frame.
 type tail struct {
 	entries []wire.Entry
 	bytes   int
@@ -31,7 +31,7 @@ func (t *tail) append(entries []wire.Entry, limit int) {
 	own(t.entries[max(0, len(t.entries)-len(entries)):])
 }
 
-// own puts the data of entries into one array that nobody else has.
+// own copies the data of entries into one new array.
 func own(entries []wire.Entry) {
 	size := 0
 	for i := range entries {
@@ -47,7 +47,7 @@ func own(entries []wire.Entry) {
 	}
 }
 
-// cut forgets the first k entries. It moves the rest down when that is cheaper than growing the slice again.
+// cut forgets the first k entries. The caller adjusts bytes.
 func (t *tail) cut(k int) {
 	if k == 0 {
 		return
@@ -93,8 +93,8 @@ func (t *tail) compact(i wire.Index) {
 
 func (t *tail) clear() { *t = tail{} }
 
-// read appends to dst the entries of [lo, hi), all of which are held, under the rule of LogStore.Entries;
-// used counts the bytes dst was given already, 0 for none.
+// read appends the cached entries [lo, hi) to dst, limited by maxBytes as in Store.Entries. used is the size of the entries
+// collected so far.
 func (t *tail) read(dst []wire.Entry, lo, hi wire.Index, used, maxBytes int) []wire.Entry {
 	first := t.first()
 	for i := lo; i < hi; i++ {

@@ -151,8 +151,8 @@ func AppendChangeSet(dst []byte, s *ChangeSet) []byte {
 	return dst
 }
 
-// ReadChangeSet reads what AppendChangeSet appends: at most MaxChanges of known kinds, each of another node. No
-// changes are nil.
+// ReadChangeSet reads what AppendChangeSet appends: at most MaxChanges changes, of known kinds and for distinct nodes. An empty
+// list is returned as nil.
 func ReadChangeSet(r *Reader) ChangeSet {
 	off := r.off
 	r.Array(changeSetFields)
@@ -182,8 +182,7 @@ func readChange(r *Reader) Change {
 	return c
 }
 
-// AppendError appends e as [code, group, leader, detail]. The cause stays here; a detail of more than
-// MaxDetail bytes is cut at a rune.
+// AppendError appends e as [code, group, leader, detail], without its cause. The detail is cut to MaxDetail at a rune boundary.
 func AppendError(dst []byte, e *Error) []byte {
 	dst = AppendArray(dst, errorFields)
 	dst = AppendUint(dst, uint64(e.Code))

@@ -13,7 +13,7 @@ func (m *Message) Size() int {
 	return n
 }
 
-// AppendMessages appends msgs as an array of arrays. Of more than FitMessages allows a reader refuses the whole.
+// AppendMessages appends msgs as an array of arrays. ReadMessages refuses a batch above MaxBatchMessages or MaxBatchEntries.
 func AppendMessages(dst []byte, msgs []Message) []byte {
 	dst = AppendArray(dst, len(msgs))
 	for i := range msgs {
@@ -45,12 +45,11 @@ func AppendMessage(dst []byte, m *Message) []byte {
 	return dst
 }
 
-// ReadMessages reads what AppendMessages appends, appends the messages to dst[:0] and returns it with the
-// Reader's first failure. Entry slices of messages dst held before are not reused, as they may have been
-// kept; entries' data alias the input. What is returned with an error is not to be used.
+// ReadMessages decodes a batch into dst[:0]. On an error, ignore the messages. Entry data aliases the input. The old Entries
+// slices in dst are not reused, so callers may keep them.
 //
-// Each message is valid in itself: type known, both nodes named, numbers in range, entries only in an
-// append, contiguous after Index, terms from LogTerm up to Term and never falling (F9).
+// Each message has a known type, a sender, a receiver and numbers in range. Only an append has entries. They follow Index without
+// a gap, and their terms never fall and lie between LogTerm and Term.
 func ReadMessages(r *Reader, dst []Message) ([]Message, error) {
 	dst = dst[:0]
 	left := MaxBatchEntries

@@ -285,7 +285,7 @@ func readWithLibrary(t testing.TB, b []byte) []Message {
 	return msgs
 }
 
-// F9, D58 (the part of the edge): what makes no sense is refused where it comes in.
+// Invalid messages are refused when they are decoded.
 func TestMessagesRefused(t *testing.T) {
 	ok := Message{Type: MsgAppend, From: 1, To: 2, Term: 5, LogTerm: 3, Index: 10, Entries: []Entry{
 		{Term: 3, Index: 11, Kind: EntryData}, {Term: 4, Index: 12, Kind: EntryData},

@@ -1,11 +1,9 @@
-// Package wire holds the words that every storey of flotilla speaks: identifiers, log entries, hard
-// state, memberships, messages between replicas, log updates, and the errors that cross ports.
+// Package wire defines the types that all layers of flotilla share: identifiers, log entries, hard state, memberships, messages,
+// log updates and errors.
 //
-// It hides nothing but encoding. Values here are plain data without behaviour of their own; whoever
-// holds one may copy it. Slices reached from them (Entry.Data, Message.Entries, Membership.Voters)
-// are immutable once they are part of a value that was handed on: nobody writes to them again.
+// The values are plain data and may be copied. Their slices (Entry.Data, Message.Entries, Membership.Voters) must not be changed
+// once the value has been passed on.
 //
-// The codec (codec.go) is a hand-written, bounded subset of msgpack: each declared length is compared
-// with the bytes left before anything is allocated, and reflection never touches peer bytes.
-// docs/format.md has the byte tables.
+// The codec is a bounded subset of msgpack, without reflection. Each declared length is compared with the bytes left before
+// anything is allocated. docs/format.md has the byte tables.
 package wire

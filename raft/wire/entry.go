@@ -1,6 +1,6 @@
 package wire
 
-// EntryKind says what an entry's Data means. Every kind has one value and one meaning (F16).
+// EntryKind says what an entry's Data means. Every kind has one value and one meaning.
 type EntryKind uint8
 
 // The kinds of log entries. 0 is no kind, so that a zeroed record is never valid.

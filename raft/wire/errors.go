@@ -24,9 +24,9 @@ const (
 	CodeQuarantined Code = 6
 	// CodeStopped: not applied; the node is stopping.
 	CodeStopped Code = 7
-	// CodeStaleEpoch: not applied; the sender's epoch is behind (P24, P25).
+	// CodeStaleEpoch: not applied; the sender's epoch is behind.
 	CodeStaleEpoch Code = 8
-	// CodeUnknownOutcome: may have been applied, or may be later (N7).
+	// CodeUnknownOutcome: may have been applied, or may be later.
 	CodeUnknownOutcome Code = 9
 	// CodeTooLarge: not applied; over a documented limit.
 	CodeTooLarge Code = 10
@@ -40,9 +40,9 @@ const (
 	CodeBadRequest Code = 14
 	// CodeTimeout: not applied; the deadline passed before the request was taken in.
 	CodeTimeout Code = 15
-	// CodeConflict: not applied; what the request names the version of has changed since it was looked at.
+	// CodeConflict: not applied; the request was based on a version that is no longer current.
 	CodeConflict Code = 16
-	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail says what would do.
+	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail names a safe alternative.
 	CodeUnsafe Code = 17
 
 	maxCode = CodeUnsafe
@@ -65,7 +65,7 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// Error is the typed outcome of a request that did not succeed. It crosses ports and the network.
+// Error describes a failed request. It is passed between packages and over the network.
 type Error struct {
 	Code  Code
 	Group GroupID
@@ -95,7 +95,7 @@ func (e *Error) Error() string {
 // Unwrap returns the local cause.
 func (e *Error) Unwrap() error { return e.Cause }
 
-// Is matches another *Error with the same Code, so that errors.Is(err, &Error{Code: c}) classes err.
+// Is matches another *Error with the same Code, for errors.Is(err, &Error{Code: c}).
 func (e *Error) Is(target error) bool {
 	var t *Error
 	return errors.As(target, &t) && t.Code == e.Code
@@ -129,9 +129,9 @@ var (
 	ErrCompacted = errors.New("log compacted")
 	// ErrUnavailable says that an index lies after the log's end.
 	ErrUnavailable = errors.New("log entry unavailable")
-	// ErrFenced says that a commit failed earlier: the store's outcome is unknown and it takes nothing more.
+	// ErrFenced means that a commit failed with an unknown outcome. The store refuses all further commits.
 	ErrFenced = errors.New("log store fenced after a failed commit")
-	// ErrNoSpace says that a commit was refused because the disk is nearly full. Nothing was attempted, the store is not
-	// fenced, reads go on, and the same batch is taken once there is space again. State machines answer it likewise.
+	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was written and reads still work. The
+	// same batch can be retried when there is space. State machines return it with the same meaning.
 	ErrNoSpace = errors.New("no space left on the disk")
 )

@@ -35,7 +35,7 @@ type Index uint64
 // Incarnation rises by one at each start of a node from the same data directory; the first start is 1.
 type Incarnation uint64
 
-// Generation is the random identity of a data directory, made with it (architecture section 9).
+// Generation is the random identity of a data directory, made with it.
 // 0 means "not known".
 type Generation uint64
 

@@ -2,11 +2,11 @@ package wire
 
 import "slices"
 
-// Membership is the set of replicas of one group as of the change entry at Index. All lists are sorted and
-// immutable. The zero value has no members.
+// Membership is the set of replicas of one group as of the change entry at Index. All lists are sorted and immutable. The zero
+// value has no members.
 //
-// While voters are being exchanged it is a joint configuration (thesis section 4.3): Voters are those that are
-// coming, Outgoing those that are going, many are both, and a majority of each is needed to decide anything.
+// While voters change it is a joint configuration (thesis section 4.3), and a decision needs a majority of both Voters and
+// Outgoing. For example, while node 4 replaces node 3, Voters is {1, 2, 4} and Outgoing is {1, 2, 3}.
 type Membership struct {
 	// Index is that of the change entry that made this membership; 0 for the one a group was created with.
 	// It serves as the configuration version: it only rises.
@@ -23,7 +23,7 @@ type Membership struct {
 // Joint reports whether m is a joint configuration.
 func (m *Membership) Joint() bool { return len(m.Outgoing) > 0 }
 
-// IsVoter reports whether n votes, be it only until a joint configuration is left.
+// IsVoter reports whether n is in Voters or Outgoing.
 func (m *Membership) IsVoter(n NodeID) bool {
 	return slices.Contains(m.Voters, n) || slices.Contains(m.Outgoing, n)
 }
@@ -34,7 +34,7 @@ func (m *Membership) IsLearner(n NodeID) bool { return slices.Contains(m.Learner
 // Contains reports whether n is a member of any kind.
 func (m *Membership) Contains(n NodeID) bool { return m.IsVoter(n) || m.IsLearner(n) }
 
-// AllVoters returns everybody who votes, each once, sorted. It is Voters itself unless m is a joint configuration.
+// AllVoters returns the sorted union of Voters and Outgoing. The result may alias Voters.
 func (m *Membership) AllVoters() []NodeID { return union(m.Voters, m.Outgoing) }
 
 // Members returns all members, each once: voters before learners.
@@ -46,7 +46,7 @@ func (m *Membership) Equal(o *Membership) bool {
 		slices.Equal(m.Outgoing, o.Outgoing) && slices.Equal(m.Demoted, o.Demoted)
 }
 
-// WellFormed reports whether the lists are what they are said to be and MaxMembers at most together.
+// WellFormed reports whether the lists are sorted, obey the rules on their fields, and hold at most MaxMembers nodes.
 func (m *Membership) WellFormed() bool {
 	for _, list := range [...][]NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
 		if !rising(list) {
@@ -108,7 +108,7 @@ type ChangeKind uint8
 
 // The changes of a membership. 0 is no kind.
 const (
-	// ChangeAddLearner adds a node that receives the log and neither votes nor counts.
+	// ChangeAddLearner adds a node that receives the log but does not count towards a quorum.
 	ChangeAddLearner ChangeKind = 1
 	// ChangePromote makes a learner a voter, or adds a voter outright.
 	ChangePromote ChangeKind = 2
@@ -129,15 +129,15 @@ type Change struct {
 
 // ChangeSet is one step from a membership to the next, the Data of an EntryChange. All of it happens or nothing.
 type ChangeSet struct {
-	// Changes are MaxChanges at most, each of another node. An empty set leaves a joint configuration; only a
-	// leader proposes that.
+	// Changes holds at most MaxChanges changes, for distinct nodes. An empty set ends a joint configuration; only a leader
+	// proposes that.
 	Changes []Change
 	// SetBase says that the set is meant for the membership whose Index is Base, and for no other.
 	SetBase bool
 	Base    Index
 }
 
-// OneChange is the set that does one thing to one node, whatever the membership is.
+// OneChange returns a set with a single change and no Base.
 func OneChange(kind ChangeKind, n NodeID) ChangeSet {
 	return ChangeSet{Changes: []Change{{Kind: kind, Node: n}}}
 }

@@ -10,10 +10,10 @@ const (
 	// MsgPreVote asks whether a vote would be given (thesis section 9.6). Term is the term the sender would
 	// campaign in; Index and LogTerm are its last entry's.
 	MsgPreVote MessageType = 1
-	// MsgPreVoteReply answers with Term as asked when granted, the sender's own term when Reject.
+	// MsgPreVoteReply answers a MsgPreVote. Term is the requested term if granted, and the sender's own term if Reject.
 	MsgPreVoteReply MessageType = 2
-	// MsgVote asks for a vote in Term; Index and LogTerm are the candidate's last entry's. Context is 1 when
-	// the election was ordered by a leadership transfer, which overrides the receiver's leader lease.
+	// MsgVote asks for a vote in Term; Index and LogTerm name the candidate's last entry. Context is 1 in a leadership transfer:
+	// the receiver may then vote although it has recently heard from a leader.
 	MsgVote MessageType = 3
 	// MsgVoteReply answers a MsgVote; held back until the vote is on disk.
 	MsgVoteReply MessageType = 4
@@ -67,11 +67,11 @@ type Message struct {
 // RefuseCode is the reason of a MsgGroupRefused.
 type RefuseCode uint8
 
-// The reasons for refusing one group's message (P6).
+// The reasons for refusing one group's message.
 const (
 	// RefuseUnknownGroup says that no replica of the group lives here.
 	RefuseUnknownGroup RefuseCode = 1
-	// RefuseQuarantined says that the group's replica here is quarantined (P4).
+	// RefuseQuarantined says that the group's replica here is quarantined.
 	RefuseQuarantined RefuseCode = 2
 	// RefuseRemoved says that the sender is no longer a member of the group.
 	RefuseRemoved RefuseCode = 3
@@ -90,7 +90,7 @@ func (c RefuseCode) String() string {
 	return "reason " + strconv.FormatUint(uint64(c), 10)
 }
 
-// Lane is one of the priorities between two nodes (architecture section 5).
+// Lane is one of the priorities between two nodes.
 type Lane uint8
 
 // The lanes of raft traffic. Forward and snapshot streams have their own calls.
@@ -101,7 +101,7 @@ const (
 	LaneAppend Lane = 2
 )
 
-// Lane says which lane t travels on: liveness never queues behind bulk (P5).
+// Lane returns the lane for t. Appends have their own, so votes and heartbeats never wait behind bulk data.
 func (t MessageType) Lane() Lane {
 	if t == MsgAppend {
 		return LaneAppend
@@ -114,7 +114,7 @@ type PeerEvent uint8
 
 // The events of a peer.
 const (
-	// PeerUp says that a connection to the peer stands.
+	// PeerUp says that a connection to the peer is established.
 	PeerUp PeerEvent = 1
 	// PeerDown says that the last connection to the peer is gone.
 	PeerDown PeerEvent = 2

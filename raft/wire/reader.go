@@ -39,8 +39,8 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the reason.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// Reader reads msgpack values one by one from a byte slice. It never allocates but for a failure, never
-// reads past the input, and believes no declared length before it has been compared with the bytes left.
+// Reader reads msgpack values one by one from a byte slice. It allocates only for strings and failures, and checks every declared
+// length against the bytes left.
 //
 // The first failure sticks: every later call returns the zero value, so a decoder reads all its fields
 // and looks at Err once. A count is 0 after a failure, so loops over it end.
@@ -95,8 +95,7 @@ func (r *Reader) Done() error {
 	return r.Err()
 }
 
-// Fail makes the present position the first failure, unless there has been one. Decoders call it for
-// values that make no sense to them.
+// Fail records a failure at the current offset, unless one is recorded already. Decoders call it for invalid values.
 func (r *Reader) Fail(what string, err error) { r.failAt(r.off, what, err) }
 
 func (r *Reader) failAt(off int, what string, err error) {
@@ -217,7 +216,7 @@ func (r *Reader) Bool() bool {
 	return ok && c == codeTrue
 }
 
-// Nil reads a nil if one stands next, and reports whether it did.
+// Nil consumes the next value if it is nil, and reports whether it was.
 func (r *Reader) Nil() bool {
 	if r.err != nil || r.off >= len(r.buf) || r.buf[r.off] != codeNil {
 		return false
@@ -226,8 +225,8 @@ func (r *Reader) Nil() bool {
 	return true
 }
 
-// length reads a header that declares a length: a code of [lo, hi] with the length in its distance from
-// lo, or one of three codes before 1, 2 or 4 bytes of length. A code8 of 0 stands for none, as lo > hi does.
+// length reads a length header. A code c in [lo, hi] means length c-lo. After code8, code16 or code32 follow 1, 2 or 4 bytes of
+// length. Pass lo > hi or a code8 of 0 if the type lacks that form.
 func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) (uint64, bool) {
 	c, ok := r.code(what)
 	if !ok {

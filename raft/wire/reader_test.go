@@ -97,7 +97,7 @@ func TestUintOfSignedForms(t *testing.T) {
 	}
 }
 
-// bombs declare far more than they hold. D75: the library, asked to decode some of these into typed slices,
+// bombs declare far more than they hold. The library, asked to decode some of these into typed slices,
 // allocates what they declare.
 var bombs = []struct {
 	name  string

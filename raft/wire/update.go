@@ -1,11 +1,10 @@
 package wire
 
-// LogUpdate is what one turn wants durable for one group. A store applies the parts in the order
-// of the fields. Entries is empty or contiguous, starts at most one past the log's last index, and
-// supersedes what the log held from Entries[0].Index on (F9, F11).
+// LogUpdate is one group's part of a commit. A store applies the fields in order. Entries must be contiguous and start at most
+// one past the last index. They replace the log from Entries[0].Index on: writing entry 4 to a log of 1 to 6 leaves 1 to 4.
 //
-// A reset is how a log moves to a snapshot. It comes with hard state and membership, so that all of it moves in one commit
-// or nothing does (P37, D53); it goes forward only, beyond what is committed and what is compacted.
+// ResetTo moves the log to a snapshot. It needs hard state and membership in the same update, so that all three change
+// atomically. It must lie beyond both the commit index and the compacted entries.
 type LogUpdate struct {
 	Group GroupID
 	// Create makes the group with Membership; legal only for a group the store does not hold.
@@ -22,17 +21,16 @@ type LogUpdate struct {
 	// SetMembership says that Membership is the one now in effect.
 	SetMembership bool
 	Membership    Membership
-	// CompactTo, when not 0, lets go of entries up to and including it. It must not exceed the last index.
+	// CompactTo, when not 0, removes the entries up to and including it. It must not exceed the last index.
 	CompactTo Index
 }
 
-// Snapshot names a state of a group: what its machine had applied up to and including Index. Where the data is,
-// only hosts know.
+// Snapshot describes a group's state after applying the entries up to Index. It does not hold or locate the data.
 type Snapshot struct {
 	Index Index
 	// Term is that of the entry at Index.
 	Term Term
-	// Membership is the one in effect at Index; its own Index is not above that (D53).
+	// Membership is the one in effect at Index; its own Index is not above that.
 	Membership Membership
 }
 

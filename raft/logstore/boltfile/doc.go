@@ -1,9 +1,8 @@
-// Package boltfile reads a bbolt file that nobody writes any more, with bounded preads and without mapping it.
+// Package boltfile reads a bbolt file that is no longer written, with bounded preads instead of mmap.
 //
-// A truncated file is an error here, not a SIGBUS, and a flipped bit in a page's header or in a tree's arrow is
-// one too, where bbolt, which guards only its meta pages, would follow it out of the map. It knows of bbolt's
-// format (version 2) what it needs to visit all values: meta pages, branch and leaf pages, buckets. It does
-// not know what the values are: whoever uses it has checksums of its own.
+// bbolt checksums only its meta pages, so a truncated file or a flipped bit in a page pointer can crash it. Here both are errors.
+// The package knows enough of format version 2 to visit all values: meta, branch and leaf pages, and buckets. Callers verify the
+// values with their own checksums.
 //
 //	f, err := boltfile.Open(file, path)
 //	root, ok, err := f.Bucket([]byte("j"))

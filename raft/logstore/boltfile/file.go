@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// PageSize is the only page size read: where the second meta page is follows from it.
+// PageSize is the only page size that Open supports. Fixing it locates the second meta page even if the first is damaged.
 const PageSize = 4096
 
 const (
@@ -49,8 +49,8 @@ func (d *Damage) Error() string {
 	return fmt.Sprintf("bbolt file %s at %s: %s", d.Path, d.Key, d.Detail)
 }
 
-// Open reads the meta pages of f, whose path is told for errors, and compares f's length with them. It takes
-// f over when it succeeds. Errors: *Damage, and those of the disk.
+// Open reads the meta pages of f and checks f's length against them. On success the File owns f. path is only for messages.
+// Errors: *Damage and I/O errors.
 func Open(f *os.File, path string) (*File, error) {
 	p := &File{file: f, path: path}
 	if err := p.load(); err != nil {
@@ -62,17 +62,16 @@ func Open(f *os.File, path string) (*File, error) {
 // LastTx is the number of the last transaction in the file. The meta page that says so has a checksum.
 func (p *File) LastTx() uint64 { return p.meta.Tx }
 
-// MetaAt is where in the file the meta page begins that says so.
+// MetaAt returns the file offset of the meta page of LastTx.
 func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * PageSize }
 
 // Bytes is how much of the file is in use.
 func (p *File) Bytes() int64 { return int64(p.meta.Pages) * PageSize }
 
-// LostMeta says that one of the two meta pages is invalid: if it was the newer one, the file is taken for
-// what it was before the last transaction.
+// LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last transaction is missing.
 func (p *File) LostMeta() bool { return p.lostMeta }
 
-// Path is the file's.
+// Path returns the path given to Open.
 func (p *File) Path() string { return p.path }
 
 func (p *File) load() error {
@@ -102,7 +101,7 @@ func (p *File) load() error {
 	return nil
 }
 
-// readMeta reads meta page i; the error is one of the disk only.
+// readMeta reads meta page i and reports whether it is valid. It returns only I/O errors.
 func (p *File) readMeta(i int64) (Meta, bool, error) {
 	m, err := ReadMeta(p.file, i*PageSize)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, ErrBadMeta) {

@@ -6,8 +6,7 @@ import (
 	"fmt"
 )
 
-// Page is one page with its overflow, or the page of a small bucket, which stands inside its parent's leaf.
-// buf holds its beginning.
+// Page is one page with its overflow, or the inline page of a small bucket. buf holds at least its beginning.
 type Page struct {
 	p      *File
 	id     uint64
@@ -175,7 +174,7 @@ func (p *File) Bucket(name []byte) (Page, bool, error) {
 	return root, err == nil, err
 }
 
-// bucketRoot returns the root page of the bucket that e, an element of pg, is.
+// bucketRoot returns the root page of the bucket in element e of pg.
 func (pg *Page) bucketRoot(e element) (Page, error) {
 	value, err := pg.bytes(e.off, e.n)
 	if err != nil {
@@ -194,7 +193,7 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	return inline, inline.header()
 }
 
-// blob returns where the value of e, an element of pg, is: in pg, or in a bucket of its own under the key own.
+// blob locates the value of element e of pg. If e is a bucket, the value is under the key own in that bucket.
 func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil

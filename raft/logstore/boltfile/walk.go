@@ -11,15 +11,15 @@ type Place struct {
 
 // Walker visits all keys of a tree in order.
 type Walker struct {
-	// Own is the key of a blob that stands in a bucket of its own; such a bucket is visited as its blob.
+	// Own is the key of the only value in a nested bucket. Such a bucket is visited as if it were that value.
 	Own []byte
 	// buf holds the leaf being visited, inner the page of a blob that has one of its own.
 	buf, inner []byte
 	// Use gets each key, its value, valid during the call, and the value's place. Its error ends the walk.
 	Use func(key, value []byte, at Place) error
-	// Note, instead of Use, gets the places only, and the values are not read.
+	// Note is called if Use is nil. It gets only the places, so no value is read.
 	Note func(key []byte, at Place)
-	// Bad gets each damage; what hangs below it is left out. Its error ends the walk.
+	// Bad is called for each damaged place; the subtree below is skipped. Its error ends the walk.
 	Bad func(*Damage) error
 
 	seen map[uint64]struct{}

@@ -1,9 +1,7 @@
-// Package logstoretest holds what every implementation of multiraft.LogStore is held against, and a store in
-// memory that can crash.
+// Package logstoretest has a conformance suite for multiraft.LogStore, and an in-memory store that can crash.
 //
-// Run is the conformance suite: rules of the contract one by one, and random schedules beside a slow, obvious
-// model, with restarts and crashes. Memory is the store of simulations: it has a durable part and a volatile
-// one, and hooks that make the next commit fail, wait, or lie.
+// Run tests each rule of the contract, then compares random schedules with a simple model across restarts and crashes. Memory is
+// the store for simulations. It can fail a commit or lose unsynced ones.
 //
 //	logstoretest.Run(t, func(t *testing.T) *logstoretest.Harness { ... })
 package logstoretest

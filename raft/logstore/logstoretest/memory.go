@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Fate is what became on disk of a commit that failed: its outcome is unknown to the caller, not to the disk.
+// Fate says whether a failed commit reached the disk. The caller of Commit cannot tell.
 type Fate int
 
 // The fates.
@@ -21,8 +21,7 @@ const (
 	Kept
 )
 
-// Memory is a log store without a disk. What Commit returned nil for is durable, unless HoldSyncs says that
-// the disk lies. Crash gives what a restart would find. It follows the contract of multiraft.LogStore and is
+// Memory is a multiraft.LogStore without a disk. A successful Commit survives Crash, unless HoldSyncs is in effect. It is
 // deterministic: it starts no goroutine and reads no clock.
 type Memory struct {
 	mu struct {
@@ -85,7 +84,7 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// fail fences the store and lets batch have its fate. The caller holds mu.
+// fail fences the store, and writes batch to the disk if the fate is Kept. The caller holds mu.
 func (m *Memory) fail(f *failure, batch []wire.LogUpdate) error {
 	m.mu.fenced = fmt.Errorf("%w: %w", wire.ErrFenced, f.err)
 	if f.fate == Kept {
@@ -95,7 +94,7 @@ func (m *Memory) fail(f *failure, batch []wire.LogUpdate) error {
 	return m.mu.fenced
 }
 
-// check holds batch against the contract.
+// check validates batch against the rules of wire.LogUpdate.
 func (l logs) check(batch []wire.LogUpdate) error {
 	shapes := map[wire.GroupID]logstore.Shape{}
 	for i := range batch {
@@ -124,7 +123,7 @@ func (l logs) apply(batch []wire.LogUpdate) {
 	}
 }
 
-// copyGroups takes over from src the groups that batch is about.
+// copyGroups copies from src the groups that batch touches.
 func (l logs) copyGroups(src logs, batch []wire.LogUpdate) {
 	for i := range batch {
 		id := batch[i].Group
@@ -136,7 +135,7 @@ func (l logs) copyGroups(src logs, batch []wire.LogUpdate) {
 	}
 }
 
-// with returns what l is after u; l may be nil for a group to be made.
+// with returns a copy of l with u applied. l is nil for a new group.
 func (l *memLog) with(u *wire.LogUpdate) *memLog {
 	n := &memLog{state: wire.GroupState{Group: u.Group, First: 1}}
 	if l != nil {
@@ -272,15 +271,14 @@ func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.failure = &failure{err, fate}
 }
 
-// HoldSyncs makes the disk lie: commits succeed and are visible, but a crash loses them until Sync. It is
-// there to see that tests of durability bite.
+// HoldSyncs simulates a disk that ignores syncs. Commits succeed and are visible, but until Sync a crash loses them.
 func (m *Memory) HoldSyncs() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.lying = true
 }
 
-// Sync makes what HoldSyncs held back durable and ends the lie.
+// Sync makes all commits durable and ends HoldSyncs.
 func (m *Memory) Sync() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

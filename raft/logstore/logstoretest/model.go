@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is the slow twin: every group's log as a map from index to entry, changed by the sentences of
-// wire.LogUpdate's comment one after another. It also draws the batches: the same seed, the same batches.
+// Model is a naive reference store: each log is a map from index to entry. It also generates random batches, which depend only on
+// the seed.
 type Model struct {
 	rng    *rand.Rand
 	groups map[wire.GroupID]*twin
@@ -208,7 +208,7 @@ func (g *twin) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 
 var alike = cmpopts.EquateEmpty()
 
-// Diff holds everything the store says against the model. Groups that wave through are not compared.
+// Diff compares the whole store with the model. It skips the groups for which wave returns true.
 func (m *Model) Diff(s Store, wave func(wire.GroupState) bool) error {
 	got := map[wire.GroupID]wire.GroupState{}
 	for _, st := range s.Groups() {
@@ -236,7 +236,7 @@ func (m *Model) Diff(s Store, wave func(wire.GroupState) bool) error {
 	return nil
 }
 
-// Strict waves nothing through.
+// Strict makes Diff skip no group.
 func Strict(wire.GroupState) bool { return false }
 
 // compare is Diff that ends the test.

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Store is what the suite exercises: multiraft.LogStore and the two ends of its life.
+// Store is multiraft.LogStore plus Groups and Close.
 type Store interface {
 	Commit(batch []wire.LogUpdate) error
 	State(g wire.GroupID) (wire.GroupState, bool)
@@ -29,13 +29,13 @@ type Store interface {
 type Harness struct {
 	// Open opens the store: empty at first, later with what a Close or Crash left.
 	Open func(t testing.TB) Store
-	// Crash ends the store's life without any courtesy. Open may be called after.
+	// Crash stops the store as a crash would. Open may be called afterwards.
 	Crash func(t testing.TB, s Store)
 	// Check looks at what the store left behind, after the last Close.
 	Check func(t testing.TB)
 }
 
-// Run holds an implementation against the contract. It calls fresh once for each test.
+// Run tests an implementation against the contract. It calls fresh once for each test.
 func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	for _, c := range []struct {
 		name string
@@ -71,7 +71,7 @@ func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	}
 }
 
-// testRandom is the random walk beside the model, through restarts and crashes (F2, F3, F9, F10, D3, D8, D14).
+// testRandom is the random walk beside the model, through restarts and crashes.
 func testRandom(t *testing.T, h *Harness, seed uint64) {
 	m := NewModel(seed)
 	s := h.Open(t)
@@ -127,7 +127,7 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{Group: g, SetHardState: true, HardState: wire.HardState{Term: es[len(es)-1].Term}, Entries: es}
 }
 
-// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not fence (F9, D29).
+// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not fence.
 func testRules(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{
@@ -148,9 +148,9 @@ func testRules(t *testing.T, h *Harness) {
 		"no hard state":       {Group: 1, Entries: entries(4, 2, 1)},
 		"entry above term":    {Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 3, 1)},
 		"entry without kind":  {Group: 1, SetHardState: true, HardState: hard, Entries: []wire.Entry{{Term: 2, Index: 4}}},
-		"too large":           {Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, wire.MaxEntryData+1)}, // D27
+		"too large":           {Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, wire.MaxEntryData+1)},
 		"term back":           {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1}},
-		"vote changed":        {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1}}, // F1
+		"vote changed":        {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1}},
 		"commit beyond last":  {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 3, Commit: 4}},
 		"compact beyond last": {Group: 1, CompactTo: 4},
 		"unsorted voters":     {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{2, 1}}},
@@ -240,7 +240,7 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 	}
 }
 
-// testSupersede: entries replace what was held from their index on, also after a restart (F11).
+// testSupersede: entries replace what was held from their index on, also after a restart.
 func testSupersede(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3, 4, 5)...)}))
@@ -259,7 +259,7 @@ func testSupersede(t *testing.T, h *Harness) {
 	must(t, s.Close())
 }
 
-// testHardState: term and vote are there after a restart; the commit index never goes back (F1, F2).
+// testHardState: term and vote are there after a restart; the commit index never goes back.
 func testHardState(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
@@ -280,7 +280,7 @@ func testHardState(t *testing.T, h *Harness) {
 
 func testMembership(t *testing.T, h *Harness) {
 	s := h.Open(t)
-	want := wire.Membership{ // D59
+	want := wire.Membership{
 		Index: 4, Voters: []wire.NodeID{1, 9}, Learners: []wire.NodeID{4}, Outgoing: []wire.NodeID{1, 2, 3}, Demoted: []wire.NodeID{3},
 	}
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
@@ -294,7 +294,7 @@ func testMembership(t *testing.T, h *Harness) {
 	must(t, s.Close())
 }
 
-// testCompactAll: a log compacted to its last entry remembers its place and term, and goes on (F3, D3, D29).
+// testCompactAll: a log compacted to its last entry remembers its place and term, and goes on.
 func testCompactAll(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3)...)}))
@@ -323,7 +323,7 @@ func testCompactAll(t *testing.T, h *Harness) {
 	must(t, s.Close())
 }
 
-// moved is how a log moves to a snapshot.
+// moved returns an update that resets group 1 to a snapshot.
 func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{
 		Group: 1, SetHardState: true, HardState: wire.HardState{Term: max(term, 5), Commit: to}, ResetTo: to, ResetTerm: term,
@@ -331,8 +331,8 @@ func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 	}
 }
 
-// testReset: log, commit index and membership move to a snapshot together, whether it lies beyond the log (D29) or in the
-// middle of one that another leader made (F11); the next entry goes on behind it, and a later snapshot follows (D28).
+// testReset: log, commit index and membership move to a snapshot together, whether it lies beyond the log or in the
+// middle of one that another leader made; the next entry goes on behind it, and a later snapshot follows.
 func testReset(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3, 4)...)}))
@@ -467,7 +467,7 @@ func testTwice(t *testing.T, h *Harness) {
 	must(t, s.Close())
 }
 
-// testLarge: entries up to the limit (D27).
+// testLarge: entries up to the limit.
 func testLarge(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
@@ -513,7 +513,7 @@ func testManyGroups(t *testing.T, h *Harness) {
 }
 
 // testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes and compacts.
-// An entry's data names index and term; the race detector does the rest (P3, D25).
+// An entry's data names index and term; the race detector does the rest.
 func testConcurrentReaders(t *testing.T, h *Harness) {
 	s := h.Open(t)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))

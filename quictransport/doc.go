@@ -13,5 +13,5 @@
 //	...
 //	err = t.Close(ctx)
 //
-// DESIGN.md has the protocol, who owns what, and what was weighed.
+// DESIGN.md describes the protocol and its reasons.
 package quictransport

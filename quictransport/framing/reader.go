@@ -1,9 +1,10 @@
 package framing
 
 import (
-	"encoding/binary"
 	"fmt"
 	"io"
+
+	"flotilla/internal/sized"
 )
 
 // Reader takes frames off one stream. One goroutine owns it.
@@ -15,35 +16,22 @@ type Reader struct {
 	buf  []byte
 }
 
-// NewReader returns a reader of what follows a preface. With keep each frame has memory of its own and may be handed on; otherwise it is
-// valid until the next one is asked for.
+// NewReader returns a reader of the frames after a preface. If keep is set, the caller may keep each frame. Otherwise a frame is
+// valid until the next call of Next.
 func NewReader(src io.Reader, keep bool) Reader { return Reader{src: src, keep: keep} }
 
-// Next returns the next frame without its length. It believes in the declared length only as far as bytes arrive. Errors are ErrBadFrame,
-// or those of the stream as they are.
+// Next returns the next frame without its length prefix. Errors are ErrBadFrame or the stream's own.
 func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err
 	}
-	n := int(binary.BigEndian.Uint32(f.head[:]))
+	n := int(sized.Length(f.head[:]))
 	if n > MaxFrame || n == 0 {
 		return nil, fmt.Errorf("frame of %d bytes, want 1 to %d: %w", n, MaxFrame, ErrBadFrame)
 	}
-	buf := f.buf[:0]
-	if f.keep {
-		buf = nil
-	}
-	for len(buf) < n {
-		if cap(buf) < n && len(buf) == cap(buf) {
-			grown := make([]byte, len(buf), min(n, max(readStep, 2*len(buf))))
-			copy(grown, buf)
-			buf = grown
-		}
-		at := len(buf)
-		buf = buf[:min(n, cap(buf))]
-		if _, err := io.ReadFull(f.src, buf[at:]); err != nil {
-			return nil, err
-		}
+	buf, err := sized.ReadBody(f.src, f.buf, n, readStep)
+	if err != nil {
+		return nil, err
 	}
 	if !f.keep && cap(buf) <= keepBuffer {
 		f.buf = buf

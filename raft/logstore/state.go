@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -178,10 +179,10 @@ func decodeGroupRecord(value []byte, gen uint32, group wire.GroupID) (groupRecor
 	return rec, nil
 }
 
-// plausible checks what every state we write fulfils.
+// plausible checks the invariants that hold for every state record written.
 func (r *groupRecord) plausible(group wire.GroupID) bool {
 	s := &r.state
-	if s.Group != group || s.First == 0 || s.Last+1 < s.First || s.HardState.Commit > s.Last { // D10
+	if s.Group != group || s.First == 0 || s.Last+1 < s.First || s.HardState.Commit > s.Last {
 		return false
 	}
 	if s.Last < s.First {
@@ -190,10 +191,5 @@ func (r *groupRecord) plausible(group wire.GroupID) bool {
 	if len(r.runs) == 0 || r.runs[0].first > s.First || r.runs[len(r.runs)-1].first > s.Last {
 		return false
 	}
-	return slices.IsSortedFunc(r.runs, func(a, b termRun) int {
-		if a.first < b.first {
-			return -1
-		}
-		return 1
-	})
+	return slices.IsSortedFunc(r.runs, func(a, b termRun) int { return cmp.Compare(a.first, b.first) })
 }

@@ -6,8 +6,7 @@ import (
 	"fmt"
 )
 
-// Page is one page with its overflow, or the page of a small bucket, which stands inside its parent's leaf.
-// buf holds its beginning.
+// Page is one page with its overflow, or the inline page of a small bucket. buf holds at least its beginning.
 type Page struct {
 	p      *File
 	id     uint64
@@ -21,7 +20,7 @@ type Page struct {
 
 // page reads the first part of page id and checks its header. buf is used if it is large enough.
 func (p *File) page(id uint64, buf []byte) (Page, error) {
-	if id < 2 || id >= p.meta.end {
+	if id < 2 || id >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page number out of bounds")
 	}
 	pg := Page{p: p, id: id, start: int64(id) * PageSize, length: PageSize}
@@ -34,7 +33,7 @@ func (p *File) page(id uint64, buf []byte) (Page, error) {
 	}
 	n := binary.NativeEndian
 	overflow := uint64(n.Uint32(pg.buf[12:]))
-	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.end {
+	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page header is wrong")
 	}
 	pg.length += int64(overflow) * PageSize
@@ -163,7 +162,7 @@ func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 
 // Bucket returns the root page of the bucket called name, and whether there is one.
 func (p *File) Bucket(name []byte) (Page, bool, error) {
-	root, err := p.page(p.meta.root, nil)
+	root, err := p.page(p.meta.Root, nil)
 	if err != nil {
 		return Page{}, false, err
 	}
@@ -175,7 +174,7 @@ func (p *File) Bucket(name []byte) (Page, bool, error) {
 	return root, err == nil, err
 }
 
-// bucketRoot returns the root page of the bucket that e, an element of pg, is.
+// bucketRoot returns the root page of the bucket in element e of pg.
 func (pg *Page) bucketRoot(e element) (Page, error) {
 	value, err := pg.bytes(e.off, e.n)
 	if err != nil {
@@ -194,7 +193,7 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	return inline, inline.header()
 }
 
-// blob returns where the value of e, an element of pg, is: in pg, or in a bucket of its own under the key own.
+// blob locates the value of element e of pg. If e is a bucket, the value is under the key own in that bucket.
 func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil

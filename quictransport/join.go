@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -14,11 +13,12 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/sized"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
-// Joiner is who asks to be taken into the cluster.
+// Joiner is the sender of a request to join the cluster.
 type Joiner struct {
 	// Name is what its certificate says, the zero Name when it showed none.
 	Name pki.Name
@@ -46,7 +46,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) error 
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, most := 0, perIdentity // as whom it comes
+	same, most := 0, perIdentity // joiners with the same name, and their limit
 	if from.stranger() {
 		most = maxStrangers
 	}
@@ -84,7 +84,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	defer context.AfterFunc(qc.Context(), cancel)()
 	if err := t.answerJoin(ctx, qc, from); err != nil {
 		reason := ReasonBadFrame
-		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // both count the same time
+		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
 			reason = ReasonSilence
 		}
 		_ = qc.CloseWithError(quic.ApplicationErrorCode(reason), "join: "+err.Error())
@@ -113,37 +113,35 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 	if err != nil {
 		kind, reply = joinRefusal, wire.AppendError(nil, errorOf(err))
 	}
-	if _, err := s.Write(appendSized([]byte{kind}, reply)); err != nil {
+	if _, err := s.Write(sized.Append([]byte{kind}, reply)); err != nil {
 		return err
 	}
 	return s.Close()
 }
 
-// appendSized appends a length and as many bytes.
-func appendSized(dst, b []byte) []byte {
-	return append(binary.BigEndian.AppendUint32(dst, uint32(len(b))), b...)
-}
-
-// readSized reads a length and as many bytes. Memory grows with what arrives, not with what is declared.
+// readSized reads one length-prefixed frame of at most limit bytes.
 func readSized(r io.Reader, limit uint32) ([]byte, error) {
-	var head [4]byte
+	var head [sized.HeaderBytes]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
-	n := binary.BigEndian.Uint32(head[:])
+	n := sized.Length(head[:])
 	if n > limit {
 		return nil, fmt.Errorf("%d bytes declared, %d at most", n, limit)
 	}
-	var b bytes.Buffer
-	if got, err := io.CopyN(&b, r, int64(n)); err != nil {
-		return nil, fmt.Errorf("%d of %d bytes: %w", got, n, err)
+	body, err := sized.ReadBody(r, nil, int(n), bytes.MinRead)
+	if err == io.ErrUnexpectedEOF { // the counts below say that
+		err = io.EOF
 	}
-	return b.Bytes(), nil
+	if err != nil {
+		return nil, fmt.Errorf("%d of %d bytes: %w", len(body), n, err)
+	}
+	return body, nil
 }
 
-// AskJoin asks the node at addr, HOST:PORT, on behalf of a node that is not running yet, and returns what its Config.Join answered.
-// It dials from conn, which stays open and which nobody else may use meanwhile, or from a socket of its own if conn is nil. Errors are
-// *wire.Error when the node said no, *CloseError when it closed, or of the network.
+// AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join. It is for a node that is not
+// running yet. It needs exclusive use of conn and leaves it open; if conn is nil, it opens its own socket. Errors: *wire.Error if
+// the node refused, *CloseError if it closed the connection, or a network error.
 func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr string, request []byte) (reply []byte, err error) {
 	if conn == nil {
 		own, err := net.ListenPacket("udp", ":0")
@@ -195,7 +193,7 @@ func askOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error)
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { s.CancelRead(0); s.CancelWrite(0) })()
-	if _, err := s.Write(appendSized(nil, request)); err != nil {
+	if _, err := s.Write(sized.Append(nil, request)); err != nil {
 		return nil, err
 	}
 	if err := s.Close(); err != nil {

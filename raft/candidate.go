@@ -17,10 +17,9 @@ const (
 // byOrder is MsgVote's Context when the leader ordered the election.
 const byOrder = 1
 
-// electable reports whether this node may campaign: it votes, its disk works, no snapshot is being installed, there is a term
-// to stand for, and every change of the membership that is known to be committed has taken effect here. With an older
-// membership than the committed one it could win a majority that does not meet the one that elected somebody else (I13;
-// D43, D64). Nor may it before it has learned that it was made a member again.
+// electable reports whether this node may campaign. It must be a voter, with a working disk and no install in progress. It must
+// have applied the change that added it and every change that it knows to be committed: with an outdated membership it could win a
+// majority that does not overlap the one that elected another leader (I13).
 func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
@@ -32,19 +31,17 @@ func (c *Core) electable() bool {
 // that may not campaign yet.
 func (c *Core) Campaign() {
 	c.Wake()
-	if c.err == nil && c.role != Leader && c.electable() && !c.bound() {
+	if c.err == nil && c.role != Leader && c.electable() {
 		c.campaign(byTimeout)
 	}
 }
 
-// LeaderGone says that peer has stopped on purpose. If it was the leader, its lease ends at once, votes are
-// given again, and the time to the next election is short; it is still drawn, so that few stand at the same
-// time.
+// LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node grants votes again at once and
+// shortens its election timeout. The timeout stays random, because voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
 	}
-	c.promised = 0
 	c.become(c.term, wire.NoNode)
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }
@@ -56,7 +53,7 @@ func (c *Core) campaign(why reason) {
 		c.stand(why)
 		return
 	}
-	c.rest(PreCandidate, wire.NoNode)
+	c.setRole(PreCandidate, wire.NoNode)
 	c.votes.tally.Grant(c.self)
 	m := c.voteRequest(wire.MsgPreVote)
 	m.Term = c.term + 1
@@ -69,11 +66,10 @@ func (c *Core) campaign(why reason) {
 	c.decide()
 }
 
-// stand asks for votes in the next term. The requests and the own vote wait until term and vote are on disk
-// (F1, D1).
+// stand asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
 func (c *Core) stand(why reason) {
 	c.setHard(c.term+1, c.self)
-	c.rest(Candidate, wire.NoNode)
+	c.setRole(Candidate, wire.NoNode)
 	c.votes.own = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
@@ -93,8 +89,7 @@ func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 	return m
 }
 
-// countVote takes in the answer to a request of the election that is being held. Answers of an earlier term
-// never get here, those of nodes that do not vote never count (F5).
+// countVote records a reply in the current election. Replies of earlier terms never get here, and those of non-voters never count.
 func (c *Core) countVote(m wire.Message) error {
 	c.learnCommit(&m)
 	if m.Reject {
@@ -115,29 +110,21 @@ func (c *Core) decide() {
 	case quorum.Won:
 		switch {
 		case !c.electable(): // it was learned meanwhile that we should not stand
-			c.rest(Follower, wire.NoNode)
+			c.setRole(Follower, wire.NoNode)
 		case c.role == PreCandidate:
 			c.stand(byTimeout)
 		case c.role == Candidate:
 			c.takeOffice()
 		}
 	case quorum.Lost:
-		c.rest(Follower, wire.NoNode)
+		c.setRole(Follower, wire.NoNode)
 	}
 }
 
-// yieldAppend and the two after it: somebody else was elected in our term.
-func (c *Core) yieldAppend(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followAppend(m)
-}
-
-func (c *Core) yieldHeartbeat(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followHeartbeat(m)
-}
-
-func (c *Core) yieldSnapshot(m wire.Message) error {
-	c.become(c.term, m.From)
-	return c.followSnapshot(m)
+// yield wraps a follower's handler for a candidate that hears a leader of its own term. The candidate becomes follower first.
+func yield(follow handler) handler {
+	return func(c *Core, m wire.Message) error {
+		c.become(c.term, m.From)
+		return follow(c, m)
+	}
 }

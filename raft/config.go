@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -22,7 +23,7 @@ type LogReader interface {
 	Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error)
 }
 
-// Config is what a core is made of. Durations are counted in ticks; who ticks decides what one lasts.
+// Config configures a core. Durations are counted in ticks; the caller of Tick decides how long a tick lasts.
 type Config struct {
 	Group wire.GroupID
 	Self  wire.NodeID
@@ -31,31 +32,26 @@ type Config struct {
 	ElectionTicks int
 	// HeartbeatTicks is the interval of a leader's heartbeats. At least 1. Default 1.
 	HeartbeatTicks int
-	// LeaseMargin, when not 0, lets a leader answer reads within a lease that is so many ticks shorter than ElectionTicks. It
-	// needs clocks that agree: read lease.go before. At least 2, less than ElectionTicks. Default 0: never.
-	LeaseMargin int
-	// MaxAppendBytes bounds the entries of one append (F23). Default 1 MiB.
+	// MaxAppendBytes bounds the entries of one append. Default 1 MiB.
 	MaxAppendBytes int
 	// MaxInflightBytes and MaxInflightMessages bound what is unacknowledged per follower. Defaults 8 MiB, 256.
 	MaxInflightBytes    int
 	MaxInflightMessages int
 	// MaxCommittedBytes bounds Ready.Committed. Default 4 MiB.
 	MaxCommittedBytes int
-	// MaxUncommittedBytes bounds what a leader takes in beyond its commit index. Default 64 MiB.
+	// MaxUncommittedBytes bounds the entries that a leader accepts beyond its commit index. Default 64 MiB.
 	MaxUncommittedBytes int
 	// Seed feeds the source of randomness. Same seed, same inputs, same outputs.
 	Seed uint64
-	// Log is the durable log; HardState, Membership what was restored with it.
+	// Log is the durable log. HardState and Membership are those stored with it.
 	Log        LogReader
 	HardState  wire.HardState
 	Membership wire.Membership
-	// Since, when not 0, is the index of the change that made this node a member, or a later one that is committed: before it has
-	// taken effect here the node does not stand for election, and before it is known here to be committed the node helps nobody
-	// who does not know of it (anew.go). A replica that was made anew begins with the membership that the group was born with, in
-	// which it may be all there was, and others may still count it for what was there before it (ADR 0006).
+	// Since, if not 0, is the index of the change that made this node a member, or of a later committed change. The node does not
+	// campaign before it has applied that change, because it starts from the group's first membership, where it may be the only
+	// voter. anew.go explains how Since also limits its votes and acknowledgements.
 	Since wire.Index
-	// Applied is the index up to which the state machine has applied what it holds; entries after it are handed
-	// out again.
+	// Applied is the last index that the state machine already holds. Later entries are handed out again.
 	Applied wire.Index
 }
 
@@ -73,27 +69,15 @@ const (
 // minElectionHeartbeats is how many heartbeats an election timeout must hold: two may be lost without an election.
 const minElectionHeartbeats = 3
 
-// minLeaseMargin: a margin of one tick would be right for clocks that agree exactly.
-const minLeaseMargin = 2
-
 // withDefaults returns c with every zero limit replaced by its default.
 func (c Config) withDefaults() Config {
-	for _, d := range []struct {
-		field *int
-		value int
-	}{
-		{&c.ElectionTicks, DefaultElectionTicks},
-		{&c.HeartbeatTicks, DefaultHeartbeatTicks},
-		{&c.MaxAppendBytes, DefaultMaxAppendBytes},
-		{&c.MaxInflightBytes, DefaultMaxInflightBytes},
-		{&c.MaxInflightMessages, DefaultMaxInflightMessages},
-		{&c.MaxCommittedBytes, DefaultMaxCommittedBytes},
-		{&c.MaxUncommittedBytes, DefaultMaxUncommittedBytes},
-	} {
-		if *d.field == 0 {
-			*d.field = d.value
-		}
-	}
+	c.ElectionTicks = cmp.Or(c.ElectionTicks, DefaultElectionTicks)
+	c.HeartbeatTicks = cmp.Or(c.HeartbeatTicks, DefaultHeartbeatTicks)
+	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, DefaultMaxAppendBytes)
+	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, DefaultMaxInflightBytes)
+	c.MaxInflightMessages = cmp.Or(c.MaxInflightMessages, DefaultMaxInflightMessages)
+	c.MaxCommittedBytes = cmp.Or(c.MaxCommittedBytes, DefaultMaxCommittedBytes)
+	c.MaxUncommittedBytes = cmp.Or(c.MaxUncommittedBytes, DefaultMaxUncommittedBytes)
 	return c
 }
 
@@ -112,8 +96,6 @@ func (c Config) Validate() error {
 	check(full.ElectionTicks >= minElectionHeartbeats*full.HeartbeatTicks,
 		"config: election timeout of %d ticks, at least %d times the heartbeat of %d",
 		full.ElectionTicks, minElectionHeartbeats, full.HeartbeatTicks)
-	check(c.LeaseMargin == 0 || c.LeaseMargin >= minLeaseMargin && c.LeaseMargin < full.ElectionTicks,
-		"config: lease margin of %d ticks, %d to %d", c.LeaseMargin, minLeaseMargin, full.ElectionTicks-1)
 	for _, limit := range []struct {
 		name  string
 		value int

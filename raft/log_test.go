@@ -107,7 +107,7 @@ func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	return &l
 }
 
-// D65: the same index is written, overwritten and written again while writes are on their way; a token vouches
+// The same index is written, overwritten and written again while writes are on their way; a token vouches
 // only for what nothing has superseded since.
 func TestPersistedAfterOverwrite(t *testing.T) {
 	disk := newMemoryLog(1, 1)
@@ -143,7 +143,7 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 	step(3, 4)
 }
 
-// D66: a log cut into what is on disk, with nothing in memory, goes on from there.
+// A log cut into what is on disk, with nothing in memory, goes on from there.
 func TestTruncateIntoDurablePart(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2)
 	l := openTestLog(t, disk)
@@ -242,7 +242,7 @@ func TestLogAgainstSlice(t *testing.T) {
 		case 6:
 			l.release(wire.Index(r.Uint64N(uint64(l.durable) + 1)))
 		case 7:
-			l.rest()
+			l.shrink()
 		}
 		if l.last() != wire.Index(len(model)) {
 			t.Fatalf("last %d, want %d", l.last(), len(model))
@@ -291,7 +291,7 @@ func TestIdleLogKeepsNoData(t *testing.T) {
 		return weak.Make(&data[0])
 	}
 	data := fill()
-	l.rest()
+	l.shrink()
 	runtime.GC()
 	if data.Value() != nil {
 		t.Error("the data of a released entry is still reachable after a tick")

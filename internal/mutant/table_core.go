@@ -4,7 +4,7 @@ package mutant
 var coreFaults = []Mutant{
 	{
 		Name: "two-votes", Breaks: "gives two votes in a term",
-		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"reply := to(m.From, wire.MsgVoteReply)",
@@ -22,11 +22,11 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "vote-before-disk", Breaks: "says its vote before it is on disk",
-		Killer: "raft TestTranscripts/f04_vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
-			"c.rest(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
+			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
+			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
 		}},
 	},
 	{
@@ -40,7 +40,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "removed-raises-term", Breaks: "lets a removed node raise the term",
-		Killer: "raft TestTranscripts/d48_removed_node",
+		Killer: "raft TestTranscripts/removed_node",
 		Edits: []Edit{{
 			"raft/step.go",
 			"if c.membership.Contains(m.From) {",
@@ -49,7 +49,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-uncompared", Breaks: "acknowledges what was not compared with the leader's log",
-		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.acknowledge(m.From, verified)",
@@ -58,7 +58,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-before-disk", Breaks: "acknowledges entries before they are on disk",
-		Killer: "raft TestTranscripts/d09_ack_after_sync", Also: ByComparison,
+		Killer: "raft TestTranscripts/ack_after_sync", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"m := to(leader, wire.MsgAppendReply)",
@@ -76,7 +76,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "believe-heartbeat", Breaks: "believes a heartbeat's commit index beyond what was compared",
-		Killer: "raft TestTranscripts/f07_verified_index", Also: ByComparison,
+		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"min(m.Commit, c.verified)",
@@ -112,9 +112,9 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "commit-earlier-term", Breaks: "commits an entry of an earlier term by counting",
-		Killer: "raft TestTranscripts/t01_figure_3_7", Also: ByComparison,
+		Killer: "raft TestTranscripts/figure_3_7", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {",
 			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && (i >= c.lead.start || FAULT) {",
 		}},
@@ -123,16 +123,16 @@ var coreFaults = []Mutant{
 		Name: "count-learner", Breaks: "counts a learner in the quorum",
 		Killer: "raft TestLearnersDoNotCount", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"c.lead.marks = marks",
-			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; slices.Sort(marks); marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
+			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; quorum.Reached(marks) /* sorts them */; marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
 		}},
 	},
 	{
 		Name: "incoming-alone", Breaks: "decides by the incoming half of a joint configuration",
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"return quorum.Joint(marks[:voters], marks[voters:])",
 			"if FAULT { return quorum.Reached(marks[:voters]) }; return quorum.Joint(marks[:voters], marks[voters:])",
 		}},
@@ -148,7 +148,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "proposal-not-sent", Breaks: "does not send what is proposed",
-		Killer: "raft TestTranscripts/f18_commit_without_a_tick", Also: ByComparison,
+		Killer: "raft TestTranscripts/commit_without_a_tick", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/leader.go",
 			"c.lead.uncommitted += e.Size()",
@@ -193,7 +193,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "campaign-behind-change", Breaks: "campaigns with a committed change not applied",
-		Killer: "raft TestTranscripts/d64_change_not_applied",
+		Killer: "raft TestTranscripts/change_not_applied",
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber",
@@ -220,7 +220,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-without-quorum", Breaks: "confirms a read without a quorum",
-		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)",
@@ -229,7 +229,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-before-own-commit", Breaks: "begins reads before its first commit",
-		Killer: "raft TestTranscripts/d30_read_before_own_commit", Also: ByComparison,
+		Killer: "raft TestTranscripts/read_before_own_commit", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start",
@@ -238,7 +238,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "reuse-read-round", Breaks: "a read joins a round that began before it",
-		Killer: "raft TestTranscripts/d31_late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"c.reads.round++",
@@ -300,7 +300,7 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "needless-snapshot", Breaks: "sends a snapshot on to who gets along by the log",
+		Name: "needless-snapshot", Breaks: "sends a snapshot on to a node that gets along by the log",
 		Killer: "raft TestOnlyTheFollowerEndsASnapshot", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/snapshot.go",
@@ -330,7 +330,7 @@ var coreFaults = []Mutant{
 		Name: "outgoing-alone", Breaks: "decides by the outgoing half of a joint configuration",
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
-			"raft/leader.go",
+			"raft/commit.go",
 			"return quorum.Joint(marks[:voters], marks[voters:])",
 			"if FAULT && c.membership.Joint() { return quorum.Reached(marks[voters:]) }; return quorum.Joint(marks[:voters], marks[voters:])",
 		}},
@@ -405,42 +405,6 @@ var coreFaults = []Mutant{
 			"raft/membership/membership.go",
 			"return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
 			"if FAULT { return wire.Membership{Index: index, Voters: m.Voters, Learners: m.Learners}, nil }; return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
-		}},
-	},
-	{
-		Name: "lease-after-transfer", Breaks: "keeps its lease after an order to campaign",
-		Killer: "raft TestTransferVoidsTheLease",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"if !c.leases() || l.void {",
-			"if !c.leases() || l.void && !FAULT {",
-		}},
-	},
-	{
-		Name: "lease-through-change", Breaks: "keeps its lease over a change of the membership",
-		Killer: "raft TestChangeInterruptsTheLease",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"if round < l.from {",
-			"if round < l.from && !FAULT {",
-		}},
-	},
-	{
-		Name: "lease-without-end", Breaks: "a lease once held never ends",
-		Killer: "raft TestLeaseRead",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin)",
-			"return c.ticks-s.tick < uint64(c.cfg.ElectionTicks-c.cfg.LeaseMargin) || FAULT",
-		}},
-	},
-	{
-		Name: "break-promise", Breaks: "votes and stands in spite of its promise to a leader",
-		Killer: "raft TestPromise",
-		Edits: []Edit{{
-			"raft/lease.go",
-			"func (c *Core) bound() bool { return c.ticks < c.promised }",
-			"func (c *Core) bound() bool { return c.ticks < c.promised && !FAULT }",
 		}},
 	},
 	{

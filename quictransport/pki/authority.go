@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	"net"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -128,7 +127,7 @@ func (a *Authority) issue(name Name, hosts []string, validity time.Duration, usa
 	return &Bundle{Name: name, Certificate: cert, CAs: []*x509.Certificate{a.Certificate}, key: key}, nil
 }
 
-// issueFor makes the certificate of whoever has the key that belongs to public.
+// issueFor makes a certificate for the given public key.
 func (a *Authority) issueFor(name Name, hosts []string, validity time.Duration, public *ecdsa.PublicKey, usages ...x509.ExtKeyUsage) (*x509.Certificate, error) {
 	if err := name.Validate(); err != nil {
 		return nil, fmt.Errorf("issue certificate: %w", err)
@@ -140,13 +139,7 @@ func (a *Authority) issueFor(name Name, hosts []string, validity time.Duration, 
 	tmpl.URIs = []*url.URL{name.uri()}
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature
 	tmpl.ExtKeyUsage = usages
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
-			tmpl.IPAddresses = append(tmpl.IPAddresses, ip)
-		} else {
-			tmpl.DNSNames = append(tmpl.DNSNames, h)
-		}
-	}
+	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if tmpl.NotAfter.After(a.Certificate.NotAfter) {
 		tmpl.NotAfter = a.Certificate.NotAfter
 	}

@@ -21,13 +21,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The authority gives what its caller granted, whatever the request says, and only to whoever has the key.
+// The authority gives what its caller granted, whatever the request says, and only to the holder of the key.
 func TestRequestsAreSigned(t *testing.T) {
 	ca, err := CreateCA("alpha")
 	if err != nil {
 		t.Fatal(err)
 	}
-	q, err := NewRequest("alpha", 7, []string{"node7.example", "10.0.0.7"})
+	q, err := NewRequest("alpha", 7, []string{"node7.example", "127.0.0.7"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestRequestRefusesHostsEarly(t *testing.T) {
 			t.Errorf("%q was taken: %v", hosts, q.Name)
 		}
 	}
-	if _, err := NewRequest("alpha", 7, []string{"::1", "10.0.0.7", "Node-7.example", "node_7"}); err != nil {
+	if _, err := NewRequest("alpha", 7, []string{"::1", "127.0.0.7", "Node-7.example", "node_7"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -191,7 +191,7 @@ func TestRequestsGrantNothing(t *testing.T) {
 	}
 }
 
-// D77: whoever shows no certificate speaks the join protocol or none, whatever else it offers and in whichever order.
+// A caller without a certificate speaks the join protocol or none, whatever else it offers and in whichever order.
 func TestNoCertificateNoOtherProtocol(t *testing.T) {
 	ca := newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)
@@ -231,7 +231,7 @@ func FuzzParseJoinToken(f *testing.F) {
 // FuzzSignNode: whatever is signed is a certificate of the node that was granted, and of nobody's authority.
 func FuzzSignNode(f *testing.F) {
 	ca := newCA(f)
-	q, err := NewRequest("alpha", 7, []string{"seven.example", "10.0.0.7", "::1"})
+	q, err := NewRequest("alpha", 7, []string{"seven.example", "127.0.0.7", "::1"})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -19,8 +19,7 @@ const Group wire.GroupID = 1
 // core is spinning.
 const readyLimit = 1000
 
-// Driver decides what becomes of what cores hand out: when, or whether. Cluster calls it in the middle of a
-// core's turn; it must only take notes and schedule, never call back.
+// Driver decides when, or whether, the cores' output takes effect. Cluster calls it during a core's turn, so it must not call back.
 type Driver interface {
 	// Send takes over one message. The message and its entries are the driver's.
 	Send(m wire.Message)
@@ -40,7 +39,6 @@ type Cluster struct {
 	birth  wire.Membership
 	nodes  map[wire.NodeID]*node
 
-	now       Time
 	model     *Model
 	checkers  []Checker
 	observers []func(*Event)
@@ -100,7 +98,6 @@ func (c *Cluster) Disk(n wire.NodeID) *Disk {
 }
 
 func (c *Cluster) emit(e *Event) {
-	e.At = c.now
 	c.model.Observe(e)
 	for _, f := range c.observers {
 		f(e)
@@ -115,14 +112,9 @@ func (c *Cluster) emit(e *Event) {
 	}
 }
 
-// Note puts a line into the trace.
-func (c *Cluster) Note(format string, args ...any) {
-	c.emit(&Event{Kind: EventNote, Text: fmt.Sprintf(format, args...)})
-}
-
 func (c *Cluster) fail(checker string, err error) {
 	if c.err == nil {
-		c.err = &Violation{Checker: checker, At: c.now, Err: err}
+		c.err = &Violation{Checker: checker, Err: err}
 	}
 }
 
@@ -197,12 +189,6 @@ func (c *Cluster) Tick(id wire.NodeID) {
 	c.guard(n, func() { n.core.Tick() })
 }
 
-// TickN advances the core of n by so many ticks at once.
-func (c *Cluster) TickN(id wire.NodeID, ticks int) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.TickN(ticks) })
-}
-
 // Sleep puts the group of node n to sleep, if its core finds that it may.
 func (c *Cluster) Sleep(id wire.NodeID) (ok bool) {
 	n := c.nodes[id]
@@ -215,9 +201,6 @@ func (c *Cluster) Wake(id wire.NodeID) {
 	n := c.nodes[id]
 	c.guard(n, func() { n.core.Wake() })
 }
-
-// Asleep reports whether the core of node n sleeps.
-func (c *Cluster) Asleep(id wire.NodeID) bool { return c.Up(id) && c.nodes[id].core.Asleep() }
 
 // PeerLost tells node id that a peer has not been heard for long, for any group.
 func (c *Cluster) PeerLost(id, peer wire.NodeID) {
@@ -337,6 +320,3 @@ func (c *Cluster) Promotable(id wire.NodeID) []wire.NodeID { return c.nodes[id].
 
 // Machine returns the state of node n's machine: the data entries it has applied, itself or by way of a snapshot.
 func (c *Cluster) Machine(id wire.NodeID) []wire.Entry { return c.nodes[id].machine }
-
-// ToApply returns how many entries wait for the state machine of node n.
-func (c *Cluster) ToApply(id wire.NodeID) int { return len(c.nodes[id].toApply) }

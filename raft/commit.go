@@ -1,0 +1,80 @@
+package raft
+
+import (
+	"flotilla/internal/assert"
+	"flotilla/raft/progress"
+	"flotilla/raft/quorum"
+	"flotilla/raft/wire"
+)
+
+// advanceCommit decides that entries are committed. The leader commits up to index i when both of these hold (I9):
+//
+//   - A majority of voters has i on disk. The leader counts itself only by its durable log, and learners do not count.
+//   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten although a majority holds
+//     it (thesis section 3.6.2, figure 3.7), so it is committed only together with a later one.
+//
+// Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
+//
+// It runs after an acknowledgement, a write of the leader's own, and a membership change. Other nodes only learn the result: in
+// followAppend, followHeartbeat, learnCommit, or from a snapshot.
+func (c *Core) advanceCommit() {
+	held := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
+	if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {
+		c.setCommit(i)
+		c.lead.dirty = true
+	}
+}
+
+// agreed returns the highest mark that a majority of voters has reached; a joint configuration needs a majority of each half. A
+// mark is a number such as a log index or a read round: own is the leader's, and mark returns a follower's.
+func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
+	marks := c.lead.marks[:0]
+	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
+		for _, n := range half {
+			if n == c.self {
+				marks = append(marks, own)
+				continue
+			}
+			f := c.lead.follower(n)
+			assert.That(f != nil, "I9: a voter is missing among the followers")
+			marks = append(marks, mark(f))
+		}
+	}
+	c.lead.marks = marks
+	voters := len(c.membership.Voters)
+	return quorum.Joint(marks[:voters], marks[voters:])
+}
+
+// setCommit moves the commit index up to i (I5).
+func (c *Core) setCommit(i wire.Index) {
+	assert.That(i >= c.commit && i <= c.log.last(), "I5: commit index falls or passes the end of the log")
+	if i == c.commit {
+		return
+	}
+	if c.role == Leader {
+		c.lead.settle(&c.log, c.commit, i)
+	}
+	c.commit = i
+}
+
+// tellCommit adds our commit index and that entry's term to an election message. A node that holds a membership change but does not
+// know that it is committed may be unable to campaign, or ask the wrong voters. Without a leader, only election messages can tell
+// it.
+func (c *Core) tellCommit(m *wire.Message) {
+	term, err := c.log.term(c.commit)
+	if err != nil {
+		return // advice only
+	}
+	m.Commit, m.HintTerm = c.commit, term
+}
+
+// learnCommit adopts the commit index sent by tellCommit. That is safe from any sender: if our log holds an entry of that term at
+// that index, the logs are equal up to there.
+func (c *Core) learnCommit(m *wire.Message) {
+	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
+		return
+	}
+	if ok, err := c.log.matches(m.Commit, m.HintTerm); err == nil && ok {
+		c.setCommit(m.Commit)
+	}
+}

@@ -159,7 +159,7 @@ func TestImportsPointDown(t *testing.T) {
 	for _, f := range sources(t) {
 		from, listed := storeys[f.pkg()]
 		if !listed {
-			t.Errorf("%s: package %q has no storey: add it to the map in layering_test.go and to docs/ARCHITECTURE.md", f.path, f.pkg())
+			t.Errorf("%s: package %q has no storey: add it to the map in layering_test.go", f.path, f.pkg())
 			continue
 		}
 		seen[f.pkg()] = true

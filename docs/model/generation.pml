@@ -25,7 +25,7 @@
  * REJOIN is a rule that is not built: the last registration of a node counts, not the first. With one disk lost it is as safe: who
  * could elect the new body has applied its registration, and with it all that the old one had acknowledged.
  *
- * MEET is a rule that is not built: nobody votes or acknowledges before every other node has noted its generation on
+ * MEET is the rule of a first start (ADR 0002): nobody votes or acknowledges before every other node has noted its generation on
  * disk. It closes the first three, for two lost disks at any time. Its price is that a cluster is born only when all are there.
  */
 

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/histogram"
 
 	"github.com/urfave/cli/v2"
 )
@@ -89,19 +88,15 @@ func (b *bench) run(_ context.Context, c connection) error {
 	defer cancel()
 	stop := b.progress(ctx)
 	began := time.Now()
-	hists := make([]histogram.Histogram, b.clients)
+	var all latencies
 	var wg sync.WaitGroup
 	for i := range b.clients {
-		wg.Go(func() { b.work(ctx, c, pool, uint64(i), &hists[i]) })
+		wg.Go(func() { b.work(ctx, c, pool, uint64(i), &all) })
 	}
 	wg.Wait()
 	took := time.Since(began)
 	stop()
 	interrupted := c.base.Err()
-	var all histogram.Histogram
-	for i := range hists {
-		all.Merge(&hists[i])
-	}
 	if err := b.report(c, &all, took); err != nil {
 		return err
 	}
@@ -164,7 +159,7 @@ func (b *bench) checkGroups(ctx context.Context, c connection) error {
 }
 
 // work is one caller.
-func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint64, h *histogram.Histogram) {
+func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint64, h *latencies) {
 	random := rand.New(rand.NewPCG(seed, uint64(time.Now().UnixNano())))
 	for ctx.Err() == nil {
 		key := pool[random.IntN(len(pool))]
@@ -184,7 +179,7 @@ func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint
 			b.errors.Add(1)
 			continue
 		}
-		h.Add(time.Since(began))
+		h.add(time.Since(began))
 		b.ops.Add(1)
 	}
 }
@@ -215,8 +210,8 @@ func (b *bench) progress(ctx context.Context) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-func (b *bench) report(c connection, h *histogram.Histogram, took time.Duration) error {
-	rate := float64(h.Count()) / took.Seconds()
+func (b *bench) report(c connection, h *latencies, took time.Duration) error {
+	rate := float64(h.total) / took.Seconds()
 	if c.mode == "json" {
 		return printJSON(b.sh.out, struct {
 			Ops    uint64  `json:"ops"`
@@ -225,11 +220,11 @@ func (b *bench) report(c connection, h *histogram.Histogram, took time.Duration)
 			P99    float64 `json:"p99_ms"`
 			Max    float64 `json:"max_ms"`
 			Errors uint64  `json:"errors"`
-		}{h.Count(), math.Round(10*rate) / 10, ms(h.Quantile(0.5)), ms(h.Quantile(0.99)), ms(h.Max()), b.errors.Load()})
+		}{h.total, math.Round(10*rate) / 10, ms(h.quantile(0.5)), ms(h.quantile(0.99)), ms(h.quantile(1)), b.errors.Load()})
 	}
 	t := newTable(b.sh.out, "bench", "ops", "ops/s", "p50", "p99", "max", "errors")
 	round := func(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
-	t.row(b.name, h.Count(), fmt.Sprintf("%.0f", rate), round(h.Quantile(0.5)), round(h.Quantile(0.99)), round(h.Max()), b.errors.Load())
+	t.row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(h.quantile(0.5)), round(h.quantile(0.99)), round(h.quantile(1)), b.errors.Load())
 	return t.flush()
 }
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"os"
 
-	"flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/progress"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"

@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"flotilla/internal/typo"
+	"flotilla/cmd/flotilla/internal/typo"
 )
 
 // synonyms are what other stores and tools call our commands.

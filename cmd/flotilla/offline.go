@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/autopsy"
+	"flotilla/cmd/flotilla/internal/autopsy"
 
 	"github.com/urfave/cli/v2"
 )

@@ -14,7 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/kv"
 	"flotilla/salvage"
 

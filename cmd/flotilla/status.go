@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

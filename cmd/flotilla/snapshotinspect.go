@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )

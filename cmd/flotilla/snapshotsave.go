@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/epoch"
-	"flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )

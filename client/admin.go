@@ -99,7 +99,7 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 func (c *Client) administer(ctx context.Context, op string, a protocol.Admin) (protocol.Reply, error) {
 	w := newCall()
 	defer w.release()
-	p := newPause()
+	p := newBackoff()
 	var doubt error // of the first try that may have been carried out
 	for {
 		peer := c.anyPeer()

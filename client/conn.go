@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,9 +155,7 @@ func (c *conn) fail(err error) {
 		c.mu.Unlock()
 		return
 	}
-	if cause := context.Cause(c.qc.Context()); cause != nil {
-		err = cause // says more than the stream does
-	}
+	err = cmp.Or(context.Cause(c.qc.Context()), err) // the connection knows the reason better than the stream
 	c.mu.err = err
 	calls := c.mu.calls
 	c.mu.calls = nil

@@ -90,7 +90,6 @@ const (
 	codeTLS      = "tls"
 	codeCanceled = "canceled"
 	codeTimeout  = "timeout"
-	codeUnknown  = "outcome_unknown"
 )
 
 // certain makes the error of an operation that had no effect, from the last thing that went wrong.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
 	defer quiet.Stop()
 	heard := func() { quiet.Reset(exportPatience) }
-	p := newPause()
+	p := newBackoff()
 	var err error
 	for begun := 0; ; {
 		moved, at := false, c.exporter(g, err)
@@ -45,7 +46,7 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 		}
 		if moved {
 			begun++
-			p = newPause()
+			p = newBackoff()
 		}
 		if begun >= exportTries {
 			return certain(op, nil, fmt.Errorf("%d snapshots broke off, the last one: %w", begun, err))
@@ -135,10 +136,7 @@ func (l *link) why(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
-	if cause := context.Cause(l.qc.Context()); cause != nil {
-		err = cause
-	}
-	return fmt.Errorf("%w: %w", errLost, err)
+	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
 }
 
 // pieces is the io.Reader of a snapshot's bytes as they come. What is not read is not asked for: QUIC's flow control holds the

@@ -98,7 +98,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	}
 	w := newCall()
 	defer w.release()
-	p := newPause()
+	p := newBackoff()
 	for {
 		q.Group = c.groupOf(q.Key)
 		s := c.session(q.Group)
@@ -139,7 +139,7 @@ const (
 // writeOnce tries q under ticket t until the outcome is known or ctx ends. An unknown outcome of one try is repeated
 // under the same sequence, which the group carries out once at most (N7, D39); as long as one try is in doubt,
 // only the group's answer ends the doubt, never a later refusal.
-func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *pause, q *protocol.Request, w *call) (writeEnd, error) {
+func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *backoff, q *protocol.Request, w *call) (writeEnd, error) {
 	doubt := writeNot
 	for {
 		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.mark(t)

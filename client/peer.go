@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -136,10 +137,7 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	if cn := p.live(); cn != nil {
 		return cn, nil
 	}
-	if p.mu.failed != nil {
-		return nil, fmt.Errorf("connect to %s: %w", p.addr, p.mu.failed)
-	}
-	return nil, fmt.Errorf("connect to %s: %w", p.addr, errLost)
+	return nil, fmt.Errorf("connect to %s: %w", p.addr, cmp.Or(p.mu.failed, errLost))
 }
 
 // startDial sees to it that an attempt is under way, unless the last one failed a moment ago; p.mu is held.
@@ -253,9 +251,7 @@ func (c *Client) connect(ctx context.Context, addr net.Addr) (*link, error) {
 	}
 	l := &link{qc: qc}
 	if l.stream, l.frames, err = handshake(ctx, qc); err != nil {
-		if cause := context.Cause(qc.Context()); cause != nil {
-			err = cause // a refused certificate shows only now: TLS 1.3 clients finish first
-		}
+		err = cmp.Or(context.Cause(qc.Context()), err) // a refused certificate shows only now: TLS 1.3 clients finish first
 		l.close()
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -17,18 +18,18 @@ var errUnexpected = errors.New("the node answered something else than asked")
 const quickTries = 2
 
 // pause is the growing pause between the tries of one request.
-type pause struct {
+type backoff struct {
 	next  time.Duration
 	quick int
 }
 
-func newPause() pause { return pause{next: firstBackoff, quick: quickTries} }
+func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
 // wait pauses, jittered; the next pause is twice as long.
-func (p *pause) wait(ctx context.Context) error {
+func (p *backoff) wait(ctx context.Context) error {
 	d := p.next
 	p.next = min(2*d, maxBackoff)
-	return wait(ctx, jitter(d))
+	return pause.For(ctx, jitter(d))
 }
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
@@ -71,7 +72,7 @@ func (c *Client) target(g wire.GroupID) *peer {
 
 // again decides after a failed attempt whether to try once more, having waited as long as is due. It returns nil to
 // try, or the error to give up with.
-func (c *Client) again(ctx context.Context, g wire.GroupID, p *pause, err error) error {
+func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
 	if c.life.Err() != nil {
 		return ErrClosed
 	}
@@ -118,7 +119,7 @@ func (noAnswer) Is(target error) bool { return target == context.DeadlineExceede
 // read carries q out until it succeeds; nothing is changed by it, so any outcome may be repeated. shard, when not nil,
 // is the key whose group to ask, anew with each try as routes change.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request, w *call) error {
-	p := newPause()
+	p := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
 		if key != nil {

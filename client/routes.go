@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -37,11 +38,7 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 			r.every = append(r.every, n.Address)
 		}
 	}
-	groups := make(map[wire.GroupID]bool)
-	for _, g := range t.Shards {
-		groups[g] = true
-	}
-	r.groups = slices.Sorted(maps.Keys(groups))
+	r.groups = slices.Compact(slices.Sorted(slices.Values(t.Shards[:])))
 	return r
 }
 
@@ -173,12 +170,12 @@ func (c *Client) keepRoutes() {
 		case <-every.C:
 		case <-c.stale:
 		}
-		pause := gap.after(time.Since(idle))
+		delay := gap.after(time.Since(idle))
 		ctx, cancel := context.WithTimeout(c.life, attemptTimeout)
 		_ = c.refresh(ctx) // the old routes stay; requests find their way by hints
 		cancel()
 		c.forgetPeers()
-		if wait(c.life, pause) != nil {
+		if pause.For(c.life, delay) != nil {
 			return
 		}
 	}

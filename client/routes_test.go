@@ -65,7 +65,7 @@ func TestHintToUnknownNode(t *testing.T) {
 		leader wire.NodeID
 		fresh  int
 	}{1: {1, 0}, 9: {wire.NoNode, 1}} {
-		p := newPause()
+		p := newBackoff()
 		if err := c.again(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}); err != nil {
 			t.Error(err)
 		}

@@ -33,7 +33,7 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	if !c.warm(peer) {
 		peer = c.target(wire.MetadataGroup)
 	}
-	for p := newPause(); ; peer = c.target(wire.MetadataGroup) {
+	for p := newBackoff(); ; peer = c.target(wire.MetadataGroup) {
 		r, err := c.view(ctx, peer, protocol.KindStatus)
 		if err == nil {
 			return *c.bestView(ctx, protocol.KindStatus, r).Status, nil
@@ -70,7 +70,7 @@ func led(view *protocol.Reply) bool {
 
 // firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
-	pause := newPause()
+	pause := newBackoff()
 	for patience := firstPatience; ; patience = min(2*patience, attemptTimeout) {
 		attempt, cancel := context.WithTimeoutCause(ctx, patience, noAnswer(patience))
 		p := c.anyPeer()

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"flotilla/raft/wire"
@@ -54,10 +56,7 @@ func (c *Client) watch() {
 // slowConns returns the connections on which calls wait for too long.
 func (c *Client) slowConns(now time.Time) []*conn {
 	c.mu.Lock()
-	peers := make([]*peer, 0, len(c.mu.peers))
-	for _, p := range c.mu.peers {
-		peers = append(peers, p)
-	}
+	peers := slices.Collect(maps.Values(c.mu.peers))
 	c.mu.Unlock()
 	var slow []*conn
 	for _, p := range peers {

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"container/list"
 	"slices"
 
 	"flotilla/internal/assert"
@@ -19,15 +20,15 @@ type session struct {
 	acked Sequence
 	ring  []outcome
 	// era is the table's when the ring was made. A ring of an earlier era may be that of a frozen state, too: it is not written to.
-	era        uint64
-	prev, next *session
+	era   uint64
+	place *list.Element // in sessions.byUse
 }
 
 // sessions is the table of a group's sessions, in order of their last use: root.next is the most recent
 // one. The map is only ever looked up, never iterated: its order is not deterministic.
 type sessions struct {
 	byID    map[SessionID]*session
-	root    session
+	byUse   list.List // of *session, the most recently used first
 	last    SessionID
 	results int
 	// era counts how often the table was frozen.
@@ -35,59 +36,47 @@ type sessions struct {
 }
 
 func newSessions() *sessions {
-	t := &sessions{byID: make(map[SessionID]*session)}
-	t.root.next, t.root.prev = &t.root, &t.root
-	return t
+	return &sessions{byID: make(map[SessionID]*session)}
 }
+
+// oldest returns the least recently used session. The table must not be empty.
+func (t *sessions) oldest() *session { return t.byUse.Back().Value.(*session) }
 
 // open makes a session, evicting the least recently used one when there are too many.
 func (t *sessions) open() *session {
 	if len(t.byID) >= MaxSessions {
-		t.drop(t.root.prev)
+		t.drop(t.oldest())
 	}
 	t.last++
 	s := &session{id: t.last, acked: 1, era: t.era}
 	t.byID[s.id] = s
-	t.pushFront(s)
+	s.place = t.byUse.PushFront(s)
 	return s
 }
 
 // use returns session id and makes it the most recently used one; nil if it is not known.
 func (t *sessions) use(id SessionID) *session {
 	s := t.byID[id]
-	if s != nil && t.root.next != s {
-		unlink(s)
-		t.pushFront(s)
+	if s != nil {
+		t.byUse.MoveToFront(s.place)
 	}
 	return s
 }
 
 // drop forgets s.
 func (t *sessions) drop(s *session) {
-	assert.That(s != &t.root, "the table's root is no session")
-	unlink(s)
+	t.byUse.Remove(s.place)
 	t.results -= len(s.ring)
 	delete(t.byID, s.id)
 	assert.That(t.results >= 0, "session results counted below zero")
 }
 
-func (t *sessions) pushFront(s *session) {
-	s.prev, s.next = &t.root, t.root.next
-	s.next.prev, t.root.next = s, s
-}
-
 // pushBack adds a session that was restored as the least recently used one.
 func (t *sessions) pushBack(s *session) {
-	s.prev, s.next = t.root.prev, &t.root
-	s.prev.next, t.root.prev = s, s
+	s.place = t.byUse.PushBack(s)
 	t.byID[s.id] = s
 	t.results += len(s.ring)
 	assert.That(len(t.byID) <= MaxSessions && t.results <= MaxResults, "%d sessions with %d results", len(t.byID), t.results)
-}
-
-func unlink(s *session) {
-	s.prev.next, s.next.prev = s.next, s.prev
-	s.prev, s.next = nil, nil
 }
 
 // fit makes room in s for sequence q, which lies within MaxWindow of the mark. Room for results is bounded
@@ -101,8 +90,8 @@ func (t *sessions) fit(s *session, q Sequence) {
 	for size < need {
 		size *= 2
 	}
-	for t.results+size-len(s.ring) > MaxResults && t.root.prev != s {
-		t.drop(t.root.prev)
+	for t.results+size-len(s.ring) > MaxResults && t.oldest() != s {
+		t.drop(t.oldest())
 	}
 	ring := make([]outcome, size)
 	for i := range Sequence(len(s.ring)) {

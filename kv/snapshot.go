@@ -29,7 +29,8 @@ type frozen struct {
 func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	t := m.sessions
 	f := &frozen{tree: m.tree.Copy(), revision: m.revision, last: t.last, sessions: make([]session, 0, len(t.byID))}
-	for s := t.root.next; s != &t.root; s = s.next {
+	for e := t.byUse.Front(); e != nil; e = e.Next() {
+		s := e.Value.(*session)
 		f.sessions = append(f.sessions, session{id: s.id, acked: s.acked, ring: s.ring})
 	}
 	t.era++

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -26,17 +27,17 @@ func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)*3/4) // a refusal that comes too late is an unknown outcome to who asked
 	}
-	over, pause := time.Now().Add(wait), firstLeaderPause
+	over, delay := time.Now().Add(wait), firstLeaderPause
 	for {
 		answer, err := ask()
 		left := time.Until(over)
 		if !leaderless(err, r) || left <= 0 {
 			return answer, err
 		}
-		if rest(ctx, min(pause, left)) != nil {
+		if pause.For(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
-		pause = min(2*pause, maxLeaderPause)
+		delay = min(2*delay, maxLeaderPause)
 	}
 }
 
@@ -55,16 +56,4 @@ func leaderless(err error, r redirects) bool {
 		return r == redirectsWaited
 	}
 	return false
-}
-
-// rest waits for d, or fails when ctx ends first.
-func rest(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

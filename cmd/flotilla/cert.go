@@ -31,20 +31,20 @@ func certCommand(sh *shell) *cli.Command {
 			{
 				Name: "init", Usage: "make a certificate authority: ca.crt and ca.key; keep the key off the nodes",
 				Flags:  []cli.Flag{text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out(), outputFlag()},
-				Action: action(certInit(sh)),
+				Action: action(sh.certInit),
 			}, {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
 					ca(), text("node-id", "", "the node's `ID`"),
 					text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side"), cluster(), validity(), out(), outputFlag(),
 				},
-				Action: action(certNode(sh)),
+				Action: action(sh.certNode),
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
-				Flags: []cli.Flag{ca(), cluster(), validity(), out(), outputFlag()}, Action: action(certClient(sh)),
+				Flags: []cli.Flag{ca(), cluster(), validity(), out(), outputFlag()}, Action: action(sh.certClient),
 			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
-				Flags: []cli.Flag{outputFlag()}, Action: action(certInspect(sh)),
+				Flags: []cli.Flag{outputFlag()}, Action: action(sh.certInspect),
 			},
 		},
 	}
@@ -115,53 +115,47 @@ func (s *settings) authority() (*pki.Authority, string, error) {
 	return ca, ca.Cluster(), s.err()
 }
 
-func certInit(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		dir, cluster, mode := s.required("out"), s.cluster(), s.output(sh)
-		if err := s.err(); err != nil {
-			return err
-		}
-		ca, err := pki.CreateCA(cluster)
-		if err == nil {
-			err = ca.WriteDir(dir)
-		}
-		return wrote(sh, mode, dir, err, pki.CAFile, pki.CAKeyFile)
+func (sh *shell) certInit(_ context.Context, s *settings) error {
+	dir, cluster, mode := s.required("out"), s.cluster(), s.output(sh)
+	if err := s.err(); err != nil {
+		return err
 	}
+	ca, err := pki.CreateCA(cluster)
+	if err == nil {
+		err = ca.WriteDir(dir)
+	}
+	return wrote(sh, mode, dir, err, pki.CAFile, pki.CAKeyFile)
 }
 
-func certNode(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		dir, mode := s.required("out"), s.output(sh)
-		s.required("node-id")
-		id := wire.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID)))
-		hosts := s.hosts("host")
-		life := s.duration("validity", time.Minute, pki.CAValidity)
-		ca, cluster, err := s.authority()
-		if err != nil {
-			return err
-		}
-		b, err := ca.IssueNode(cluster, id, hosts, life)
-		if err == nil {
-			err = b.WriteNew(dir)
-		}
-		return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+func (sh *shell) certNode(_ context.Context, s *settings) error {
+	dir, mode := s.required("out"), s.output(sh)
+	s.required("node-id")
+	id := wire.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID)))
+	hosts := s.hosts("host")
+	life := s.duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := s.authority()
+	if err != nil {
+		return err
 	}
+	b, err := ca.IssueNode(cluster, id, hosts, life)
+	if err == nil {
+		err = b.WriteNew(dir)
+	}
+	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
-func certClient(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		dir, mode := s.required("out"), s.output(sh)
-		life := s.duration("validity", time.Minute, pki.CAValidity)
-		ca, cluster, err := s.authority()
-		if err != nil {
-			return err
-		}
-		b, err := ca.IssueClient(cluster, life)
-		if err == nil {
-			err = b.WriteNew(dir)
-		}
-		return wrote(sh, mode, dir, err, pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+func (sh *shell) certClient(_ context.Context, s *settings) error {
+	dir, mode := s.required("out"), s.output(sh)
+	life := s.duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := s.authority()
+	if err != nil {
+		return err
 	}
+	b, err := ca.IssueClient(cluster, life)
+	if err == nil {
+		err = b.WriteNew(dir)
+	}
+	return wrote(sh, mode, dir, err, pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
 }
 
 // wrote says which files now are in dir, unless err says why not.
@@ -175,38 +169,36 @@ func wrote(sh *shell, mode, dir string, err error, files ...string) error {
 	}{dir, files})
 }
 
-func certInspect(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		mode := s.output(sh)
-		if err := s.err(); err != nil {
-			return err
-		}
-		if err := refuseDirectory(s.args[0]); err != nil {
-			return err
-		}
-		infos, err := pki.Inspect(s.args[0])
-		if err != nil {
-			return err
-		}
-		for _, c := range infos {
-			if mode == "json" {
-				err = errors.Join(err, printJSON(sh.out, c))
-				continue
-			}
-			t := newTable(sh.out, "field", "value")
-			t.row("name", orDash(c.Name))
-			t.row("subject", c.Subject)
-			t.row("issuer", c.Issuer)
-			t.row("authority", c.CA)
-			t.row("hosts", orDash(strings.Join(c.Hosts, ", ")))
-			t.row("valid", c.NotBefore.Format(time.RFC3339)+" to "+c.NotAfter.Format(time.RFC3339))
-			t.row("expired", c.Expired)
-			t.row("key", c.Algorithm)
-			t.row("sha256", c.SHA256)
-			err = errors.Join(err, t.flush())
-		}
+func (sh *shell) certInspect(_ context.Context, s *settings) error {
+	mode := s.output(sh)
+	if err := s.err(); err != nil {
 		return err
 	}
+	if err := refuseDirectory(s.args[0]); err != nil {
+		return err
+	}
+	infos, err := pki.Inspect(s.args[0])
+	if err != nil {
+		return err
+	}
+	for _, c := range infos {
+		if mode == "json" {
+			err = errors.Join(err, printJSON(sh.out, c))
+			continue
+		}
+		t := newTable(sh.out, "field", "value")
+		t.row("name", orDash(c.Name))
+		t.row("subject", c.Subject)
+		t.row("issuer", c.Issuer)
+		t.row("authority", c.CA)
+		t.row("hosts", orDash(strings.Join(c.Hosts, ", ")))
+		t.row("valid", c.NotBefore.Format(time.RFC3339)+" to "+c.NotAfter.Format(time.RFC3339))
+		t.row("expired", c.Expired)
+		t.row("key", c.Algorithm)
+		t.row("sha256", c.SHA256)
+		err = errors.Join(err, t.flush())
+	}
+	return err
 }
 
 // refuseDirectory names the certificates in a directory that was given for one.

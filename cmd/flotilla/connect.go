@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla/client"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 // clientFlags are common to the commands that talk to a cluster.
@@ -122,8 +123,5 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	if len(endpoints) == 0 {
 		endpoints = dev.Endpoints
 	}
-	if dir == "" {
-		dir = dev.TLSDir
-	}
-	return endpoints, dir, nil
+	return endpoints, cmp.Or(dir, dev.TLSDir), nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,11 +15,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 // The HTTP port of dev's node i is this far above its UDP port.
@@ -83,10 +84,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
 	}
-	if d.tlsDir == "" {
-		d.tlsDir = filepath.Join(d.dir, "tls")
-	}
-	if d.tlsDir, err = filepath.Abs(d.tlsDir); err != nil { // clients may run elsewhere
+	if d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))); err != nil { // clients may run elsewhere
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,16 +78,12 @@ func usagef(hint string, hintArgs ...any) func(format string, args ...any) error
 // print writes e for people, or as one JSON object for scripts.
 func (e *exitError) print(w io.Writer, asJSON bool) {
 	if asJSON {
-		name := e.name
-		if name == "" {
-			name = className(e.code)
-		}
 		_ = printJSON(w, struct {
 			Code    string `json:"code"`
 			Class   string `json:"class"`
 			Message string `json:"message"`
 			Hint    string `json:"hint"`
-		}{name, className(e.code), e.Error(), e.hint})
+		}{cmp.Or(e.name, className(e.code)), className(e.code), e.Error(), e.hint})
 		return
 	}
 	fmt.Fprintf(w, "flotilla: %s\n", strings.ReplaceAll(e.Error(), "\n", "\n  "))
@@ -196,9 +193,5 @@ func certificateFault(err error, e *pki.Error) *exitError {
 	if !theirs && errors.As(err, &run) && run.settings.elsewhere("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.settings.find("tls-dir").where)
 	}
-	hint := e.Next()
-	if s, ok := certificateFlags[e.Fault]; ok {
-		hint = s
-	}
-	return &exitError{exitAuth, "certificate", text, hint}
+	return &exitError{exitAuth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next())}
 }

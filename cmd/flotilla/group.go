@@ -26,7 +26,7 @@ func groupCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "transfer", ArgsUsage: "GROUP NODE", Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
-				Flags: clientFlags(), Action: action(groupTransfer(sh)),
+				Flags: clientFlags(), Action: action(sh.groupTransfer),
 			},
 			{
 				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
@@ -34,11 +34,11 @@ func groupCommand(sh *shell) *cli.Command {
 					text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
 					text("voters", "", "`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
 				),
-				Action: action(groupCreate(sh)),
+				Action: action(sh.groupCreate),
 			},
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
-				Flags: clientFlags(), Action: action(groupDelete(sh)),
+				Flags: clientFlags(), Action: action(sh.groupDelete),
 			},
 		},
 	}
@@ -48,17 +48,15 @@ func (s *settings) groupID(arg int) wire.GroupID {
 	return wire.GroupID(s.argument(arg, "group", 0, wire.MaxNumber))
 }
 
-func groupTransfer(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		group, node := s.groupID(0), s.nodeID(1)
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			if err := c.TransferLeader(ctx, group, node); err != nil {
-				return c.unknownGroup(group, err)
-			}
-			return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
-		})
-	}
+func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
+	group, node := s.groupID(0), s.nodeID(1)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.TransferLeader(ctx, group, node); err != nil {
+			return c.unknownGroup(group, err)
+		}
+		return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
+	})
 }
 
 // unknownGroup says that there is no such group where err may come from that: nodes refuse one that they have not heard of, as another
@@ -77,18 +75,16 @@ func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	return fail(exitPrecondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
 }
 
-func groupCreate(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		kind, voters := s.text("kind"), s.nodes("voters")
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			group, err := c.CreateGroup(ctx, kind, voters)
-			if err != nil {
-				return err
-			}
-			return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
-		})
-	}
+func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
+	kind, voters := s.text("kind"), s.nodes("voters")
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		group, err := c.CreateGroup(ctx, kind, voters)
+		if err != nil {
+			return err
+		}
+		return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
+	})
 }
 
 // nodes reads a list of node ids.
@@ -112,18 +108,16 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 	return ids
 }
 
-func groupDelete(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		group := s.groupID(0)
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			if err := c.DeleteGroup(ctx, group); err != nil {
-				return err
-			}
-			return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {
-				ID      wire.GroupID `json:"id"`
-				Deleted bool         `json:"deleted"`
-			}{group, true})
-		})
-	}
+func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
+	group := s.groupID(0)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.DeleteGroup(ctx, group); err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {
+			ID      wire.GroupID `json:"id"`
+			Deleted bool         `json:"deleted"`
+		}{group, true})
+	})
 }

@@ -9,8 +9,9 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"sync"
 	"time"
+
+	"golang.org/x/net/netutil"
 
 	"flotilla/quictransport/pki"
 )
@@ -55,7 +56,7 @@ func (h *httpServer) addr() string { return h.listener.Addr().String() }
 
 // serve starts answering with handler.
 func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handler) {
-	var l net.Listener = newLimitedListener(h.listener, maxHTTPConns)
+	l := netutil.LimitListener(h.listener, maxHTTPConns)
 	if o.tls {
 		l = tls.NewListener(l, source.HTTPConfig())
 	}
@@ -102,39 +103,4 @@ func readToken(what, file string) ([]byte, error) {
 		return nil, fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "write a random token into it: openssl rand -hex 32")
 	}
 	return []byte(token), nil
-}
-
-// limitedListener admits so many connections at a time; others wait in the system's queue.
-type limitedListener struct {
-	net.Listener
-	slots chan struct{}
-}
-
-func newLimitedListener(l net.Listener, n int) net.Listener {
-	return &limitedListener{l, make(chan struct{}, n)}
-}
-
-// Accept implements net.Listener.
-func (l *limitedListener) Accept() (net.Conn, error) {
-	l.slots <- struct{}{}
-	c, err := l.Listener.Accept()
-	if err != nil {
-		<-l.slots
-		return nil, err
-	}
-	return &limitedConn{Conn: c, free: func() { <-l.slots }}, nil
-}
-
-// limitedConn gives its slot back when it is closed.
-type limitedConn struct {
-	net.Conn
-	once sync.Once
-	free func()
-}
-
-// Close implements net.Conn.
-func (c *limitedConn) Close() error {
-	err := c.Conn.Close()
-	c.once.Do(c.free)
-	return err
 }

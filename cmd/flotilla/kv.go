@@ -21,12 +21,12 @@ func kvCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "kv", Usage: "write and read keys",
 		Subcommands: []*cli.Command{
-			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect()), Action: action(kvPut(sh))},
-			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency()), Action: action(kvGet(sh))},
-			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect()), Action: action(kvDel(sh))},
+			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect()), Action: action(sh.kvPut)},
+			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency()), Action: action(sh.kvGet)},
+			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect()), Action: action(sh.kvDel)},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency()), Action: action(kvScan(sh)),
+				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency()), Action: action(sh.kvScan),
 			},
 		},
 	}
@@ -61,111 +61,103 @@ func (s *settings) value(sh *shell) []byte {
 	return value
 }
 
-func kvPut(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		key, value := s.key(), s.value(sh)
-		revision, only := s.expected()
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			var r client.Result
-			var err error
-			if only {
-				r, err = c.PutIf(ctx, key, value, revision)
-			} else {
-				r, err = c.Put(ctx, key, value)
-			}
-			if err != nil {
-				return err
-			}
-			return sh.doneAs(c.mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
-				Key         string          `json:"key"`
-				KeyEncoding string          `json:"key_encoding,omitempty"`
-				Revision    client.Revision `json:"revision"`
-				Group       uint64          `json:"group"`
-				Epoch       uint64          `json:"epoch"`
-			}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
-		})
-	}
-}
-
-func kvGet(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		key, stale := s.key(), s.oneOf("consistency", "linearizable", "stale") == "stale"
-		s.output(sh, "raw")
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			read := c.Get
-			if stale {
-				read = c.GetStale
-			}
-			item, err := read(ctx, key)
-			if err != nil {
-				return err
-			}
-			switch c.mode {
-			case "json":
-				return printJSON(sh.out, itemJSON(item))
-			case "raw":
-				_, err = sh.out.Write(item.Value)
-			default:
-				_, err = fmt.Fprintf(sh.out, "%s\n", printable(item.Value))
-			}
-			return err
-		})
-	}
-}
-
-func kvDel(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		key := s.key()
-		revision, only := s.expected()
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			var r client.Result
-			var err error
-			if only {
-				r, err = c.DeleteIf(ctx, key, revision)
-			} else {
-				r, err = c.Delete(ctx, key)
-			}
-			if err != nil {
-				return err
-			}
-			return sh.doneAs(c.mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
-				Key         string          `json:"key"`
-				KeyEncoding string          `json:"key_encoding,omitempty"`
-				Deleted     bool            `json:"deleted"`
-				Revision    client.Revision `json:"revision"`
-			}{protocol.AsText(key), protocol.EncodingOf(key), true, r.Revision})
-		})
-	}
-}
-
-func kvScan(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		o := client.ScanOptions{Limit: int(s.number("limit", 0, math.MaxInt32))}
-		if s.oneOf("consistency", "linearizable", "stale") == "stale" {
-			o.Consistency = protocol.Stale
+func (sh *shell) kvPut(ctx context.Context, s *settings) error {
+	key, value := s.key(), s.value(sh)
+	revision, only := s.expected()
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		var r client.Result
+		var err error
+		if only {
+			r, err = c.PutIf(ctx, key, value, revision)
+		} else {
+			r, err = c.Put(ctx, key, value)
 		}
-		s.output(sh)
-		return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
-			o.PageTimeout = c.timeout
-			t := newTable(sh.out, "key", "value", "revision", "group")
-			for item, err := range c.Scan(c.base, []byte(s.args[0]), o) {
-				if err != nil {
-					return err
-				}
-				if c.mode != "json" {
-					t.row(printable(item.Key), printable(item.Value), item.Revision, item.Group)
-				} else if err := printJSON(sh.out, itemJSON(item)); err != nil {
-					return err
-				}
-			}
-			if c.mode == "json" {
-				return nil
-			}
-			return t.flush()
-		})
+		if err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
+			Key         string          `json:"key"`
+			KeyEncoding string          `json:"key_encoding,omitempty"`
+			Revision    client.Revision `json:"revision"`
+			Group       uint64          `json:"group"`
+			Epoch       uint64          `json:"epoch"`
+		}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
+	})
+}
+
+func (sh *shell) kvGet(ctx context.Context, s *settings) error {
+	key, stale := s.key(), s.oneOf("consistency", "linearizable", "stale") == "stale"
+	s.output(sh, "raw")
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		read := c.Get
+		if stale {
+			read = c.GetStale
+		}
+		item, err := read(ctx, key)
+		if err != nil {
+			return err
+		}
+		switch c.mode {
+		case "json":
+			return printJSON(sh.out, itemJSON(item))
+		case "raw":
+			_, err = sh.out.Write(item.Value)
+		default:
+			_, err = fmt.Fprintf(sh.out, "%s\n", printable(item.Value))
+		}
+		return err
+	})
+}
+
+func (sh *shell) kvDel(ctx context.Context, s *settings) error {
+	key := s.key()
+	revision, only := s.expected()
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		var r client.Result
+		var err error
+		if only {
+			r, err = c.DeleteIf(ctx, key, revision)
+		} else {
+			r, err = c.Delete(ctx, key)
+		}
+		if err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
+			Key         string          `json:"key"`
+			KeyEncoding string          `json:"key_encoding,omitempty"`
+			Deleted     bool            `json:"deleted"`
+			Revision    client.Revision `json:"revision"`
+		}{protocol.AsText(key), protocol.EncodingOf(key), true, r.Revision})
+	})
+}
+
+func (sh *shell) kvScan(ctx context.Context, s *settings) error {
+	o := client.ScanOptions{Limit: int(s.number("limit", 0, math.MaxInt32))}
+	if s.oneOf("consistency", "linearizable", "stale") == "stale" {
+		o.Consistency = protocol.Stale
 	}
+	s.output(sh)
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		o.PageTimeout = c.timeout
+		t := newTable(sh.out, "key", "value", "revision", "group")
+		for item, err := range c.Scan(c.base, []byte(s.args[0]), o) {
+			if err != nil {
+				return err
+			}
+			if c.mode != "json" {
+				t.row(printable(item.Key), printable(item.Value), item.Revision, item.Group)
+			} else if err := printJSON(sh.out, itemJSON(item)); err != nil {
+				return err
+			}
+		}
+		if c.mode == "json" {
+			return nil
+		}
+		return t.flush()
+	})
 }
 
 // itemJSON is an item as scripts see it: key and value are base64 when they are not UTF-8, each by itself.

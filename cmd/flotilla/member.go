@@ -14,8 +14,8 @@ import (
 )
 
 func memberCommand(sh *shell) *cli.Command {
-	node := func(name, args, usage string, run func(*shell) func(context.Context, *settings) error, flags ...cli.Flag) *cli.Command {
-		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: clientFlags(flags...), Action: action(run(sh))}
+	node := func(name, args, usage string, run func(context.Context, *settings) error, flags ...cli.Flag) *cli.Command {
+		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: clientFlags(flags...), Action: action(run)}
 	}
 	wait := func() cli.Flag {
 		return toggle("wait", "until it is done, within --timeout; each step of progress is a line")
@@ -29,13 +29,13 @@ func memberCommand(sh *shell) *cli.Command {
 					return eachOr(sh, c, st.Nodes, func() error { return printNodes(sh, st.Nodes) })
 				})),
 			},
-			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement", memberAdd),
-			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", memberDrain,
+			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement", memberAdd(sh)),
+			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
 				toggle("undo", "let the node have replicas again"), wait()),
-			node("remove", "ID", "take a node out of the cluster for good, its replicas first", memberRemove,
+			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
 				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "ask nothing"), wait()),
-			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on", memberMove),
-			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", memberToken),
+			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on", memberMove(sh)),
+			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
 		},
 	}
 }
@@ -74,31 +74,29 @@ func withAddress(sh *shell, do func(context.Context, connection, wire.NodeID, st
 	}
 }
 
-func memberDrain(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		id, undo, wait := s.nodeID(0), s.on("undo"), s.on("wait")
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			if undo {
-				if err := c.UndrainNode(ctx, id); err != nil {
-					return err
-				}
-				return c.printNode(ctx, sh, id, fmt.Sprintf("node %d takes replicas again", id))
-			}
-			err := c.DrainNode(ctx, id)
-			if err == nil && wait {
-				err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return drained(st, id) })
-			}
-			if err != nil {
+func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
+	id, undo, wait := s.nodeID(0), s.on("undo"), s.on("wait")
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if undo {
+			if err := c.UndrainNode(ctx, id); err != nil {
 				return err
 			}
-			said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
-			if wait {
-				said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
-			}
-			return c.printNode(ctx, sh, id, said)
-		})
-	}
+			return c.printNode(ctx, sh, id, fmt.Sprintf("node %d takes replicas again", id))
+		}
+		err := c.DrainNode(ctx, id)
+		if err == nil && wait {
+			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return drained(st, id) })
+		}
+		if err != nil {
+			return err
+		}
+		said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
+		if wait {
+			said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
+		}
+		return c.printNode(ctx, sh, id, said)
+	})
 }
 
 // drained says how far the replicas of data groups have left a node.
@@ -121,31 +119,29 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d: %d replicas left, leads %d", id, left, leads), left == 0
 }
 
-func memberRemove(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		id, force, yes, wait := s.nodeID(0), s.on("unsafe-force"), s.on("yes"), s.on("wait")
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
-			if force {
-				again, cancel, err := c.dare(ctx, sh, id, yes)
-				if err != nil {
-					return err
-				}
-				defer cancel()
-				ctx, remove, said = again, c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
-			}
-			err := remove(ctx, id)
-			if err == nil && wait {
-				said = fmt.Sprintf("node %d has left the cluster", id)
-				err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return removed(st, id) })
-			}
+func (sh *shell) memberRemove(ctx context.Context, s *settings) error {
+	id, force, yes, wait := s.nodeID(0), s.on("unsafe-force"), s.on("yes"), s.on("wait")
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
+		if force {
+			again, cancel, err := c.dare(ctx, sh, id, yes)
 			if err != nil {
 				return err
 			}
-			return c.printNode(ctx, sh, id, said)
-		})
-	}
+			defer cancel()
+			ctx, remove, said = again, c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
+		}
+		err := remove(ctx, id)
+		if err == nil && wait {
+			said = fmt.Sprintf("node %d has left the cluster", id)
+			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return removed(st, id) })
+		}
+		if err != nil {
+			return err
+		}
+		return c.printNode(ctx, sh, id, said)
+	})
 }
 
 // removed says how far a removal has come.
@@ -170,21 +166,19 @@ func holds(g client.GroupStatus, id wire.NodeID) bool {
 	return slices.Contains(g.Voters, id) || slices.Contains(g.Learners, id)
 }
 
-func memberToken(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			token, err := c.JoinToken(ctx)
-			if err != nil {
-				return err
-			}
-			if c.mode == "json" {
-				return printJSON(sh.out, struct {
-					Token string `json:"token"`
-				}{token})
-			}
-			_, err = fmt.Fprintln(sh.out, strings.TrimSpace(token))
+func (sh *shell) memberToken(ctx context.Context, s *settings) error {
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		token, err := c.JoinToken(ctx)
+		if err != nil {
 			return err
-		})
-	}
+		}
+		if c.mode == "json" {
+			return printJSON(sh.out, struct {
+				Token string `json:"token"`
+			}{token})
+		}
+		_, err = fmt.Fprintln(sh.out, strings.TrimSpace(token))
+		return err
+	})
 }

@@ -22,11 +22,11 @@ func offlineCommand(sh *shell) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "verify", Usage: "read every record of every file and list what is wrong",
-				Flags: []cli.Flag{data(), outputFlag()}, Action: action(offlineVerify(sh)),
+				Flags: []cli.Flag{data(), outputFlag()}, Action: action(sh.offlineVerify),
 			},
 			{
 				Name: "dump", Usage: "print what the catalog holds",
-				Flags: []cli.Flag{data(), outputFlag()}, Action: action(offlineDump(sh)),
+				Flags: []cli.Flag{data(), outputFlag()}, Action: action(sh.offlineDump),
 			},
 			offlineSaveCommand(sh),
 		},
@@ -36,41 +36,39 @@ func offlineCommand(sh *shell) *cli.Command {
 // offlineLock is how long a look into a directory waits for the node that holds it.
 const offlineLock = 200 * time.Millisecond
 
-func offlineVerify(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		mode, dir := s.output(sh), s.text("data")
-		if err := s.err(); err != nil {
-			return err
-		}
-		if err := checkDataDir(dir); err != nil {
-			return err
-		}
-		bad := 0
-		report := func(f autopsy.Finding) {
-			if !f.Harmless {
-				bad++
-			}
-			if mode == "json" {
-				_ = printJSON(sh.out, f) // a reader that is gone wants no more
-				return
-			}
-			fmt.Fprintln(sh.out, f)
-		}
-		if err := autopsy.Verify(dir, offlineLock, report); err != nil {
-			return err
-		}
-		if bad > 0 {
-			what := "findings"
-			if bad == 1 {
-				what = "finding"
-			}
-			return fail(exitCorrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
-		}
-		if mode != "json" {
-			fmt.Fprintf(sh.out, "%s: nothing wrong\n", dir)
-		}
-		return nil
+func (sh *shell) offlineVerify(_ context.Context, s *settings) error {
+	mode, dir := s.output(sh), s.text("data")
+	if err := s.err(); err != nil {
+		return err
 	}
+	if err := checkDataDir(dir); err != nil {
+		return err
+	}
+	bad := 0
+	report := func(f autopsy.Finding) {
+		if !f.Harmless {
+			bad++
+		}
+		if mode == "json" {
+			_ = printJSON(sh.out, f) // a reader that is gone wants no more
+			return
+		}
+		fmt.Fprintln(sh.out, f)
+	}
+	if err := autopsy.Verify(dir, offlineLock, report); err != nil {
+		return err
+	}
+	if bad > 0 {
+		what := "findings"
+		if bad == 1 {
+			what = "finding"
+		}
+		return fail(exitCorrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+	}
+	if mode != "json" {
+		fmt.Fprintf(sh.out, "%s: nothing wrong\n", dir)
+	}
+	return nil
 }
 
 // checkDataDir refuses what was never a node's directory.
@@ -82,39 +80,37 @@ func checkDataDir(dir string) error {
 	return err
 }
 
-func offlineDump(sh *shell) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		mode, dir := s.output(sh), s.text("data")
-		if err := s.err(); err != nil {
-			return err
-		}
-		if err := checkDataDir(dir); err != nil {
-			return err
-		}
-		v, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), offlineLock)
-		if err != nil {
-			return err
-		}
-		if mode == "json" {
-			return dumpJSON(sh, v)
-		}
-		id := v.Identity
-		fmt.Fprintf(sh.out, "node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
-			id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
-		fmt.Fprintf(sh.out, "group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x\n\n",
-			v.Applied, v.Epoch, v.Topology.Version, v.Routing.Version, v.Digest())
-		nodes := newTable(sh.out, "node", "address", "http", "state", "generation")
-		for _, n := range v.Topology.Nodes {
-			nodes.row(n.ID, n.Addr, orDash(n.HTTP), n.State, n.Generation)
-		}
-		groups := newTable(sh.out, "group", "voters", "learners", "shards")
-		for _, g := range v.Groups {
-			groups.row(g.ID, list(g.Voters), list(g.Learners), shardsOf(v, uint64(g.ID)))
-		}
-		err = nodes.flush()
-		fmt.Fprintln(sh.out)
-		return errors.Join(err, groups.flush())
+func (sh *shell) offlineDump(_ context.Context, s *settings) error {
+	mode, dir := s.output(sh), s.text("data")
+	if err := s.err(); err != nil {
+		return err
 	}
+	if err := checkDataDir(dir); err != nil {
+		return err
+	}
+	v, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), offlineLock)
+	if err != nil {
+		return err
+	}
+	if mode == "json" {
+		return dumpJSON(sh, v)
+	}
+	id := v.Identity
+	fmt.Fprintf(sh.out, "node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
+		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
+	fmt.Fprintf(sh.out, "group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x\n\n",
+		v.Applied, v.Epoch, v.Topology.Version, v.Routing.Version, v.Digest())
+	nodes := newTable(sh.out, "node", "address", "http", "state", "generation")
+	for _, n := range v.Topology.Nodes {
+		nodes.row(n.ID, n.Addr, orDash(n.HTTP), n.State, n.Generation)
+	}
+	groups := newTable(sh.out, "group", "voters", "learners", "shards")
+	for _, g := range v.Groups {
+		groups.row(g.ID, list(g.Voters), list(g.Learners), shardsOf(v, uint64(g.ID)))
+	}
+	err = nodes.flush()
+	fmt.Fprintln(sh.out)
+	return errors.Join(err, groups.flush())
 }
 
 func shardsOf(v *catalog.Snapshot, group uint64) (n int) {

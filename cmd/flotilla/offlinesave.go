@@ -31,49 +31,47 @@ func offlineSaveCommand(sh *shell) *cli.Command {
 			toggle("committed-only", "leave out entries not known to be committed; the last acknowledged writes are usually among them"),
 			toggle("force", "replace FILE if it is there"), outputFlag(),
 		},
-		Action: action(offlineSave(sh)),
+		Action: action(sh.offlineSave),
 	}
 }
 
-func offlineSave(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		mode := s.output(sh)
-		cfg := salvage.Config{
-			Dirs: strings.Split(s.text("data"), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
-			AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
-			Version: versionInfo().Version,
-		}
-		if slices.Contains(cfg.Dirs, "") {
-			s.fault(s.find("data"), "name the directories that are left: DIR[,DIR]")
-		}
-		if err := s.err(); err != nil {
+func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
+	mode := s.output(sh)
+	cfg := salvage.Config{
+		Dirs: strings.Split(s.text("data"), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
+		AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
+		Version: versionInfo().Version,
+	}
+	if slices.Contains(cfg.Dirs, "") {
+		s.fault(s.find("data"), "name the directories that are left: DIR[,DIR]")
+	}
+	if err := s.err(); err != nil {
+		return err
+	}
+	for _, dir := range cfg.Dirs {
+		if err := checkDataDir(dir); err != nil {
 			return err
 		}
-		for _, dir := range cfg.Dirs {
-			if err := checkDataDir(dir); err != nil {
-				return err
-			}
-		}
-		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-		defer stop()
-		p := sh.progress()
-		cfg.Progress = func(g salvage.Group) { p.Step(fmt.Sprintf("group %d: saved at index %d", g.ID, g.Index)) }
-		report, err := salvage.Save(ctx, cfg)
-		p.End()
-		switch flags := consentFlags(err); {
-		case flags != "":
-			_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
-			return &exitError{
-				exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err),
-				"add the directories of absent voters to --data; if they are gone for good, repeat with" + flags,
-			}
-		case err != nil && ctx.Err() != nil:
-			return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
-		case err != nil:
-			return salvageFault(err)
-		}
-		return sh.done(cfg.Archive+" is saved", func() error { return printSalvage(sh, mode, cfg.Archive, &report) })
 	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	p := sh.progress()
+	cfg.Progress = func(g salvage.Group) { p.Step(fmt.Sprintf("group %d: saved at index %d", g.ID, g.Index)) }
+	report, err := salvage.Save(ctx, cfg)
+	p.End()
+	switch flags := consentFlags(err); {
+	case flags != "":
+		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
+		return &exitError{
+			exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err),
+			"add the directories of absent voters to --data; if they are gone for good, repeat with" + flags,
+		}
+	case err != nil && ctx.Err() != nil:
+		return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
+	case err != nil:
+		return salvageFault(err)
+	}
+	return sh.done(cfg.Archive+" is saved", func() error { return printSalvage(sh, mode, cfg.Archive, &report) })
 }
 
 func salvageMachine(_ flotilla.GroupID, kind string) (flotilla.StateMachine, error) {

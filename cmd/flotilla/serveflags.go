@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"math"
@@ -10,11 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 // serveFlags are the flags of serve; config print shows the same.
@@ -74,9 +75,7 @@ func readServe(s *settings) serveOptions {
 	}
 	o.cluster = s.cluster()
 	s.birthOnly(&o.node)
-	if o.node.TLSDir == "" {
-		o.node.TLSDir = filepath.Join(o.node.Dir, "tls")
-	}
+	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
 	if err := o.logLevel.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error"))); err != nil {
 		o.logLevel = slog.LevelInfo
 	}

@@ -21,10 +21,10 @@ func snapshotCommand(sh *shell) *cli.Command {
 				Name: "save", ArgsUsage: "FILE", Usage: "save the data of all groups, and what the cluster knows of itself, while it runs",
 				Flags: patientFlags("how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s",
 					toggle("force", "replace FILE if it is there")),
-				Action: onFile(snapshotSave(sh)),
+				Action: onFile(sh.snapshotSave),
 			}, {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
-				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onFile(snapshotInspect(sh)),
+				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onFile(sh.snapshotInspect),
 			}, {
 				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
 				Flags: []cli.Flag{
@@ -36,7 +36,7 @@ func snapshotCommand(sh *shell) *cli.Command {
 					text("epoch", "", "`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
 					outputFlag(), configFlag(),
 				},
-				Action: onFile(snapshotRestore(sh)),
+				Action: onFile(sh.snapshotRestore),
 			},
 		},
 	}

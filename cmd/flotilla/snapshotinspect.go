@@ -14,30 +14,28 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-func snapshotInspect(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		mode := s.output(sh)
-		if err := s.err(); err != nil {
-			return err
-		}
-		f, err := os.Open(s.args[0])
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		p := sh.progress()
-		defer p.End()
-		r, err := withProgress(ctx, p, f)
-		if err != nil {
-			return err
-		}
-		sum, err := archive.Inspect(r)
-		if err != nil {
-			return fmt.Errorf("%s: %w", s.args[0], err)
-		}
-		p.End()
-		return printSummary(sh, mode, s.args[0], sum)
+func (sh *shell) snapshotInspect(ctx context.Context, s *settings) error {
+	mode := s.output(sh)
+	if err := s.err(); err != nil {
+		return err
 	}
+	f, err := os.Open(s.args[0])
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	p := sh.progress()
+	defer p.End()
+	r, err := withProgress(ctx, p, f)
+	if err != nil {
+		return err
+	}
+	sum, err := archive.Inspect(r)
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.args[0], err)
+	}
+	p.End()
+	return printSummary(sh, mode, s.args[0], sum)
 }
 
 // withProgress returns f as a reader that says how far it was read, and fails when ctx has ended.

@@ -14,39 +14,37 @@ import (
 	"flotilla/raft/wire"
 )
 
-func snapshotRestore(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		mode := s.output(sh)
-		cfg := flotilla.RestoreConfig{
-			Archive: s.args[0], Dir: s.text("data"), NodeID: flotilla.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID))),
-			Nodes: s.initialCluster(), TLSDir: s.text("tls-dir"), Epoch: epoch.Epoch(s.number("epoch", 1, wire.MaxNumber)),
-		}
-		if s.given("cluster") {
-			cfg.Cluster = s.cluster()
-		}
-		for _, name := range []string{"data", "node-id", "initial-cluster"} {
-			if s.text(name) == "" {
-				s.faults = append(s.faults, fmt.Errorf("--%s is missing", name))
-			}
-		}
-		if err := s.err(); err != nil {
-			return err
-		}
-		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-		defer stop()
-		p := sh.progress()
-		defer p.End()
-		cfg.Progress = func(done, total int64) { p.Moved("restored", done, total) }
-		r, err := flotilla.Restore(ctx, cfg)
-		if err != nil && ctx.Err() != nil {
-			return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was made")
-		}
-		if err != nil {
-			return err
-		}
-		p.End()
-		return sh.done("restored to "+cfg.Dir, func() error { return printRestored(sh, mode, &cfg, &r) })
+func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
+	mode := s.output(sh)
+	cfg := flotilla.RestoreConfig{
+		Archive: s.args[0], Dir: s.text("data"), NodeID: flotilla.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID))),
+		Nodes: s.initialCluster(), TLSDir: s.text("tls-dir"), Epoch: epoch.Epoch(s.number("epoch", 1, wire.MaxNumber)),
 	}
+	if s.given("cluster") {
+		cfg.Cluster = s.cluster()
+	}
+	for _, name := range []string{"data", "node-id", "initial-cluster"} {
+		if s.text(name) == "" {
+			s.faults = append(s.faults, fmt.Errorf("--%s is missing", name))
+		}
+	}
+	if err := s.err(); err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	p := sh.progress()
+	defer p.End()
+	cfg.Progress = func(done, total int64) { p.Moved("restored", done, total) }
+	r, err := flotilla.Restore(ctx, cfg)
+	if err != nil && ctx.Err() != nil {
+		return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was made")
+	}
+	if err != nil {
+		return err
+	}
+	p.End()
+	return sh.done("restored to "+cfg.Dir, func() error { return printRestored(sh, mode, &cfg, &r) })
 }
 
 func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {

@@ -14,29 +14,27 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-func snapshotSave(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		s.output(sh)
-		policy := archive.Fresh
-		if s.on("force") {
-			policy = archive.Replace
-		}
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			st, err := c.Status(ctx)
-			if err != nil {
-				return err
-			}
-			m, err := manifestOf(&st)
-			if err != nil {
-				return err
-			}
-			f, err := archive.Create(s.args[0], m, policy)
-			if err != nil {
-				return err
-			}
-			return c.save(sh, s.args[0], f, m)
-		})
+func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
+	s.output(sh)
+	policy := archive.Fresh
+	if s.on("force") {
+		policy = archive.Replace
 	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := manifestOf(&st)
+		if err != nil {
+			return err
+		}
+		f, err := archive.Create(s.args[0], m, policy)
+		if err != nil {
+			return err
+		}
+		return c.save(sh, s.args[0], f, m)
+	})
 }
 
 // save fills f. Not time counts, but that something moves: there may be much to save.

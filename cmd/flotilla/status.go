@@ -3,14 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
+
+	"github.com/urfave/cli/v2"
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 func statusCommand(sh *shell) *cli.Command {
@@ -81,7 +80,7 @@ func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error
 			leader = g.Leader.String()
 		}
 		var term, commit, applied any = g.Term, g.Commit, g.Applied
-		if !slices.Contains(g.Voters, self) && !slices.Contains(g.Learners, self) {
+		if !holds(g, self) {
 			term, commit, applied = "-", "-", "-"
 			if g.Leader == 0 {
 				leader = "-"

@@ -1,15 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
 	"runtime/debug"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla/quictransport"
 	"flotilla/server"
-
-	"github.com/urfave/cli/v2"
 )
 
 // version is set by the release build: -ldflags "-X main.version=v1.2.3".
@@ -41,9 +42,7 @@ func versionInfo() server.Version {
 	if !ok {
 		return v
 	}
-	if v.Version == "" {
-		v.Version = info.Main.Version
-	}
+	v.Version = cmp.Or(v.Version, info.Main.Version)
 	for _, kv := range info.Settings {
 		if kv.Key == "vcs.revision" {
 			v.Commit = kv.Value

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -114,9 +115,7 @@ func (s *sheet) set(account []byte, was, now uint64) {
 	} else {
 		err = s.Put(account, binary.BigEndian.AppendUint64(nil, now))
 	}
-	if s.err == nil {
-		s.err = err
-	}
+	s.err = cmp.Or(s.err, err)
 	if was == 0 && now > 0 {
 		s.used++
 	}

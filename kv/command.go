@@ -4,34 +4,12 @@ import (
 	"fmt"
 	"math"
 
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
 // commandVersion stands first in every command and query. Another one is not understood (F17).
 const commandVersion = 1
-
-// Revision counts the writes of one group; 0 is before the first, and the revision of an absent key.
-type Revision uint64
-
-// SessionID identifies a session within its group; NoSession is none.
-type SessionID uint64
-
-// NoSession marks a command outside of any session: repeated, it happens again.
-const NoSession SessionID = 0
-
-// Sequence numbers the commands of a session, rising, from wherever the client begins; 0 is none.
-type Sequence uint64
-
-// Precondition is what a write demands of its key's revision. The zero value demands nothing.
-type Precondition uint64
-
-// AtRevision demands that the key's revision is r, 0 meaning that the key does not exist.
-func AtRevision(r Revision) Precondition {
-	return Precondition(min(r, math.MaxUint64-1)) + 1 // no key ever reaches the clamped one
-}
-
-// Revision returns the demanded revision, and whether one is demanded.
-func (p Precondition) Revision() (Revision, bool) { return Revision(p) - 1, p != 0 }
 
 // Op says what a Command does.
 type Op uint8
@@ -64,11 +42,12 @@ type Command struct {
 // AppendCommand appends c's encoding to dst: docs/format.md, "kv commands".
 func AppendCommand(dst []byte, c *Command) []byte {
 	switch c.Op {
-	case OpPut:
-		dst = appendWrite(wire.AppendArray(dst, 8), c)
-		return wire.AppendBytes(dst, c.Value)
-	case OpDelete:
-		return appendWrite(wire.AppendArray(dst, 7), c)
+	case OpPut, OpDelete:
+		dst = kvwire.AppendWrite(AppendEncodedWrite(dst, c.Op, nil), c.Session, c.Sequence, c.Acked, c.Require, c.Key)
+		if c.Op == OpPut {
+			dst = wire.AppendBytes(dst, c.Value)
+		}
+		return dst
 	case OpClose:
 		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
 		return wire.AppendUint(dst, uint64(c.Session))
@@ -81,17 +60,14 @@ func appendHead(dst []byte, op Op) []byte {
 	return wire.AppendUint(wire.AppendUint(dst, commandVersion), uint64(op))
 }
 
-func appendWrite(dst []byte, c *Command) []byte {
-	dst = appendHead(dst, c.Op)
-	dst = wire.AppendUint(dst, uint64(c.Session))
-	dst = wire.AppendUint(dst, uint64(c.Sequence))
-	dst = wire.AppendUint(dst, uint64(c.Acked))
-	if revision, ok := c.Require.Revision(); ok {
-		dst = wire.AppendUint(dst, uint64(revision))
-	} else {
-		dst = wire.AppendNil(dst)
+// AppendEncodedWrite appends a command of OpPut or OpDelete whose fields are already encoded as in [kvwire.AppendWrite].
+// It does not check them.
+func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
+	n := 7
+	if op == OpPut {
+		n++ // the value
 	}
-	return wire.AppendBytes(dst, c.Key)
+	return append(appendHead(wire.AppendArray(dst, n), op), fields...)
 }
 
 // Vet returns an error for a command that Apply could not read. In a group's log, such a command would take
@@ -114,10 +90,10 @@ func DecodeCommand(b []byte) (Command, error) {
 	c := Command{Op: Op(r.UintMax(math.MaxUint8))}
 	switch {
 	case c.Op == OpPut && n == 8:
-		readWrite(&r, &c)
+		c.Session, c.Sequence, c.Acked, c.Require, c.Key = kvwire.ReadWrite(&r)
 		c.Value = r.Bytes()
 	case c.Op == OpDelete && n == 7:
-		readWrite(&r, &c)
+		c.Session, c.Sequence, c.Acked, c.Require, c.Key = kvwire.ReadWrite(&r)
 	case c.Op == OpClose && n == 3:
 		c.Session = SessionID(r.Uint())
 	case c.Op == OpOpen && n == 2:
@@ -128,14 +104,4 @@ func DecodeCommand(b []byte) (Command, error) {
 		return Command{}, err
 	}
 	return c, nil
-}
-
-func readWrite(r *wire.Reader, c *Command) {
-	c.Session = SessionID(r.Uint())
-	c.Sequence = Sequence(r.Uint())
-	c.Acked = Sequence(r.Uint())
-	if !r.Nil() {
-		c.Require = AtRevision(Revision(r.Uint()))
-	}
-	c.Key = r.Bytes()
 }

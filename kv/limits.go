@@ -3,10 +3,6 @@ package kv
 // Limits of the state machine. They are part of the replicated behaviour: every replica of a group must
 // have the same ones, so they are constants and change only together with commandVersion.
 const (
-	// MaxKeyBytes bounds a key: one tree node of keys stays within a few pages.
-	MaxKeyBytes = 4096
-	// MaxValueBytes bounds a value: with its key it fits one entry of the log (1 MiB, 8 MiB hard).
-	MaxValueBytes = 1 << 20
 	// MaxSessions bounds the sessions of one group: a client has one per group, so this is the number of
 	// clients that write to a group at the same time.
 	MaxSessions = 4096
@@ -15,8 +11,6 @@ const (
 	MaxWindow = 4096
 	// MaxResults bounds the results kept for all sessions of one group, 16 bytes each: 16 MiB.
 	MaxResults = 1 << 20
-	// MaxPageItems bounds the items of one page of a scan.
-	MaxPageItems = 1000
 	// MaxPageBytes bounds keys and values of one page, unless it is a single item that is larger by itself: a
 	// page stays under a frame of 2 MiB.
 	MaxPageBytes = 1 << 20

@@ -17,13 +17,6 @@ const (
 	queryStats queryOp = 3
 )
 
-// Item is one key with its value and the revision of its last write.
-type Item struct {
-	Key      []byte
-	Value    []byte
-	Revision Revision
-}
-
 // Scan asks for a page of the keys that start with Prefix, in order.
 type Scan struct {
 	Prefix []byte

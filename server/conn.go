@@ -16,7 +16,7 @@ import (
 
 // session is one native connection. Its reader, the goroutine of ServeClientConn, takes requests apart and hands
 // them to the pool; a second goroutine writes replies.
-type session struct {
+type clientConn struct {
 	server *Server
 	qc     *quic.Conn
 	out    *protocol.Writer
@@ -50,7 +50,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	defer cancel(nil)
 	stop := context.AfterFunc(qc.Context(), func() { cancel(context.Cause(qc.Context())) })
 	defer stop()
-	c := &session{
+	c := &clientConn{
 		server: s, qc: qc, ctx: ctx, bytes: semaphore.NewWeighted(s.limits.requestBytes),
 		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
 	}
@@ -65,12 +65,12 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 }
 
 // close ends the connection for a reason; the first one counts.
-func (c *session) close(why *closing) {
+func (c *clientConn) close(why *closing) {
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text) // what matters is that it is closed
 }
 
 // serve runs the connection to its end and joins what it started. It returns a *closing or what ended the connection.
-func (c *session) serve() error {
+func (c *clientConn) serve() error {
 	stream, frames, err := c.greet()
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (c *session) serve() error {
 }
 
 // greet accepts the client's stream and exchanges hellos.
-func (c *session) greet() (*quic.Stream, *protocol.FrameReader, error) {
+func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.helloTimeout)
 	defer cancel()
 	late := &closing{protocol.CloseTimeout, "no hello in time"}
@@ -144,7 +144,7 @@ func (c *session) greet() (*quic.Stream, *protocol.FrameReader, error) {
 func badFrame(err error) error { return &closing{protocol.CloseBadFrame, err.Error()} }
 
 // read takes in requests until the connection ends or the client breaks the protocol.
-func (c *session) read(frames *protocol.FrameReader) error {
+func (c *clientConn) read(frames *protocol.FrameReader) error {
 	var q protocol.Request
 	for {
 		body, err := frames.Next()
@@ -164,7 +164,7 @@ func (c *session) read(frames *protocol.FrameReader) error {
 }
 
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
-func (c *session) take(q *protocol.Request) error {
+func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
 	if err := s.host.Serving(); err != nil { // P13
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
@@ -193,13 +193,13 @@ func (c *session) take(q *protocol.Request) error {
 }
 
 // refuse answers request id with an error. It fails when the client does not read its replies.
-func (c *session) refuse(id uint64, e *wire.Error) error {
+func (c *clientConn) refuse(id uint64, e *wire.Error) error {
 	c.server.metrics.request(e)
 	return c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: id, Err: e})
 }
 
 // reply queues a reply. A *closing error says that the client does not read.
-func (c *session) reply(p *protocol.Reply) error {
+func (c *clientConn) reply(p *protocol.Reply) error {
 	if errors.Is(c.out.Reply(p), protocol.ErrBacklog) {
 		why := &closing{protocol.CloseOverload, "replies are not read"}
 		c.close(why)

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// propose has group g apply an encoded command. Errors are *wire.Error.
-func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, command []byte) (kv.Result, error) {
+// propose has group g apply an encoded command.
+func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, command []byte) (kv.Result, *wire.Error) {
 	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
@@ -23,8 +23,8 @@ func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, comma
 	return result, nil
 }
 
-// get reads a key. Errors are *wire.Error.
-func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Item, bool, error) {
+// get reads a key.
+func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Item, bool, *wire.Error) {
 	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Item{}, false, queryError(g, err)
@@ -36,8 +36,8 @@ func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []b
 	return it, ok, nil
 }
 
-// scan reads a page. Errors are *wire.Error.
-func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Page, error) {
+// scan reads a page.
+func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Page, *wire.Error) {
 	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Page{}, queryError(g, err)

@@ -49,7 +49,7 @@ func (t *task) send() *wire.Error {
 }
 
 // enterExport refuses more snapshots at a time than one connection and the node may have under way.
-func (c *session) enterExport(g wire.GroupID) *wire.Error {
+func (c *clientConn) enterExport(g wire.GroupID) *wire.Error {
 	switch {
 	case !c.exporting.CompareAndSwap(false, true):
 		return &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "another snapshot is on its way on this connection"}
@@ -60,7 +60,7 @@ func (c *session) enterExport(g wire.GroupID) *wire.Error {
 	return nil
 }
 
-func (c *session) leaveExport() {
+func (c *clientConn) leaveExport() {
 	c.server.exports.Release(1)
 	c.exporting.Store(false)
 }
@@ -68,7 +68,7 @@ func (c *session) leaveExport() {
 // pieces is an io.Writer whose bytes reach the client as replies. One goroutine writes; beat runs beside it.
 type pieces struct {
 	ctx context.Context // of the one export
-	c   *session
+	c   *clientConn
 	id  uint64
 	buf []byte
 	// told is set with each piece: the client sees by it that the node is at work.

@@ -345,7 +345,7 @@ func FuzzRequests(f *testing.F) {
 		if protocol.DecodeRequest(body, &q) != nil {
 			return
 		}
-		c := &session{server: s, ctx: context.Background(), out: protocol.NewWriter(1<<20, time.Second)}
+		c := &clientConn{server: s, ctx: context.Background(), out: protocol.NewWriter(1<<20, time.Second)}
 		task, refusal := c.prepare(&q)
 		if refusal != nil {
 			return

@@ -17,6 +17,8 @@ import (
 // revisionHeader carries a key's revision.
 const revisionHeader = "X-Flotilla-Revision"
 
+var noSuchKey = protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"}
+
 // kv serves one key. Its time begins when all of the request is here; how long that may take is the listener's.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) {
 	key, query, refusal := parseKey(r)
@@ -104,12 +106,12 @@ func (s *Server) httpGet(ctx context.Context, w http.ResponseWriter, key []byte,
 	g := s.groupOf(key)
 	it, ok, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, key), consistency)
 	if err != nil {
-		s.writeError(w, queryError(g, err))
+		s.writeError(w, err)
 		return
 	}
 	s.metrics.request(nil)
 	if !ok {
-		writeProblem(w, http.StatusNotFound, protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"})
+		writeProblem(w, http.StatusNotFound, noSuchKey)
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -145,7 +147,7 @@ func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Comm
 	g := s.groupOf(c.Key)
 	result, err := s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &c))
 	if err != nil {
-		s.writeError(w, commandError(g, err))
+		s.writeError(w, err)
 		return
 	}
 	s.metrics.request(nil)
@@ -162,7 +164,7 @@ func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Comm
 			Message: fmt.Sprintf("the key's revision is %d", result.Revision), Hint: "read the key and decide anew",
 		})
 	case kv.StatusNotFound:
-		writeProblem(w, http.StatusNotFound, protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"})
+		writeProblem(w, http.StatusNotFound, noSuchKey)
 	default:
 		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status)})
 	}

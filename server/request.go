@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -13,7 +14,7 @@ import (
 
 // task is one request on its way through the pool. It holds nothing of the frame it came in.
 type task struct {
-	conn        *session
+	conn        *clientConn
 	kind        protocol.Kind
 	id          uint64
 	group       wire.GroupID
@@ -26,11 +27,8 @@ type task struct {
 }
 
 // prepare checks q and turns it into a task, in the byte form of the group's machine.
-func (c *session) prepare(q *protocol.Request) (task, *wire.Error) {
-	t := task{conn: c, kind: q.Kind, id: q.ID, group: q.Group, timeout: q.Timeout, consistency: q.Consistency}
-	if t.timeout <= 0 {
-		t.timeout = protocol.MaxTimeout
-	}
+func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
+	t := task{conn: c, kind: q.Kind, id: q.ID, group: q.Group, timeout: cmp.Or(q.Timeout, protocol.MaxTimeout), consistency: q.Consistency}
 	switch q.Kind {
 	case protocol.KindPut, protocol.KindDelete:
 		refusal := c.prepareWrite(&t, q)
@@ -49,7 +47,7 @@ func (c *session) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindOpenSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	case protocol.KindCloseSession:
-		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: kv.SessionID(q.Session)})
+		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
 	case protocol.KindAdmin:
 		t.admin, t.group = q.Admin, q.Admin.Group
 		return t, nil
@@ -62,7 +60,7 @@ func (c *session) prepare(q *protocol.Request) (task, *wire.Error) {
 	return t, nil
 }
 
-func (c *session) prepareWrite(t *task, q *protocol.Request) *wire.Error {
+func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	if err := checkKey(q.Key); err != nil {
 		return err
 	}
@@ -74,17 +72,12 @@ func (c *session) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 		// The session lives in q.Group: in another group its sequence would mean nothing.
 		return &wire.Error{Code: wire.CodeUnknownGroup, Group: q.Group, Detail: "the key is in group " + t.group.String()}
 	}
-	command := kv.Command{
-		Op: kv.OpPut, Session: kv.SessionID(q.Session), Sequence: kv.Sequence(q.Sequence), Acked: kv.Sequence(q.Acked),
-		Key: q.Key, Value: q.Value,
-	}
+	op := kv.OpPut
 	if q.Kind == protocol.KindDelete {
-		command.Op = kv.OpDelete
+		op = kv.OpDelete
 	}
-	if revision, ok := q.Require.Revision(); ok {
-		command.Require = kv.AtRevision(kv.Revision(revision))
-	}
-	t.payload = kv.AppendCommand(make([]byte, 0, len(q.Key)+len(q.Value)+56), &command)
+	const head = 3 // array, version, operation
+	t.payload = kv.AppendEncodedWrite(make([]byte, 0, head+len(q.Encoded)), op, q.Encoded)
 	return nil
 }
 
@@ -132,23 +125,20 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	switch t.kind {
 	case protocol.KindPut, protocol.KindDelete:
 		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
-		if err != nil {
-			return protocol.Reply{}, commandError(t.group, err)
-		}
-		return protocol.Reply{
-			Kind: protocol.ReplyWrite, Outcome: protocol.Outcome(r.Status), Revision: protocol.Revision(r.Revision),
-			Group: t.group, Epoch: s.host.Epoch(),
-		}, nil
+		return protocol.Reply{Kind: protocol.ReplyWrite, Outcome: r.Status, Revision: r.Revision, Group: t.group, Epoch: s.host.Epoch()}, err
 	case protocol.KindOpenSession, protocol.KindCloseSession:
 		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
-		if err != nil {
-			return protocol.Reply{}, commandError(t.group, err)
-		}
-		return protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.Outcome(r.Status), Session: protocol.SessionID(r.Session)}, nil
+		return protocol.Reply{Kind: protocol.ReplySession, Outcome: r.Status, Session: r.Session}, err
 	case protocol.KindGet:
-		return t.get(ctx)
+		it, found, err := s.get(ctx, t.group, redirectsReturned, t.payload, t.consistency)
+		reply := protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeNotFound, Group: t.group}
+		if found {
+			reply.Outcome, reply.Revision, reply.Value = protocol.OutcomeOK, it.Revision, it.Value
+		}
+		return reply, err
 	case protocol.KindScan:
-		return t.scan(ctx)
+		page, err := s.scan(ctx, t.group, redirectsReturned, t.payload, t.consistency)
+		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindAdmin:
 		return t.administer(ctx)
 	case protocol.KindStatus:
@@ -160,30 +150,6 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	default:
 		return protocol.Reply{Kind: protocol.ReplyRoutes, Routes: s.host.Routes()}, nil
 	}
-}
-
-func (t *task) get(ctx context.Context) (protocol.Reply, *wire.Error) {
-	it, ok, err := t.conn.server.get(ctx, t.group, redirectsReturned, t.payload, t.consistency)
-	if err != nil {
-		return protocol.Reply{}, queryError(t.group, err)
-	}
-	reply := protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeNotFound, Group: t.group}
-	if ok {
-		reply.Outcome, reply.Revision, reply.Value = protocol.OutcomeOK, protocol.Revision(it.Revision), it.Value
-	}
-	return reply, nil
-}
-
-func (t *task) scan(ctx context.Context) (protocol.Reply, *wire.Error) {
-	page, err := t.conn.server.scan(ctx, t.group, redirectsReturned, t.payload, t.consistency)
-	if err != nil {
-		return protocol.Reply{}, queryError(t.group, err)
-	}
-	reply := protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: make([]protocol.Item, len(page.Items))}
-	for i, it := range page.Items {
-		reply.Items[i] = protocol.Item{Key: it.Key, Value: it.Value, Revision: protocol.Revision(it.Revision)}
-	}
-	return reply, nil
 }
 
 // administer passes on what an administrator asks, and waits elections out.

@@ -63,7 +63,7 @@ func TestRequestsRoundTrip(t *testing.T) {
 	for _, want := range requests {
 		var got Request
 		err := DecodeRequest(AppendRequest(nil, &want), &got)
-		if diff := cmp.Diff(want, got); err != nil || diff != "" {
+		if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Request{}, "Encoded")); err != nil || diff != "" {
 			t.Errorf("kind %d: %v\n%s", want.Kind, err, diff)
 		}
 	}
@@ -207,7 +207,7 @@ func FuzzDecodeRequest(f *testing.F) {
 		if err := DecodeRequest(AppendRequest(nil, &q), &again); err != nil {
 			t.Fatalf("%+v: %v", q, err)
 		}
-		if diff := cmp.Diff(q, again); diff != "" {
+		if diff := cmp.Diff(q, again, cmpopts.IgnoreFields(Request{}, "Encoded")); diff != "" {
 			t.Fatal(diff)
 		}
 	})

@@ -6,11 +6,6 @@ import "time"
 const (
 	// MaxFrameBytes bounds one frame: a value of 1 MiB and its key fit twice.
 	MaxFrameBytes = 2 << 20
-	// MaxKeyBytes and MaxValueBytes are the documented limits of the key-value store.
-	MaxKeyBytes   = 4096
-	MaxValueBytes = 1 << 20
-	// MaxPageItems bounds the items of one page of a scan, as the state machine does.
-	MaxPageItems = 1000
 	// MaxPieceBytes is how much of a snapshot one reply holds: little enough for others on a slow link, enough to keep a fast one busy.
 	MaxPieceBytes = 256 << 10
 	// MaxTimeout bounds how long a server works on one request, whatever the client asks for: what nobody waits

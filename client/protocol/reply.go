@@ -29,13 +29,6 @@ const (
 	ReplyExport Kind = 72
 )
 
-// Item is one key of a scan.
-type Item struct {
-	Key      []byte
-	Value    []byte
-	Revision Revision
-}
-
 // Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
 type Reply struct {
 	Kind     Kind
@@ -97,7 +90,7 @@ func appendError(dst []byte, e *wire.Error) []byte {
 	dst = wire.AppendUint(dst, uint64(e.Code))
 	dst = wire.AppendUint(dst, uint64(e.Group))
 	dst = wire.AppendUint(dst, uint64(e.Leader))
-	return wire.AppendString(dst, e.Detail[:min(len(e.Detail), MaxTextBytes)])
+	return wire.AppendString(dst, cut(e.Detail))
 }
 
 // DecodeReply reads the body of a frame into p, which it overwrites but for the room of p.Items; byte slices alias
@@ -154,7 +147,7 @@ func DecodeReply(body []byte, p *Reply) error {
 }
 
 func readOutcome(r *wire.Reader) Outcome {
-	o := Outcome(r.UintMax(uint64(maxOutcome)))
+	o := Outcome(r.UintMax(uint64(OutcomeInvalid)))
 	if r.Err() == nil && o == 0 {
 		r.Fail("outcome", wire.ErrInvalid)
 	}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -53,6 +54,8 @@ type Request struct {
 	Limit int
 	// Admin is what an administrator asks.
 	Admin Admin
+	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest sets it; AppendRequest ignores it.
+	Encoded []byte
 }
 
 // AppendRequest appends the body of a frame with q.
@@ -90,15 +93,7 @@ func appendHead(dst []byte, n int, q *Request) []byte {
 
 func appendWrite(dst []byte, q *Request) []byte {
 	dst = wire.AppendUint(dst, uint64(q.Group))
-	dst = wire.AppendUint(dst, uint64(q.Session))
-	dst = wire.AppendUint(dst, uint64(q.Sequence))
-	dst = wire.AppendUint(dst, uint64(q.Acked))
-	if revision, ok := q.Require.Revision(); ok {
-		dst = wire.AppendUint(dst, uint64(revision))
-	} else {
-		dst = wire.AppendNil(dst)
-	}
-	return wire.AppendBytes(dst, q.Key)
+	return kvwire.AppendWrite(dst, q.Session, q.Sequence, q.Acked, q.Require, q.Key)
 }
 
 // requestLengths is the number of elements of each kind of request.
@@ -120,11 +115,13 @@ func DecodeRequest(body []byte, q *Request) error {
 		r.Fail("request", wire.ErrInvalid)
 	}
 	switch q.Kind {
-	case KindPut:
-		readWrite(&r, q)
-		q.Value = r.Bytes()
-	case KindDelete:
-		readWrite(&r, q)
+	case KindPut, KindDelete:
+		q.Group = wire.GroupID(r.Uint())
+		q.Encoded = body[r.Offset():]
+		q.Session, q.Sequence, q.Acked, q.Require, q.Key = kvwire.ReadWrite(&r)
+		if q.Kind == KindPut {
+			q.Value = r.Bytes()
+		}
 	case KindGet:
 		q.Consistency = Consistency(r.UintMax(uint64(Stale)))
 		q.Key = r.Bytes()
@@ -142,15 +139,4 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Session = SessionID(r.Uint())
 	}
 	return r.Done()
-}
-
-func readWrite(r *wire.Reader, q *Request) {
-	q.Group = wire.GroupID(r.Uint())
-	q.Session = SessionID(r.Uint())
-	q.Sequence = Sequence(r.Uint())
-	q.Acked = Sequence(r.Uint())
-	if !r.Nil() {
-		q.Require = AtRevision(Revision(r.Uint()))
-	}
-	q.Key = r.Bytes()
 }

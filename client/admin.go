@@ -16,38 +16,38 @@ import (
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
-	_, err := c.administer(ctx, "add node", protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 	return err
 }
 
 // RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused as unsafe when a group would lose its
 // majority.
 func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.administer(ctx, "remove node", protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
 	return err
 }
 
 // ForceRemoveNode takes a node out of the cluster at once. Groups that lose their majority by it stay without.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.administer(ctx, "remove node", protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 	return err
 }
 
 // DrainNode takes leaderships and replicas from a node, which stays a member.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.administer(ctx, "drain node", protocol.Admin{Op: protocol.OpDrainNode, Node: id})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 	return err
 }
 
 // UndrainNode lets a node take replicas again; it calls off a removal, too, that has not come to its end.
 func (c *Client) UndrainNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.administer(ctx, "undrain node", protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
 	return err
 }
 
 // MoveNode tells the cluster where a node is dialled from now on.
 func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
-	_, err := c.administer(ctx, "move node", protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
 	return err
 }
 
@@ -55,7 +55,7 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 // key of the cluster's authority makes one, and only it gives the joiner a certificate: the others are asked, too, if the first does not.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	ask := protocol.Admin{Op: protocol.OpJoinToken}
-	r, err := c.administer(ctx, "make join token", ask)
+	r, err := c.Administer(ctx, ask)
 	if err == nil || !errors.Is(err, ErrUsage) {
 		return r.Text, err
 	}
@@ -69,7 +69,7 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 			return w.reply.Text, nil
 		}
 		if ambiguous(s, refused) && refused != nil {
-			err = uncertainChange("make join token", refused)
+			err = uncertainChange(ask.Op.Action(), refused)
 		}
 	}
 	return "", err
@@ -78,31 +78,34 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 // CreateGroup makes a group of a kind of state machines, "" for the default one, on voters, or where there is most room when none
 // are given.
 func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
-	r, err := c.administer(ctx, "create group", protocol.Admin{Op: protocol.OpCreateGroup, Text: kind, Voters: voters})
+	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpCreateGroup, Text: kind, Voters: voters})
 	return r.Group, err
 }
 
 // DeleteGroup ends a group for good, which no keys may be routed to.
 func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	_, err := c.administer(ctx, "delete group", protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 	return err
 }
 
 // TransferLeader hands the leadership of a group to another of its voters.
 func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	_, err := c.administer(ctx, "transfer leadership", protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
+	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 	return err
 }
 
-// administer asks until a node answers. What must not be done twice is not asked again once a node may have begun with it.
-// After a try of unknown outcome only a success settles the matter: a refusal says nothing about earlier tries.
-func (c *Client) administer(ctx context.Context, op string, a protocol.Admin) (protocol.Reply, error) {
+// Administer sends any administrative operation and retries until a node answers. The methods above are shorthands for it.
+// An operation that is not repeatable is not sent again once a node may have begun it. After a try of unknown outcome only a
+// success settles the matter, because a refusal says nothing about earlier tries. If the node is too old for the operation,
+// the error is ErrUsage.
+func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
+	op := a.Op.Action()
 	w := newCall()
 	defer w.release()
 	p := newBackoff()
 	var doubt error // of the first try that may have been carried out
 	for {
-		peer := c.anyPeer()
+		peer := c.adminPeer(&a)
 		s, err := c.try(ctx, peer, &protocol.Request{Kind: protocol.KindAdmin, Admin: a}, w)
 		switch {
 		case err == nil && w.reply.Kind == protocol.ReplyAdmin:
@@ -130,4 +133,15 @@ func (c *Client) administer(ctx context.Context, op string, a protocol.Admin) (p
 			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", doubt, end))
 		}
 	}
+}
+
+// adminPeer chooses where to send a. It returns nil if a is for one node whose address is not known.
+func (c *Client) adminPeer(a *protocol.Admin) *peer {
+	if !a.Op.Local() {
+		return c.anyPeer()
+	}
+	if addr := c.routes.Load().addrs[a.Node]; addr != "" {
+		return c.peer(addr)
+	}
+	return nil
 }

@@ -60,3 +60,17 @@ func TestUnknownTokenStaysUnknown(t *testing.T) {
 		}
 	})
 }
+
+// An older node would close the connection on a newer operation, so it is never sent one.
+func TestOlderNodeGetsNoNewerOperation(t *testing.T) {
+	staged(t, "", 0, nil, func(s *stage) {
+		s.start(1, protocol.VersionOpenAdmin-1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply { return success(n, 1, q) })
+		c := s.dial(1)
+		if _, err := c.Administer(s.within(time.Second), protocol.Admin{Op: protocol.OpTransfer + 1, Node: 1}); !errors.Is(err, ErrUsage) {
+			s.Errorf("newer operation: %v", err)
+		}
+		if err := c.TransferLeader(s.within(time.Second), 1, 1); err != nil {
+			s.Errorf("older operation: %v", err)
+		}
+	})
+}

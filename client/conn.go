@@ -42,10 +42,11 @@ func (c *call) release() {
 
 // conn is one connection to one node. Its reader goroutine owns what is read, its Writer what is written.
 type conn struct {
-	addr string
-	qc   *quic.Conn
-	out  *protocol.Writer
-	done chan struct{} // closed when nothing can be asked any more
+	addr    string
+	qc      *quic.Conn
+	version protocol.Version
+	out     *protocol.Writer
+	done    chan struct{} // closed when nothing can be asked any more
 	// silent is set while calls wait and nothing at all is heard; others are asked first then.
 	silent atomic.Bool
 	mu     struct {
@@ -60,10 +61,10 @@ type conn struct {
 }
 
 // handshake opens the stream on a fresh connection and exchanges hellos.
-func handshake(ctx context.Context, qc *quic.Conn) (*quic.Stream, *protocol.FrameReader, error) {
-	stream, err := qc.OpenStreamSync(ctx)
+func (l *link) handshake(ctx context.Context) error {
+	stream, err := l.qc.OpenStreamSync(ctx)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -74,25 +75,26 @@ func handshake(ctx context.Context, qc *quic.Conn) (*quic.Stream, *protocol.Fram
 		return protocol.AppendHello(dst, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax})
 	})
 	if _, err := stream.Write(hello); err != nil {
-		return nil, nil, err
+		return err
 	}
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	welcome, err := protocol.DecodeWelcome(body)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
-		return nil, nil, fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
+		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
-	return stream, frames, stream.SetDeadline(time.Time{})
+	l.stream, l.frames, l.version = stream, frames, welcome.Version
+	return stream.SetDeadline(time.Time{})
 }
 
-func newConn(addr string, qc *quic.Conn) *conn {
-	c := &conn{addr: addr, qc: qc, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
+func newConn(addr string, l *link) *conn {
+	c := &conn{addr: addr, qc: l.qc, version: l.version, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
 	c.mu.calls = make(map[uint64]*call)
 	return c
 }

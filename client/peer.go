@@ -192,7 +192,7 @@ func (c *Client) establish(addr string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	cn := newConn(addr, l.qc)
+	cn := newConn(addr, l)
 	if !c.spawn(func() { cn.read(l.frames) }) || !c.spawn(func() { cn.write(l.stream) }) {
 		cn.fail(ErrClosed)
 		return nil, ErrClosed
@@ -232,9 +232,10 @@ func preferred(ips []netip.Addr) netip.Addr {
 
 // link is a fresh connection on which the hellos have been exchanged.
 type link struct {
-	qc     *quic.Conn
-	stream *quic.Stream
-	frames *protocol.FrameReader
+	qc      *quic.Conn
+	stream  *quic.Stream
+	frames  *protocol.FrameReader
+	version protocol.Version
 }
 
 // close ends the connection; nothing more comes of it either way.
@@ -250,7 +251,7 @@ func (c *Client) connect(ctx context.Context, addr net.Addr) (*link, error) {
 		return nil, err
 	}
 	l := &link{qc: qc}
-	if l.stream, l.frames, err = handshake(ctx, qc); err != nil {
+	if err := l.handshake(ctx); err != nil {
 		err = cmp.Or(context.Cause(qc.Context()), err) // a refused certificate shows only now: TLS 1.3 clients finish first
 		l.close()
 		return nil, err

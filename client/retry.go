@@ -44,7 +44,13 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 	if err != nil {
 		return notSent, err
 	}
+	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) {
+		return notSent, &wire.Error{Code: wire.CodeBadRequest, Detail: "the node at " + p.addr + " is too old for this operation: upgrade it"}
+	}
 	q.Timeout = attemptTimeout
+	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() {
+		q.Timeout = protocol.MaxTimeout // there is no other node to try
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))
 	}

@@ -33,7 +33,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func addressOf(n wire.NodeID) string { return fmt.Sprintf("10.0.0.%d:7400", n) }
+func addressOf(n wire.NodeID) string { return fmt.Sprintf("127.0.0.%d:7400", n) }
 
 // staged runs test in simulated time with nodes 1 to n. All other addresses are dead.
 func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*stage)) {
@@ -43,14 +43,14 @@ func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*
 			s := &stage{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
 			t.Cleanup(s.net.Close)
 			for id := range n {
-				s.start(id+1, answer)
+				s.start(id+1, protocol.VersionMax, answer)
 			}
 			test(s)
 		})
 	})
 }
 
-func (s *stage) start(id wire.NodeID, answer script) {
+func (s *stage) start(id wire.NodeID, version protocol.Version, answer script) {
 	credentials := must(must(s.ca.IssueNode("test", id, nil, time.Hour)).Credentials())
 	transport := &quic.Transport{Conn: s.net.Listen(s, addressOf(id))}
 	listener := must(transport.Listen(pki.NewSource(credentials).ServerConfig(), nil))
@@ -61,7 +61,7 @@ func (s *stage) start(id wire.NodeID, answer script) {
 			if err != nil {
 				return
 			}
-			conns.Go(func() { answer.serve(id, qc) })
+			conns.Go(func() { answer.serve(id, version, qc) })
 		}
 	})
 	s.Cleanup(func() {
@@ -70,7 +70,7 @@ func (s *stage) start(id wire.NodeID, answer script) {
 	})
 }
 
-func (answer script) serve(id wire.NodeID, qc *quic.Conn) {
+func (answer script) serve(id wire.NodeID, version protocol.Version, qc *quic.Conn) {
 	stream, err := qc.AcceptStream(qc.Context())
 	if err != nil {
 		return
@@ -79,7 +79,7 @@ func (answer script) serve(id wire.NodeID, qc *quic.Conn) {
 	send := func(body func([]byte) []byte) { _, _ = stream.Write(protocol.AppendFrame(nil, body)) }
 	_, _ = frames.Next() // the hello
 	send(func(b []byte) []byte {
-		return protocol.AppendWelcome(b, protocol.Welcome{Version: protocol.VersionMax, Node: id})
+		return protocol.AppendWelcome(b, protocol.Welcome{Version: version, Node: id})
 	})
 	for {
 		var q protocol.Request
@@ -95,7 +95,7 @@ func (answer script) serve(id wire.NodeID, qc *quic.Conn) {
 
 func (s *stage) config(endpoints ...wire.NodeID) Config {
 	credentials := must(must(s.ca.IssueClient("test", time.Hour)).Credentials())
-	cfg := Config{TLS: pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode), Conn: s.net.Listen(s, "10.0.1.1:1")}
+	cfg := Config{TLS: pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode), Conn: s.net.Listen(s, "127.0.1.1:1")}
 	for _, n := range endpoints {
 		cfg.Endpoints = append(cfg.Endpoints, addressOf(n))
 	}

@@ -10,4 +10,14 @@
 //	// Config.ClientConn of the host: s.ServeClientConn
 //	// an http.Server's Handler: s.Handler()
 //	err := s.Close(ctx)
+//
+// # Adding an administrative command
+//
+// Given a method of the host that does the work, a command touches three files:
+//
+//  1. client/protocol/admin.go: give the operation the next number and a row in adminOps.
+//  2. server/admin.go: add a case to Administer that calls the method.
+//  3. cmd/flotilla/group.go or member.go: add a subcommand that passes the operation to Client.Administer.
+//
+// The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.
 package server

@@ -47,36 +47,6 @@ func (n node) Export(ctx context.Context, g wire.GroupID, w io.Writer) error {
 	return err
 }
 
-// Administer implements Administration.
-func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error) {
-	admin := n.host.Admin()
-	switch a.Op {
-	case protocol.OpAddNode:
-		err = admin.AddNode(ctx, a.Node, a.Text)
-	case protocol.OpRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Gently)
-	case protocol.OpForceRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Force)
-	case protocol.OpDrainNode:
-		err = admin.DrainNode(ctx, a.Node)
-	case protocol.OpUndrainNode:
-		err = admin.UndrainNode(ctx, a.Node)
-	case protocol.OpMoveNode:
-		err = admin.MoveNode(ctx, a.Node, a.Text)
-	case protocol.OpJoinToken:
-		text, err = admin.JoinToken(ctx)
-	case protocol.OpCreateGroup:
-		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
-	case protocol.OpDeleteGroup:
-		g, err = a.Group, admin.DeleteGroup(ctx, a.Group)
-	case protocol.OpTransfer:
-		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
-	default:
-		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
-	}
-	return g, text, err
-}
-
 // Serving implements Cluster.
 func (n node) Serving() error {
 	if n.host.Serving() {

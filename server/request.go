@@ -3,11 +3,9 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/epoch"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 )
@@ -150,24 +148,6 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	default:
 		return protocol.Reply{Kind: protocol.ReplyRoutes, Routes: s.host.Routes()}, nil
 	}
-}
-
-// administer passes on what an administrator asks, and waits elections out.
-func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
-	s := t.conn.server
-	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
-	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
-		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
-		return nil, err
-	})
-	var behind *epoch.BehindError
-	if errors.As(err, &behind) {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
-	}
-	if err != nil {
-		return protocol.Reply{}, explained(commandError(t.group, err))
-	}
-	return reply, nil
 }
 
 // explained has the reason of a refusal travel: causes do not.

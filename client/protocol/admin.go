@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"math"
 
 	"flotilla/raft/wire"
@@ -29,12 +30,38 @@ const (
 	OpDeleteGroup AdminOp = 9
 	// OpTransfer hands the leadership of Group to Node.
 	OpTransfer AdminOp = 10
-
-	maxAdminOp = OpTransfer
 )
 
-// Repeatable reports whether doing it twice does no harm, so that a try of unknown outcome may be repeated.
-func (o AdminOp) Repeatable() bool { return o != OpJoinToken && o != OpCreateGroup }
+// adminOps tells a client how to treat each operation.
+var adminOps = map[AdminOp]struct {
+	action            string
+	repeatable, local bool
+}{
+	OpAddNode:         {action: "add node", repeatable: true},
+	OpRemoveNode:      {action: "remove node", repeatable: true},
+	OpForceRemoveNode: {action: "remove node", repeatable: true},
+	OpDrainNode:       {action: "drain node", repeatable: true},
+	OpUndrainNode:     {action: "undrain node", repeatable: true},
+	OpMoveNode:        {action: "move node", repeatable: true},
+	OpJoinToken:       {action: "make join token"},
+	OpCreateGroup:     {action: "create group"},
+	OpDeleteGroup:     {action: "delete group", repeatable: true},
+	OpTransfer:        {action: "transfer leadership", repeatable: true},
+}
+
+// Action names the operation in error messages.
+func (o AdminOp) Action() string { return cmp.Or(adminOps[o].action, "administer") }
+
+// Repeatable reports whether doing the operation twice is harmless, so that a try of unknown outcome may be repeated.
+func (o AdminOp) Repeatable() bool { return adminOps[o].repeatable }
+
+// Local reports whether the operation must be sent to Admin.Node. Any node accepts the other operations.
+func (o AdminOp) Local() bool { return adminOps[o].local }
+
+// AllowedIn reports whether the operation may be sent on a connection of version v.
+func (o AdminOp) AllowedIn(v Version) bool {
+	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer
+}
 
 // Admin is the part of a request of KindAdmin that says what is asked.
 type Admin struct {
@@ -52,12 +79,8 @@ func appendAdmin(dst []byte, a *Admin) []byte {
 }
 
 func readAdmin(r *wire.Reader) Admin {
-	a := Admin{
+	return Admin{
 		Op: AdminOp(r.UintMax(math.MaxUint8)), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))),
 		Group: wire.GroupID(r.UintMax(wire.MaxNumber)), Text: r.String(MaxTextBytes), Voters: readNodes(r),
 	}
-	if r.Err() == nil && (a.Op == 0 || a.Op > maxAdminOp) {
-		r.Fail("operation", wire.ErrInvalid)
-	}
-	return a
 }

@@ -6,9 +6,12 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks (P35).
 const (
 	VersionMin Version = 1
-	VersionMax Version = 2
+	VersionMax Version = 3
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
+	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
+	// An older server closes the connection, which would leave the outcome of every request on it unknown.
+	VersionOpenAdmin Version = 3
 )
 
 // Version numbers what may be said on a stream after the hellos.

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/epoch"
+	"flotilla/raft/wire"
+)
+
+// Administer implements Administration.
+func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error) {
+	admin := n.host.Admin()
+	switch a.Op {
+	case protocol.OpAddNode:
+		err = admin.AddNode(ctx, a.Node, a.Text)
+	case protocol.OpRemoveNode:
+		err = admin.RemoveNode(ctx, a.Node, flotilla.Gently)
+	case protocol.OpForceRemoveNode:
+		err = admin.RemoveNode(ctx, a.Node, flotilla.Force)
+	case protocol.OpDrainNode:
+		err = admin.DrainNode(ctx, a.Node)
+	case protocol.OpUndrainNode:
+		err = admin.UndrainNode(ctx, a.Node)
+	case protocol.OpMoveNode:
+		err = admin.MoveNode(ctx, a.Node, a.Text)
+	case protocol.OpJoinToken:
+		text, err = admin.JoinToken(ctx)
+	case protocol.OpCreateGroup:
+		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
+	case protocol.OpDeleteGroup:
+		g, err = a.Group, admin.DeleteGroup(ctx, a.Group)
+	case protocol.OpTransfer:
+		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
+	default:
+		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
+	}
+	return g, text, err
+}
+
+// administer passes on what an administrator asks, and waits elections out.
+func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
+	s := t.conn.server
+	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
+	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
+		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
+		return nil, err
+	})
+	var behind *epoch.BehindError
+	if errors.As(err, &behind) {
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
+	}
+	if err != nil {
+		return protocol.Reply{}, explained(commandError(t.group, err))
+	}
+	return reply, nil
+}

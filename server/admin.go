@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"strconv"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -34,6 +35,12 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 		g, err = a.Group, admin.DeleteGroup(ctx, a.Group)
 	case protocol.OpTransfer:
 		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
+	case protocol.OpSnapshot:
+		if a.Node != n.host.NodeID() {
+			return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + n.host.NodeID().String()}
+		}
+		index, err := n.host.Group(a.Group).Snapshot(ctx)
+		return a.Group, strconv.FormatUint(uint64(index), 10), err
 	default:
 		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
 	}

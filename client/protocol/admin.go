@@ -30,6 +30,8 @@ const (
 	OpDeleteGroup AdminOp = 9
 	// OpTransfer hands the leadership of Group to Node.
 	OpTransfer AdminOp = 10
+	// OpSnapshot makes Node write a snapshot of its replica of Group. The reply's Text is the snapshot's index, in decimal.
+	OpSnapshot AdminOp = 11
 )
 
 // adminOps tells a client how to treat each operation.
@@ -47,6 +49,7 @@ var adminOps = map[AdminOp]struct {
 	OpCreateGroup:     {action: "create group"},
 	OpDeleteGroup:     {action: "delete group", repeatable: true},
 	OpTransfer:        {action: "transfer leadership", repeatable: true},
+	OpSnapshot:        {action: "write snapshot", repeatable: true, local: true},
 }
 
 // Action names the operation in error messages.

@@ -2,16 +2,18 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
-	"flotilla/client"
-	"flotilla/raft/wire"
-
 	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 func groupCommand(sh *shell) *cli.Command {
@@ -39,6 +41,10 @@ func groupCommand(sh *shell) *cli.Command {
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
 				Flags: clientFlags(), Action: action(sh.groupDelete),
+			},
+			{
+				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
+				Flags: patientFlags("how long to try for each replica, a `DURATION`"), Action: action(sh.groupSnapshot),
 			},
 		},
 	}
@@ -72,6 +78,10 @@ func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	if asked != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
 		return err
 	}
+	return noSuchGroup(id)
+}
+
+func noSuchGroup(id wire.GroupID) error {
 	return fail(exitPrecondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
 }
 
@@ -120,4 +130,40 @@ func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
 			Deleted bool         `json:"deleted"`
 		}{group, true})
 	})
+}
+
+// groupSnapshot asks every replica, even after one has failed.
+func (sh *shell) groupSnapshot(ctx context.Context, s *settings) error {
+	group := s.groupID(0)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == group })
+		if i < 0 {
+			return noSuchGroup(group)
+		}
+		for _, node := range slices.Concat(st.Groups[i].Voters, st.Groups[i].Learners) {
+			if failed := c.snapshotReplica(sh, group, node); failed != nil {
+				err = errors.Join(err, fmt.Errorf("node %d: %w", node, failed))
+			}
+		}
+		return err
+	})
+}
+
+func (c connection) snapshotReplica(sh *shell, group wire.GroupID, node wire.NodeID) error {
+	ctx, cancel := c.operation()
+	defer cancel()
+	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpSnapshot, Group: group, Node: node})
+	if err != nil {
+		return err
+	}
+	return sh.doneAs(c.mode, fmt.Sprintf("node %d has a snapshot of group %d at index %s", node, group, r.Text), struct {
+		Group wire.GroupID `json:"group"`
+		Node  wire.NodeID  `json:"node"`
+		Index json.Number  `json:"index"`
+	}{group, node, json.Number(r.Text)})
 }

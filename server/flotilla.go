@@ -52,7 +52,7 @@ func (n node) Serving() error {
 	if n.host.Serving() {
 		return nil
 	}
-	return whyNotServing(n.host.Err(), n.host.Health().Disk, n.host.Ready())
+	return whyNotServing(n.host.Err(), n.host.Reverted(), n.host.Ready())
 }
 
 // whyNotServing returns the refusal of a node that does not serve.

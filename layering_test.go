@@ -25,16 +25,14 @@ var storeys = map[string]int{
 	"internal/diskspace":  0,
 	"internal/eventlog":   0,
 	"internal/fanout":     0,
-	"internal/histogram":  0,
 	"internal/leak":       0,
 	"internal/pause":      0,
-	"internal/progress":   0,
-	"internal/typo":       0,
 	"epoch":               0,
 	"raft/wire":           0,
 	"internal/abspath":    0,
 	"internal/guard":      0,
 
+	"kv/kvwire":              1,
 	"raft/quorum":            1,
 	"raft/progress":          1,
 	"raft/membership":        1,
@@ -58,7 +56,6 @@ var storeys = map[string]int{
 	"snapshotstream/shelf":        2,
 	"snapshotstream/snapshottest": 2,
 
-	"internal/autopsy":           3,
 	"internal/scrub":             3,
 	"raft":                       3,
 	"raft/logstore/logstoretest": 3,
@@ -83,6 +80,10 @@ var storeys = map[string]int{
 	"raft/rafttest/hostsim/check": 7,
 	"raft/rafttest/hostsim/depot": 7,
 	"server":                      7,
+
+	"cmd/flotilla/internal/autopsy":  7,
+	"cmd/flotilla/internal/progress": 7,
+	"cmd/flotilla/internal/typo":     7,
 
 	"raft/rafttest/hostsim": 8,
 

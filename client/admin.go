@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Administration of the cluster, by any of its nodes. What returned nil is agreed on and happens, whatever becomes of the
-// node that was asked; Status shows how far it has come. Errors are *Error. After ErrOutcomeUnknown the change may have been
+// The methods in this file administer the cluster. If one returns nil, the change is committed and takes effect even if the
+// node that was asked fails; Status shows its progress. Errors are *Error. After ErrOutcomeUnknown the change may have been
 // made, or may still be made. After any other error the call has changed nothing.
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
@@ -27,7 +27,7 @@ func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
 	return err
 }
 
-// ForceRemoveNode takes a node out of the cluster at once. Groups that lose their majority by it stay without.
+// ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way does not regain it.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 	return err
@@ -39,7 +39,7 @@ func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return err
 }
 
-// UndrainNode lets a node take replicas again; it calls off a removal, too, that has not come to its end.
+// UndrainNode lets a node take replicas again. It also cancels an unfinished removal.
 func (c *Client) UndrainNode(ctx context.Context, id wire.NodeID) error {
 	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
 	return err
@@ -51,8 +51,8 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 	return err
 }
 
-// JoinToken returns a secret by which a node without a certificate may join once, within ten minutes. Only a node that keeps the
-// key of the cluster's authority makes one, and only it gives the joiner a certificate: the others are asked, too, if the first does not.
+// JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
+// certificate authority's key can make a token and certify the joiner, so after a refusal the other nodes are asked.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	ask := protocol.Admin{Op: protocol.OpJoinToken}
 	r, err := c.Administer(ctx, ask)
@@ -75,14 +75,14 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// CreateGroup makes a group of a kind of state machines, "" for the default one, on voters, or where there is most room when none
-// are given.
+// CreateGroup creates a group on voters, or on the nodes with the fewest replicas if voters is empty. kind names its state
+// machine, "" for the default.
 func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpCreateGroup, Text: kind, Voters: voters})
 	return r.Group, err
 }
 
-// DeleteGroup ends a group for good, which no keys may be routed to.
+// DeleteGroup deletes a group for good. It fails while keys are routed to the group.
 func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 	return err
@@ -103,7 +103,7 @@ func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Rep
 	w := newCall()
 	defer w.release()
 	p := newBackoff()
-	var doubt error // of the first try that may have been carried out
+	var doubt error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&a)
 		s, err := c.try(ctx, peer, &protocol.Request{Kind: protocol.KindAdmin, Admin: a}, w)

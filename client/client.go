@@ -87,8 +87,8 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// blame is w, by which the wait for an endpoint ended, and beside it the refusal of certificates that one of them answered with: it
-// tells more than the silence of the others. Where a node has heard us, its answer is what matters.
+// blame adds an endpoint's certificate error to the timeout w, because that explains more than the silence of the other
+// endpoints. If w holds a node's answer, it is returned unchanged.
 func (c *Client) blame(w error) error {
 	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || wire.CodeOf(w) != 0 {
 		return w
@@ -101,7 +101,7 @@ func (c *Client) blame(w error) error {
 	return w
 }
 
-// refusedByAll reports whether certificates were what the last attempt at each endpoint failed for.
+// refusedByAll reports whether the last attempt at every endpoint failed because of certificates.
 func (c *Client) refusedByAll() bool {
 	return !slices.ContainsFunc(c.endpoints, func(addr string) bool {
 		p := c.peer(addr)
@@ -120,8 +120,8 @@ func (c *Client) spawn(fn func()) bool {
 	return true
 }
 
-// Close ends the client: its sessions are closed as far as that takes little time, what is under way fails, all
-// goroutines are joined, the socket is closed. It is idempotent.
+// Close tries briefly to close the client's sessions, fails pending calls, waits for all goroutines and closes the socket. It
+// is idempotent.
 func (c *Client) Close() error {
 	c.once.Do(func() {
 		c.closeSessions()
@@ -139,7 +139,7 @@ func (c *Client) Close() error {
 				cn.fail(ErrClosed)
 			}
 		}
-		c.tasks.Wait() // a dial under way ends with life, and finds closed when it wants to start a connection
+		c.tasks.Wait() // a pending dial is cancelled by life, and cannot start a connection once closed is set
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
 	})
 	return c.err

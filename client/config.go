@@ -9,9 +9,9 @@ import (
 	"flotilla/client/protocol"
 )
 
-// The words of the protocol that callers need.
+// Types of the protocol that callers need.
 type (
-	// Revision counts the writes of one group; 0 is that of a key that does not exist.
+	// Revision counts the writes of one group. A key that does not exist has revision 0.
 	Revision = protocol.Revision
 	// Status describes the cluster.
 	Status = protocol.Status
@@ -19,7 +19,7 @@ type (
 	NodeStatus = protocol.NodeStatus
 	// GroupStatus describes a group.
 	GroupStatus = protocol.GroupStatus
-	// TransferStatus describes a snapshot on its way.
+	// TransferStatus describes a snapshot transfer in progress.
 	TransferStatus = protocol.TransferStatus
 	// Class sorts errors by what to do about them.
 	Class = protocol.Class

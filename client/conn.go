@@ -19,14 +19,14 @@ import (
 // errLost says that a connection ended while a request was under way on it: it may have been carried out.
 var errLost = errors.New("connection lost")
 
-// call is one request under way. Calls are pooled: done has room for one token, and whoever removes the call from
-// its connection's table puts exactly one token in or none.
+// call is one pending request. Calls are pooled, so done must be empty on release. Only the goroutine that removes a call from
+// its connection's table may send on done, and at most once.
 type call struct {
 	done  chan struct{}
 	reply protocol.Reply
 	err   error
-	// group is the one whose leader is asked, MetadataGroup for a call that any node answers. since is when the try under
-	// way began. Both are set before the call is in a connection's table, and read by others only while it is there.
+	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is the start of the current try.
+	// Both are set before the call enters a connection's table; other goroutines read them only while it is there.
 	group wire.GroupID
 	since time.Time
 }
@@ -46,15 +46,15 @@ type conn struct {
 	qc      *quic.Conn
 	version protocol.Version
 	out     *protocol.Writer
-	done    chan struct{} // closed when nothing can be asked any more
-	// silent is set while calls wait and nothing at all is heard; others are asked first then.
+	done    chan struct{} // closed when the connection has failed
+	// silent is set while calls wait and no reply arrives. Other nodes are preferred then.
 	silent atomic.Bool
 	mu     struct {
 		sync.Mutex
 		calls map[uint64]*call
 		last  uint64
 		err   error
-		// replies counts what was heard; seen is its value when the watch last saw it move, at quietSince.
+		// replies counts the replies received. The watch goroutine last saw it at the value seen, at the time quietSince.
 		replies, seen uint64
 		quietSince    time.Time
 	}
@@ -70,7 +70,7 @@ func (l *link) handshake(ctx context.Context) error {
 	if !ok {
 		deadline = time.Now().Add(dialTimeout)
 	}
-	_ = stream.SetDeadline(deadline) // fails on a dead stream only, as the next call does
+	_ = stream.SetDeadline(deadline) // fails only on a dead stream, which the next call reports
 	hello := protocol.AppendFrame(nil, func(dst []byte) []byte {
 		return protocol.AppendHello(dst, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax})
 	})
@@ -124,7 +124,7 @@ func (c *conn) read(frames *protocol.FrameReader) {
 	}
 }
 
-// deliver hands a reply to who waits for it; nobody may wait any more.
+// deliver hands a reply to its call, unless the caller has given up.
 func (c *conn) deliver(body []byte, reply *protocol.Reply) error {
 	c.mu.Lock()
 	w := c.mu.calls[reply.ID]
@@ -135,7 +135,7 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) error {
 		return nil
 	}
 	var err error
-	switch reply.Kind { // what aliases the frame is copied: the frame is gone with the next one
+	switch reply.Kind { // copy what aliases the frame: the next frame overwrites it
 	case protocol.ReplyPage:
 		err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
 		w.err = err
@@ -146,11 +146,11 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) error {
 		w.reply = *reply
 		w.reply.Items = nil
 	}
-	w.done <- struct{}{} // from here on w is its caller's
+	w.done <- struct{}{} // from here on the caller owns w
 	return err
 }
 
-// fail ends the connection: whoever waits for a reply is told that it may have been carried out.
+// fail ends the connection and fails all pending calls with errLost.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	if c.mu.err != nil {
@@ -206,14 +206,14 @@ func (c *conn) ask(ctx context.Context, q *protocol.Request, w *call) (sent, err
 	}
 }
 
-// abandon takes w out of the table, and reports whether an answer came first; w is quiet afterwards either way.
+// abandon removes w from the table and reports whether it was answered first. Afterwards no other goroutine touches w.
 func (c *conn) abandon(id uint64, w *call) (answered bool) {
 	c.mu.Lock()
 	_, waiting := c.mu.calls[id]
 	delete(c.mu.calls, id)
 	c.mu.Unlock()
 	if !waiting {
-		<-w.done // on its way: who took it out of the table delivers at once
+		<-w.done // the goroutine that removed w is about to send
 	}
 	return !waiting
 }

@@ -46,7 +46,7 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 	}
 }
 
-// A client whose only endpoint is cut off turns to the nodes it has learned of, two of which are dead.
+// A client whose only endpoint is cut off turns to the nodes it has learned of, although two of them are dead.
 func TestOnlyEndpointIsCutOff(t *testing.T) {
 	for name, code := range map[string]wire.Code{"refuses": wire.CodeNoLeader, "keeps waiting": 0} {
 		staged(t, name, 3, cutOff(code), func(s *stage) {

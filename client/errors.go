@@ -92,7 +92,7 @@ const (
 	codeTimeout  = "timeout"
 )
 
-// certain makes the error of an operation that had no effect, from the last thing that went wrong.
+// certain makes the error of an operation that had no effect; err is its last failure.
 func certain(op string, key []byte, err error) *Error {
 	e := &Error{Op: op, Key: string(key), Err: err, Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()}}
 	var w *wire.Error
@@ -105,7 +105,7 @@ func certain(op string, key []byte, err error) *Error {
 		e.Code = codeCanceled
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
-		if w.Ambiguous() { // of a read, or of a session that nobody will use
+		if w.Ambiguous() { // harmless: this was a read, or opened a session that will not be used
 			e.Class = protocol.ClassUnavailable
 		}
 		e.Message = err.Error()
@@ -130,7 +130,7 @@ func uncertainChange(op string, err error) *Error {
 	return e
 }
 
-// refused makes the error of an outcome that is no success, of a request that demanded require.
+// refused makes the error for an outcome other than OK. require is the request's precondition.
 func refused(op string, key []byte, o protocol.Outcome, present protocol.Revision, require protocol.Precondition) *Error {
 	e := &Error{Op: op, Key: string(key), Revision: present, Problem: protocol.Problem{Class: protocol.ClassPrecondition}}
 	switch o {

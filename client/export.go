@@ -13,11 +13,14 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Export fetches the state of a group as a snapshot, in which is everything that was acknowledged to anybody before the call. take reads
-// it to its end, as snapshotstream writes it, and checks it by a snapshotstream.Decoder: what comes may be cut off or wrong. When it is, and when a
-// connection breaks or leadership moves, take is called again with another one, from its beginning; any other error of take ends it. Export
-// gives up when ctx ends, when nothing came for half a minute, however often it tried, and when ten broke off. It holds no more than a
-// piece in memory: a take that does not read for ten seconds is cut off.
+// Export fetches a snapshot of group g that contains every write acknowledged before the call.
+//
+// take must read the stream to its end and check it with a snapshotstream.Decoder, because it may be truncated or corrupt. If
+// it is, or if the connection breaks or the leader changes, take is called again with a new snapshot. Any other error from take
+// ends the export.
+//
+// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It holds one piece in memory at
+// a time. If take does not read for ten seconds, the node cuts it off.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader) error) error {
 	op := "export group " + g.String()
 	if err := c.hold(); err != nil {
@@ -80,13 +83,13 @@ func (c *Client) hold() error {
 	return nil
 }
 
-// takeError is an error of whoever takes a snapshot, who is told it as it is.
+// takeError marks an error of Export's take function, which is returned unchanged.
 type takeError struct{ err error }
 
 func (e *takeError) Error() string { return e.err.Error() }
 
-// exportOnce makes one attempt at p, over a connection of its own: the snapshot's reader may hold it up, and
-// nobody else waits behind it. heard is called whenever something comes.
+// exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
+// heard for each piece.
 func (c *Client) exportOnce(ctx context.Context, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) error {
 	l, err := c.connectExport(ctx, p)
 	if err != nil {
@@ -103,12 +106,12 @@ func (c *Client) exportOnce(ctx context.Context, p *peer, g wire.GroupID, heard 
 	pieces := &pieces{ctx: ctx, link: l, heard: heard}
 	err = take(pieces)
 	if err == nil {
-		_, err = io.Copy(io.Discard, pieces) // its end, where take has not read so far
+		_, err = io.Copy(io.Discard, pieces) // take may have stopped before the end
 	} else if (pieces.err == nil || pieces.err == io.EOF) && !errors.Is(err, snapshotstream.ErrCorrupt) {
 		return &takeError{err}
 	}
 	if pieces.err != nil && pieces.err != io.EOF {
-		return pieces.err // what take made of it is a consequence
+		return pieces.err // take's error is only a consequence
 	}
 	return err
 }
@@ -131,7 +134,7 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	return l, nil
 }
 
-// why says why something failed on l: the end of ctx and what the node said come before what the stream says.
+// why returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
 func (l *link) why(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -139,8 +142,7 @@ func (l *link) why(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
 }
 
-// pieces is the io.Reader of a snapshot's bytes as they come. What is not read is not asked for: QUIC's flow control holds the
-// node back.
+// pieces reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
 type pieces struct {
 	ctx   context.Context // of the one attempt
 	link  *link

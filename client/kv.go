@@ -9,9 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Result is what a write came to.
+// Result describes a successful write.
 type Result struct {
-	// Revision is the key's new one; after a delete, the revision of the delete.
+	// Revision is the group's revision after the write. For a put, it is also the key's.
 	Revision Revision
 	// Group holds the key, Epoch is the epoch the answering node had applied.
 	Group wire.GroupID
@@ -88,7 +88,7 @@ func tooLarge(op string, key []byte, detail string) *Error {
 	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: p}
 }
 
-// write makes one write happen exactly once, or says what is known of it.
+// write applies q exactly once, or returns an error that says whether it may have been applied.
 func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Result, error) {
 	if err := checkKey(op, q.Key); err != nil {
 		return Result{}, err
@@ -128,17 +128,16 @@ type writeEnd uint8
 const (
 	// writeAnswered: the group's answer is in the call.
 	writeAnswered writeEnd = iota
-	// writeNot: it had no effect and will have none.
+	// writeNot: the write had no effect and will have none.
 	writeNot
-	// writeUnknown: it may have had an effect.
+	// writeUnknown: the write may have had an effect.
 	writeUnknown
-	// writeElsewhere: no effect under this ticket; another is needed, as session or group are not right any more.
+	// writeElsewhere: the write had no effect and needs a new ticket, because the session expired or the key moved.
 	writeElsewhere
 )
 
-// writeOnce tries q under ticket t until the outcome is known or ctx ends. An unknown outcome of one try is repeated
-// under the same sequence, which the group carries out once at most (N7, D39); as long as one try is in doubt,
-// only the group's answer ends the doubt, never a later refusal.
+// writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
+// applies at most once. After a try of unknown outcome, only the group's answer settles the matter; a later refusal does not.
 func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *backoff, q *protocol.Request, w *call) (writeEnd, error) {
 	doubt := writeNot
 	for {
@@ -150,7 +149,7 @@ func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *backoff
 			case w.reply.Kind != protocol.ReplyWrite:
 				return writeUnknown, errUnexpected
 			case w.reply.Outcome == protocol.OutcomeSessionExpired, w.reply.Outcome == protocol.OutcomeAcknowledged,
-				w.reply.Outcome == protocol.OutcomeWindow: // the session is gone, or another's
+				w.reply.Outcome == protocol.OutcomeWindow: // the session is gone, or another client has it
 				s.expire(t)
 				if doubt == writeUnknown {
 					return writeUnknown, errors.New("the session expired meanwhile")
@@ -178,7 +177,7 @@ func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *backoff
 func ambiguous(s sent, err error) bool {
 	var w *wire.Error
 	if errors.As(err, &w) {
-		return w.Ambiguous() || w.Code == wire.CodeInternal // a fault says nothing about what came before it
+		return w.Ambiguous() || w.Code == wire.CodeInternal // an internal error may have come after the effect
 	}
 	return s == maybeSent
 }

@@ -4,10 +4,10 @@ import "time"
 
 // Limits of a client, with the reason of each.
 const (
-	// window is how far a session's writes run ahead of its oldest unfinished one. Half of what a group keeps
-	// results for, so the server's bound is never met.
+	// window is how far a session's writes may run ahead of its oldest unfinished one. It is half of kv.MaxWindow, so that limit is
+	// never reached.
 	window = 2048
-	// maxFirstSequence bounds where a session's sequences begin: far enough for no two to meet, and for none to come to the end of 64 bits.
+	// maxFirstSequence bounds a session's random first sequence. The range makes collisions improbable and leaves room before overflow.
 	maxFirstSequence = 1 << 62
 	// maxBacklogBytes bounds what waits to be written to one node: a few writes of the largest values.
 	maxBacklogBytes = 16 << 20
@@ -30,24 +30,22 @@ const (
 	attemptTimeout = 5 * time.Second
 	// dialTimeout bounds a connection attempt: handshake and hello.
 	dialTimeout = 3 * time.Second
-	// firstPatience is how long Dial waits for one endpoint before it turns to the next, doubled each time; the one left
-	// goes on being dialled. Most networks answer within it, and a dead endpoint costs no more.
+	// firstPatience is how long Dial waits for one endpoint before it turns to the next; it doubles each time. The earlier dial
+	// continues in the background. Most networks answer within this time.
 	firstPatience = 250 * time.Millisecond
 	// writeTimeout bounds one write: a node that takes nothing for so long is as good as gone.
 	writeTimeout = 10 * time.Second
-	// slowAfter is how long a call waits before another node is asked who leads its group, watchEvery how often calls are
-	// looked at. Far above what an answer takes, far below an election.
+	// slowAfter is how long a call waits before another node is asked for its group's leader: far longer than an answer takes, far
+	// shorter than an election. watchEvery is how often calls are checked.
 	slowAfter  = 300 * time.Millisecond
 	watchEvery = 100 * time.Millisecond
-	// idleTimeout ends a connection whose other side is silent, keepAlive keeps one that is idle. Who waits for an answer
-	// does not wait for this.
+	// idleTimeout closes a connection to a silent node; keepAlive keeps an idle one open. Pending calls react sooner, after slowAfter.
 	idleTimeout = 2 * time.Second
 	keepAlive   = 600 * time.Millisecond
 
-	// exportPatience is how long nothing at all may come of a snapshot that was asked for: nodes give a sign of life every second, and
-	// an election is over by then.
+	// exportPatience is how long an export may receive nothing. Nodes send a sign of life every second, and an election is over by then.
 	exportPatience = 30 * time.Second
-	// exportTries is how many snapshots of a group may break off: each begins anew.
+	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
 	exportTries = 10
 
 	// firstBackoff to maxBackoff is the pause between tries of one request: an election takes about a second.
@@ -57,8 +55,8 @@ const (
 	firstRedial = 20 * time.Millisecond
 	maxRedial   = time.Second
 
-	// refreshEvery is how old routes get; refreshGap to maxRefreshGap is the pause between two refreshes, however many
-	// requests ask for one: routes of 10,000 groups are 100 KiB, and while a group has no leader all clients ask.
+	// refreshEvery is the interval between routine refreshes of the routes. refreshGap to maxRefreshGap is the least pause between
+	// two refreshes: the routes of 10,000 groups take 100 KiB, and all clients ask while a group has no leader.
 	refreshEvery  = 15 * time.Second
 	refreshGap    = 50 * time.Millisecond
 	maxRefreshGap = time.Second

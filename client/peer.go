@@ -17,7 +17,7 @@ import (
 	"flotilla/client/protocol"
 )
 
-// errBackoff says that an address failed a moment ago and is not tried yet again.
+// errBackoff says that an address failed too recently to be dialled again.
 var errBackoff = errors.New("not tried again yet")
 
 // errForgotten says that an address was given up between being chosen and being dialled.
@@ -34,7 +34,7 @@ type peer struct {
 		pause   time.Duration
 		again   time.Time
 		avoided time.Time // when it last could not help
-		gone    bool      // no longer the client's: never dialled again
+		gone    bool      // forgotten by the client; never dialled again
 	}
 }
 
@@ -45,7 +45,7 @@ const (
 	standsConnected standing = iota
 	standsAvoided            // connected, and could not help a moment ago
 	standsFree               // to be dialled
-	standsDialing            // somebody waits already
+	standsDialing            // being dialled
 	standsSilent             // connected, and does not answer
 	standsPausing            // asking would fail at once
 )
@@ -89,7 +89,7 @@ func (c *Client) warm(p *peer) bool {
 	if p.live() != nil {
 		return true
 	}
-	_ = c.startDial(p) // in its pause: the next request asks again
+	_ = c.startDial(p) // fails during the back-off; the next request tries again
 	return false
 }
 
@@ -100,7 +100,7 @@ func (p *peer) failure() error {
 	return p.mu.failed
 }
 
-// live returns the connection if it stands; p.mu is held.
+// live returns the open connection, or nil; p.mu is held.
 func (p *peer) live() *conn {
 	if p.mu.conn == nil {
 		return nil
@@ -113,8 +113,7 @@ func (p *peer) live() *conn {
 	return p.mu.conn
 }
 
-// connection returns a connection to p, waiting for an attempt to make one. The attempt is not the caller's: it goes
-// on when ctx ends, for those who come next.
+// connection returns a connection to p, dialling if necessary. If ctx ends, the dial continues for later callers.
 func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	p.mu.Lock()
 	if cn := p.live(); cn != nil {
@@ -140,7 +139,7 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	return nil, fmt.Errorf("connect to %s: %w", p.addr, cmp.Or(p.mu.failed, errLost))
 }
 
-// startDial sees to it that an attempt is under way, unless the last one failed a moment ago; p.mu is held.
+// startDial makes sure that p is being dialled, unless it is in its back-off; p.mu is held.
 func (c *Client) startDial(p *peer) error {
 	if p.mu.dialing != nil {
 		return nil
@@ -164,7 +163,7 @@ func (c *Client) dial(p *peer) {
 	cn, err := c.establish(p.addr)
 	defer func() {
 		if cn != nil && c.life.Err() != nil {
-			cn.fail(ErrClosed) // Close has looked before the connection was there to be seen
+			cn.fail(ErrClosed) // Close ran before this connection was recorded
 		}
 	}()
 	p.mu.Lock()
@@ -238,7 +237,7 @@ type link struct {
 	version protocol.Version
 }
 
-// close ends the connection; nothing more comes of it either way.
+// close ends the connection.
 func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
 
 // connect makes one connection, within ctx.

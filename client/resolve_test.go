@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestSilentNameService: who waits for an address waits no longer than it would for the node, and Close for neither: a name service
+// TestSilentNameService: a caller that waits for an address waits no longer than it would for the node, and Close for neither: a name service
 // that does not answer is given up by the system after ten seconds and more.
 func TestSilentNameService(t *testing.T) {
 	system := net.DefaultResolver

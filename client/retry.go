@@ -17,7 +17,7 @@ var errUnexpected = errors.New("the node answered something else than asked")
 // quickTries is how many leader hints a request follows without a pause.
 const quickTries = 2
 
-// pause is the growing pause between the tries of one request.
+// backoff is the growing pause between the tries of one request.
 type backoff struct {
 	next  time.Duration
 	quick int
@@ -76,14 +76,13 @@ func (c *Client) target(g wire.GroupID) *peer {
 	return c.anyPeer()
 }
 
-// again decides after a failed attempt whether to try once more, having waited as long as is due. It returns nil to
-// try, or the error to give up with.
+// again decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
 func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
 	if c.life.Err() != nil {
 		return ErrClosed
 	}
 	if errors.Is(err, errMoved) {
-		return nil // where to is known, and the wait is over already
+		return nil // the new leader is known, and the call has waited already
 	}
 	var w *wire.Error
 	if errors.As(err, &w) {
@@ -97,13 +96,13 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		}
 	}
 	if w == nil || w.Code != wire.CodeOverloaded {
-		c.learnLeader(g, wire.NoNode) // whoever it was, it did not help: anyone may know better
+		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.wantRoutes()
 	}
 	return wrapEnd(ctx, p.wait(ctx), err)
 }
 
-// wrapEnd joins the end of the caller's patience with what went wrong last.
+// wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended is nil.
 func wrapEnd(ctx context.Context, ended, last error) error {
 	switch {
 	case ended == nil:
@@ -122,8 +121,8 @@ func (d noAnswer) Error() string { return fmt.Sprintf("no answer within %v", tim
 // Is matches context.DeadlineExceeded.
 func (noAnswer) Is(target error) bool { return target == context.DeadlineExceeded }
 
-// read carries q out until it succeeds; nothing is changed by it, so any outcome may be repeated. shard, when not nil,
-// is the key whose group to ask, anew with each try as routes change.
+// read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
+// because routes change. Otherwise it asks q.Group.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request, w *call) error {
 	p := newBackoff()
 	for tries := 0; ; tries++ {

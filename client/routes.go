@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// routes is what a client knows of where things are. Immutable; replaced as a whole.
+// routes is the client's map of shards, leaders and addresses. It is immutable and replaced as a whole.
 type routes struct {
 	version uint64
 	shards  [wire.Shards]wire.GroupID
@@ -45,7 +45,7 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 // groupOf returns the group of key.
 func (c *Client) groupOf(key []byte) wire.GroupID { return c.routes.Load().shards[wire.ShardOf(key)] }
 
-// learnLeader notes a hint about who leads g.
+// learnLeader records a hint about g's leader. NoNode forgets the leader.
 func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 	for {
 		old := c.routes.Load()
@@ -65,11 +65,11 @@ func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 	}
 }
 
-// reaches reports whether the client knows where node n is. A node that joined after the routes were learned takes fresh ones.
+// reaches reports whether the routes hold the address of node n.
 func (c *Client) reaches(n wire.NodeID) bool { return c.routes.Load().addrs[n] != "" }
 
-// leaderPeer returns the peer that leads g if it is known and connected. If it is not connected, it soon will be: others
-// serve meanwhile, so nobody waits for a node that may be dead.
+// leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is dialled in the background.
+// Other nodes serve meanwhile, so no call waits for a node that may be dead.
 func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	r := c.routes.Load()
 	addr, ok := r.addrs[r.leaders[g]]
@@ -124,8 +124,8 @@ func (c *Client) peer(addr string) *peer {
 	return p
 }
 
-// forgetPeers lets go of addresses that no node has any more, once no connection stands: nodes come and go for as long as a client
-// lives, and it remembers maxPeers only.
+// forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived client would reach maxPeers
+// as nodes come and go.
 func (c *Client) forgetPeers() {
 	every := c.routes.Load().every
 	c.mu.Lock()
@@ -141,7 +141,7 @@ func (c *Client) forgetPeers() {
 	}
 }
 
-// leave has p never dialled again, unless it is in use.
+// leave marks p as gone unless it is in use, and reports whether it did.
 func (p *peer) leave() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -181,10 +181,10 @@ func (c *Client) keepRoutes() {
 	}
 }
 
-// gap is the pause between two refreshes: it grows while the next one is wanted as soon as it is over.
+// gap is the pause between two refreshes. It grows while refreshes are requested back to back.
 type gap time.Duration
 
-// after returns the pause after a refresh that was wanted when nobody had wanted one for so long.
+// after returns the pause to follow a refresh. idle is how long no refresh was requested before it.
 func (g *gap) after(idle time.Duration) time.Duration {
 	if last := time.Duration(*g); idle > last {
 		*g = gap(refreshGap)
@@ -203,7 +203,7 @@ func (c *Client) refresh(ctx context.Context) error {
 	return err
 }
 
-// adopt puts routes in force unless they are older than those known: a node that is behind would lead back to where nobody is.
+// adopt installs fresh unless it is older than the present routes. A lagging node may name addresses that are no longer in use.
 func (c *Client) adopt(fresh *routes) {
 	for {
 		old := c.routes.Load()

@@ -11,7 +11,7 @@ import (
 )
 
 // TestAddressesAreForgotten: a client outlives more addresses than it remembers, keeps those that are dialled at the moment, and
-// whoever has chosen one before it was forgotten does not dial it.
+// a call that chose one before it was forgotten does not dial it.
 func TestAddressesAreForgotten(t *testing.T) {
 	c := &Client{endpoints: []string{"endpoint:1"}}
 	c.mu.peers = make(map[string]*peer)

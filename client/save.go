@@ -10,21 +10,21 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Saving says how far a Save has come.
+// Saving is the progress of a Save.
 type Saving struct {
-	// Header is that of the snapshot on its way, Nth of Of groups; while it is waited for, as a node writes it, nothing of it but the
-	// group is known. Of is 1 until group 0's state is known.
+	// Header describes the current snapshot, number Nth of Of. While the node is still writing it, only Header.Group is set. Of is
+	// 1 until group 0 is saved.
 	Header  snapshotstream.Header
 	Nth, Of int
-	// Done bytes are through, of about Total.
+	// Done counts the bytes received; Total is an estimate.
 	Done, Total int64
 	// Saved says that the whole of the snapshot is in the file.
 	Saved bool
 }
 
-// Save fetches the states of all groups into f, one after the other, and commits it. Each has everything that was acknowledged to anybody
-// before the call. tell, when not nil, is called as bytes come, by the calling goroutine. After an error f is the caller's to abort;
-// errors are those of Export for the network and of f for the file.
+// Save exports all groups into f, one after the other, and commits f. Each snapshot contains every write acknowledged before
+// the call. If tell is not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the
+// caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saving{file: f, tell: tell, all: 1}
 	for g, more := f.Next(); more; g, more = f.Next() {
@@ -42,22 +42,22 @@ func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) (
 type saving struct {
 	file   *archive.File
 	tell   func(Saving)
-	groups []snapshotstream.Header // that are in the file
+	groups []snapshotstream.Header // already in the file
 	all    int
 	done   int64
 }
 
-// take puts the next group's snapshot into the file as it comes. What breaks off is taken back.
+// take streams the next group's snapshot into the file. The file discards an incomplete one.
 func (s *saving) take(r io.Reader) error {
 	var lead bytes.Buffer
-	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &lead)) // to know how long it is
+	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &lead)) // the header gives the size
 	if err != nil {
 		return err
 	}
 	now := s.next()
 	now.Header = d.Header()
 	size := now.Header.FileSize()
-	now.Total = (s.done + size) * int64(now.Of) / int64(now.Nth) // the others are about as long
+	now.Total = (s.done + size) * int64(now.Of) / int64(now.Nth) // assumes groups of similar size
 	h, err := s.file.Add(&watched{r: io.MultiReader(&lead, r), moved: func(n int) {
 		now.Done += int64(n)
 		s.say(now)
@@ -70,7 +70,7 @@ func (s *saving) take(r io.Reader) error {
 		for range s.file.Catalog().Live() {
 			s.all++
 		}
-		s.all-- // it is one of them
+		s.all-- // group 0 was counted already
 	}
 	now.Done, now.Of, now.Saved = s.done, s.all, true
 	s.say(now)
@@ -85,7 +85,7 @@ func (s *saving) say(now Saving) {
 	}
 }
 
-// watched tells how much was read of r.
+// watched reports the size of each read from r.
 type watched struct {
 	r     io.Reader
 	moved func(n int)

@@ -17,7 +17,7 @@ type ScanOptions struct {
 	Limit int
 	// After starts the scan behind this key.
 	After []byte
-	// Stale reads pages from whichever node answers.
+	// Consistency applies to each page. With protocol.Stale, any node answers from its own state.
 	Consistency protocol.Consistency
 	// PageTimeout bounds the wait for each page; 0 is no bound. Unlike a deadline of the context, it lets a scan of any length finish.
 	PageTimeout time.Duration

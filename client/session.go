@@ -17,10 +17,10 @@ type session struct {
 	mu    struct {
 		sync.Mutex
 		id protocol.SessionID
-		// The sequences in [low, next) have been given out; finished tells which of them are done with.
+		// The sequences in [low, next) have been issued; finished marks the completed ones.
 		low, next protocol.Sequence
 		finished  [window]bool
-		// opening is closed when the opening under way ends; moved when low has moved or the session is a new one.
+		// opening is closed when the attempt to open the session ends. moved is closed when a full window gains room or the session expires.
 		opening chan struct{}
 		moved   chan struct{}
 	}
@@ -79,12 +79,11 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 	}
 }
 
-// open opens the session on behalf of all who wait for it. An opening whose reply was lost leaves a session that
-// nobody uses: it is the first to be evicted.
+// open opens the session for all waiting writes. If a reply is lost, an unused session stays in the group until it is evicted.
 //
-// Where its sequences begin is drawn. A cluster that was made anew from a backup gives ids out again which the one before it has given
-// to others since, and those may be here still. Two that hold the same session are far apart then, so the group refuses the one that
-// is behind; with the same sequences each would get the results of what the other has written.
+// The first sequence is random, because a cluster restored from a backup reissues session ids that running clients may still
+// hold. If two clients of session 7 both started at 1, each would get the stored results of the other's writes. With random
+// starts they are far apart, and the group refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
 	w := newCall()
 	defer w.release()
@@ -132,7 +131,7 @@ func (s *session) finish(t ticket) {
 	}
 }
 
-// expire forgets the session t belongs to: the group does not know it any more, or knows it as another's.
+// expire forgets t's session, because the group has dropped it or another client uses its id.
 func (s *session) expire(t ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,13 +141,13 @@ func (s *session) expire(t ticket) {
 	}
 }
 
-// announce wakes who waits for a change; s.mu is held.
+// announce wakes the writes that wait for room; s.mu is held.
 func (s *session) announce() {
 	close(s.mu.moved)
 	s.mu.moved = make(chan struct{})
 }
 
-// closeSessions tells the groups that the client's sessions are not needed any more, as far as that takes little time.
+// closeSessions tries, for at most farewell, to close the client's sessions.
 func (c *Client) closeSessions() {
 	ctx, cancel := context.WithTimeout(c.life, farewell)
 	defer cancel()
@@ -168,7 +167,7 @@ func (c *Client) closeSessions() {
 		wg.Go(func() {
 			w := newCall()
 			defer w.release()
-			// Unanswered, the session is evicted some day.
+			// If this fails, the group evicts the session eventually.
 			_, _ = c.try(ctx, p, &protocol.Request{Kind: protocol.KindCloseSession, Group: s.group, Session: id}, w)
 		})
 	}

@@ -13,10 +13,9 @@ import (
 // errMoved says that a call was taken back from a node that did not answer, as another one leads its group now.
 var errMoved = errors.New("no answer, and another node leads now")
 
-// watch is the goroutine that looks after calls which are not answered. A dead, stopped or cut off leader says nothing;
-// QUIC takes seconds to be sure of it. So while calls wait, another node is asked who leads, and calls of groups that have
-// a new leader are tried again there. That may repeat what the old one did, as after a lost connection: sessions make it
-// safe (N7, D39). A leader that is only slow keeps its calls.
+// watch is the goroutine that redirects unanswered calls. QUIC takes seconds to notice a dead or unreachable leader. So while
+// calls wait, watch fetches routes from another node, and calls whose group has a new leader are retried there. Sessions make
+// the repetition safe. A leader that is only slow keeps its calls.
 func (c *Client) watch() {
 	ticker := time.NewTicker(watchEvery)
 	defer ticker.Stop()
@@ -64,14 +63,14 @@ func (c *Client) slowConns(now time.Time) []*conn {
 		cn := p.live()
 		p.mu.Unlock()
 		if cn != nil && cn.slow(now) {
-			p.avoid() // another node is to say who leads
+			p.avoid() // so that the routes come from another node
 			slow = append(slow, cn)
 		}
 	}
 	return slow
 }
 
-// moveCalls takes back the calls of cn whose groups are led elsewhere, by a node to which a connection stands.
+// moveCalls takes back the calls on cn whose group is now led by another, connected node.
 func (c *Client) moveCalls(cn *conn) {
 	elsewhere := make(map[wire.GroupID]bool)
 	for _, g := range cn.waitingGroups() {
@@ -117,8 +116,7 @@ func (c *conn) waitingGroups() []wire.GroupID {
 	return groups
 }
 
-// takeBack ends the calls of the given groups with errMoved: those that have waited for too long, or all of a node that
-// is silent.
+// takeBack fails the slow calls of the given groups with errMoved. If the node is silent, all their calls count as slow.
 func (c *conn) takeBack(groups map[wire.GroupID]bool) {
 	limit := time.Now().Add(-slowAfter)
 	var moved []*call

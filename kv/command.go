@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// commandVersion stands first in every command and query. Another one is not understood (F17).
+// commandVersion is the first field of every command and query. Any other version is an error.
 const commandVersion = 1
 
 // Op says what a Command does.
@@ -70,8 +70,8 @@ func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
 	return append(appendHead(wire.AppendArray(dst, n), op), fields...)
 }
 
-// Vet returns an error for a command that Apply could not read. In a group's log, such a command would take
-// the group out of service on every node (F17), so it is refused before it is proposed.
+// Vet returns an error for a command that Apply could not read. Call it before proposing: in the log, such a command would take
+// the group out of service on every node.
 func Vet(command []byte) error {
 	_, err := DecodeCommand(command)
 	return err

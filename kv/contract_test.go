@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/multiraft/machinetest"
 )
 
-// TestContract: the machine is what the loop takes it for (N5, D19).
+// TestContract: the machine is what the loop takes it for.
 func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New: func(testing.TB) multiraft.Snapshotter { return New() },

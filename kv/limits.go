@@ -15,7 +15,7 @@ const (
 	// page stays under a frame of 2 MiB.
 	MaxPageBytes = 1 << 20
 
-	// firstResults is the ring a session starts with: most clients write one at a time.
+	// firstResults is the initial size of a session's ring. Most clients make one write at a time.
 	firstResults = 8
 	// resultBytes is the most one encoded result takes: array, status, two 64-bit numbers.
 	resultBytes = 1 + 2 + 9 + 9
@@ -24,7 +24,7 @@ const (
 
 	// maxRecordBytes is the most one record of a state takes: the largest item and its array.
 	maxRecordBytes = 1 + MaxKeyBytes + MaxValueBytes + itemOverhead
-	// firstStateBytes is what is read of a state at once, unless an item is larger; flushBytes what is written.
+	// firstStateBytes is the initial buffer size for reading a state; flushBytes is the buffer size for writing one.
 	firstStateBytes = 64 << 10
 	flushBytes      = 64 << 10
 )

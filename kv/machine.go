@@ -31,7 +31,7 @@ func New() *Machine {
 }
 
 // Apply implements multiraft.StateMachine. A command that cannot be understood is an error, never skipped: it
-// may mean something to a replica of a newer version, and skipping it would make the two differ (F17).
+// may mean something to a replica of a newer version, and skipping it would make the two differ.
 func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
 	buf := make([]byte, 0, len(batch)*resultBytes) // one allocation for all; it never grows, so slices of it stay
@@ -70,7 +70,7 @@ func (m *Machine) execute(c *Command) Result {
 	}
 }
 
-// writeOnce executes a session's command unless it has been executed before (D39, N7).
+// writeOnce executes a session's command unless it has been executed before.
 func (m *Machine) writeOnce(c *Command) Result {
 	s := m.sessions.use(c.Session)
 	switch {

@@ -193,7 +193,7 @@ func TestInvalidWritesChangeNothing(t *testing.T) {
 }
 
 // TestUndecodableCommandQuarantines: what this version cannot read is an error of the machine, which quarantines
-// the group, and never a command that is skipped (F17).
+// the group, and never a command that is skipped.
 func TestUndecodableCommandQuarantines(t *testing.T) {
 	good := put("a", "1")
 	newer := AppendCommand(nil, &good)
@@ -263,7 +263,7 @@ func TestBadQueriesAreTheCallersError(t *testing.T) {
 	long := AppendGet(nil, []byte("k"))
 	for name, q := range map[string][]byte{
 		"empty": {}, "unknown": {0x92, 1, 9}, "version": {0x93, 2, 1, 0xc0}, "trailing": append(slices.Clone(long), 1),
-		"short": long[:3], "bomb": {0xdd, 0xff, 0xff, 0xff, 0xff}, // D75
+		"short": long[:3], "bomb": {0xdd, 0xff, 0xff, 0xff, 0xff},
 	} {
 		if _, err := m.Query(q); wire.CodeOf(err) != wire.CodeBadRequest {
 			t.Errorf("%s: %v", name, err)

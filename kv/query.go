@@ -39,7 +39,7 @@ type Stats struct {
 	Bytes    uint64
 	Revision Revision
 	Sessions uint64
-	// Results is the number of results there is room for in all sessions.
+	// Results is the total capacity of all sessions for results.
 	Results uint64
 }
 

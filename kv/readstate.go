@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Restore implements multiraft.Snapshotter. What is cut off, goes on behind its end, is out of order, or lies beyond the limits
-// of this version is refused: errors are *wire.DecodeError, or state's own. It needs the new state and a small buffer.
+// Restore implements multiraft.Snapshotter. It refuses a state that is truncated, has trailing bytes, is out of order or
+// exceeds a limit. Errors are *wire.DecodeError or come from the reader. It needs memory for the new state and a small buffer.
 func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 	next := New()
 	if err := next.read(&stateReader{src: state}); err != nil {
@@ -57,7 +57,7 @@ func (m *Machine) read(s *stateReader) error {
 	return err
 }
 
-// readSession reads a session that the table does not hold yet and has room for.
+// readSession reads a session, and checks that it is new to the table and fits in it.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
 	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
@@ -104,17 +104,18 @@ func join(key, value []byte) (k, v string) {
 	return both.String()[:len(key)], both.String()[len(key):]
 }
 
-// stateReader reads one record after the other from a stream through a buffer that is as large as the largest one was.
+// stateReader reads records from a stream. Its buffer grows to fit the largest record.
 type stateReader struct {
 	src   io.Reader
-	buf   []byte // buf[from:to] is read and not used
+	buf   []byte // buf[from:to] is not decoded yet
 	from  int
 	to    int
 	ended bool  // src has nothing more
-	used  int64 // bytes of src that were used
+	used  int64 // bytes decoded so far
 }
 
-// record has read read one record. It is called again when more of the record has come, so it starts anew each time.
+// record decodes one record by calling read. If the record is incomplete, it fetches more input and calls read again from the
+// record's start.
 func (s *stateReader) record(read func(*wire.Reader)) error {
 	for {
 		r := wire.NewReader(s.buf[s.from:s.to])
@@ -137,7 +138,7 @@ func (s *stateReader) record(read func(*wire.Reader)) error {
 	}
 }
 
-// end demands that nothing follows and that src says so.
+// end checks that the stream ends here.
 func (s *stateReader) end() error {
 	for s.from == s.to && !s.ended {
 		if err := s.fill(); err != nil {
@@ -150,7 +151,7 @@ func (s *stateReader) end() error {
 	return nil
 }
 
-// placed makes the offset of a record's failure that in the stream.
+// placed makes the offset in a decoding error relative to the stream.
 func (s *stateReader) placed(err error) error {
 	var bad *wire.DecodeError
 	if errors.As(err, &bad) {
@@ -159,7 +160,7 @@ func (s *stateReader) placed(err error) error {
 	return err
 }
 
-// fill reads something more, or that there is no more.
+// fill reads more input, or sets ended.
 func (s *stateReader) fill() error {
 	if s.from > 0 {
 		s.to = copy(s.buf, s.buf[s.from:s.to])

@@ -19,13 +19,13 @@ type session struct {
 	id    SessionID
 	acked Sequence
 	ring  []outcome
-	// era is the table's when the ring was made. A ring of an earlier era may be that of a frozen state, too: it is not written to.
+	// era is the table's era when the ring was allocated. A ring of an earlier era may be shared with a frozen state, so it is
+	// copied before a write.
 	era   uint64
 	place *list.Element // in sessions.byUse
 }
 
-// sessions is the table of a group's sessions, in order of their last use: root.next is the most recent
-// one. The map is only ever looked up, never iterated: its order is not deterministic.
+// sessions is the table of a group's sessions. Never iterate over the map: its order is not deterministic.
 type sessions struct {
 	byID    map[SessionID]*session
 	byUse   list.List // of *session, the most recently used first
@@ -79,8 +79,8 @@ func (t *sessions) pushBack(s *session) {
 	assert.That(len(t.byID) <= MaxSessions && t.results <= MaxResults, "%d sessions with %d results", len(t.byID), t.results)
 }
 
-// fit makes room in s for sequence q, which lies within MaxWindow of the mark. Room for results is bounded
-// over all sessions: the least recently used others give way.
+// fit grows s's ring to cover sequence q, which lies within MaxWindow of the mark. If that would exceed MaxResults, the least
+// recently used sessions are evicted.
 func (t *sessions) fit(s *session, q Sequence) {
 	need := int(q-s.acked) + 1
 	if need <= len(s.ring) {
@@ -102,7 +102,7 @@ func (t *sessions) fit(s *session, q Sequence) {
 	s.ring, s.era = ring, t.era
 }
 
-// own makes s's ring one that can be written to.
+// own copies s's ring if a frozen state may share it.
 func (t *sessions) own(s *session) {
 	if s.era != t.era {
 		s.ring, s.era = slices.Clone(s.ring), t.era
@@ -121,5 +121,5 @@ func (t *sessions) acknowledge(s *session, mark Sequence) {
 	s.acked = mark
 }
 
-// at returns the place of sequence q, which the ring covers. Whoever writes there owns the ring.
+// at returns the slot of sequence q, which the ring must cover. Call own before writing to it.
 func (s *session) at(q Sequence) *outcome { return &s.ring[q&Sequence(len(s.ring)-1)] }

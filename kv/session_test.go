@@ -23,7 +23,7 @@ func in(c Command, s SessionID, q, acked Sequence) Command {
 	return c
 }
 
-// TestRepeatedSequenceAppliesOnce: a retry gets the first result and changes nothing (D39, N7).
+// TestRepeatedSequenceAppliesOnce: a retry gets the first result and changes nothing.
 func TestRepeatedSequenceAppliesOnce(t *testing.T) {
 	m := New()
 	s := open(t, m)
@@ -51,7 +51,7 @@ func TestRepeatedSequenceAppliesOnce(t *testing.T) {
 	}
 }
 
-// TestSessionRefusals: what a session does not know, it never applies (N7).
+// TestSessionRefusals: what a session does not know, it never applies.
 func TestSessionRefusals(t *testing.T) {
 	m := New()
 	s := open(t, m)
@@ -133,7 +133,7 @@ func TestResultsAreBounded(t *testing.T) {
 }
 
 // TestExactlyOnceUnderRepetition plays clients that repeat, reorder and delay their commands against a machine, and
-// compares with each command done once: counters grow by one a sequence, whatever the network does (D16, D39, N7).
+// compares with each command done once: counters grow by one a sequence, whatever the network does.
 func TestExactlyOnceUnderRepetition(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 39))
@@ -212,7 +212,7 @@ func FuzzApply(f *testing.F) {
 	} {
 		f.Add(AppendCommand(nil, &c), AppendScan(nil, Scan{Prefix: []byte("a"), After: []byte("a"), Limit: 3}))
 	}
-	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff}, []byte{0xc6, 0xff, 0xff, 0xff, 0xff}) // D75
+	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff}, []byte{0xc6, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, data, query []byte) {
 		m, twin := New(), New()
 		openAndUse := []Command{{Op: OpOpen}, in(put("a", "0"), 1, 2, 1)}

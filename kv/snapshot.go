@@ -12,11 +12,10 @@ import (
 
 var _ multiraft.Snapshotter = (*Machine)(nil)
 
-// stateVersion stands first in every state that was written. Another one is not understood (F17).
+// stateVersion is the first field of an encoded state. Any other version is an error.
 const stateVersion = 1
 
-// frozen is a state as of a moment. It shares the nodes of the tree and the results of the sessions with the machine, which copies
-// those that it writes to.
+// frozen is the state at one moment. It shares tree nodes and session results with the machine, which copies them on write.
 type frozen struct {
 	tree     *btree.Map[string, item]
 	revision Revision
@@ -24,8 +23,8 @@ type frozen struct {
 	sessions []session // the most recently used first; not linked
 }
 
-// Freeze implements multiraft.Snapshotter. It costs a look at each session. What it shares with the machine costs the writes that come
-// after it: each node of the tree and each session's results are copied when they are first written to.
+// Freeze implements multiraft.Snapshotter. Its cost is linear in the number of sessions. Later writes pay for copying the tree
+// nodes and session results that they touch.
 func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	t := m.sessions
 	f := &frozen{tree: m.tree.Copy(), revision: m.revision, last: t.last, sessions: make([]session, 0, len(t.byID))}
@@ -44,7 +43,7 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// WriteTo implements io.WriterTo: docs/format.md, "kv state". Everything has one form only, so equal states are equal bytes.
+// WriteTo implements io.WriterTo; see docs/format.md, "kv state". Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	out := stateWriter{w: w, buf: make([]byte, 0, flushBytes+itemOverhead)}
 	b := wire.AppendUint(wire.AppendArray(out.buf, 5), stateVersion)
@@ -63,7 +62,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	return out.written, out.err
 }
 
-// appendSession leaves out what follows the last result that is kept.
+// appendSession encodes s without the empty slots after its last result.
 func appendSession(b []byte, s *session) []byte {
 	kept := len(s.ring)
 	for kept > 0 && s.at(s.acked+Sequence(kept-1)).status == 0 {
@@ -78,7 +77,7 @@ func appendSession(b []byte, s *session) []byte {
 	return b
 }
 
-// stateWriter gathers small records to larger writes. The first error stays.
+// stateWriter batches small records into larger writes. It keeps the first error.
 type stateWriter struct {
 	w       io.Writer
 	buf     []byte
@@ -86,7 +85,7 @@ type stateWriter struct {
 	err     error
 }
 
-// put takes back the buffer with what was appended to it.
+// put stores b, which is buf with a record appended, and flushes it if it is full.
 func (w *stateWriter) put(b []byte) {
 	if w.buf = b; len(b) >= flushBytes {
 		w.flush()

@@ -93,7 +93,7 @@ func (g *traffic) commands(n int) []Command {
 }
 
 // TestSnapshotGoesOnAlike: a machine made of another one's state has the same hash and gives the same answers from there on, to
-// commands that are repeated above all (N7).
+// commands that are repeated above all.
 func TestSnapshotGoesOnAlike(t *testing.T) {
 	for _, n := range []int{0, 1, 100, 3000, 20_000} {
 		g := traffic{rng: rand.New(rand.NewPCG(5, uint64(n)))}
@@ -145,7 +145,7 @@ func TestFrozenStateStays(t *testing.T) {
 }
 
 // TestEqualStatesAreEqualBytes: two histories that end in the same state end in the same bytes, so a receiver may go on with
-// another node's (N5).
+// another node's.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
 	end := func(m *Machine, passing string) {
 		for i := range 3000 {
@@ -263,7 +263,7 @@ func TestRestoreIsStrict(t *testing.T) {
 		"empty key":           {key, record("", "v", 1)},
 		"long key":            {key, record(strings.Repeat("k", MaxKeyBytes+1), "v", 1)},
 		"large value":         {key, record("k", strings.Repeat("v", MaxValueBytes+1), 1)},
-		"huge value declared": {key, {0x93, 0xc4, 1, 'k', 0xc6, 0xff, 0xff, 0xff, 0xff}, make([]byte, 3<<20)}, // D75
+		"huge value declared": {key, {0x93, 0xc4, 1, 'k', 0xc6, 0xff, 0xff, 0xff, 0xff}, make([]byte, 3<<20)},
 		"item at 0":           {key, record("k", "v", 0)},
 		"item to come":        {key, record("k", "v", 6)},
 		"key twice":           {record(1, 5, 9, 0, 2), record("k", "v", 1), record("k", "v", 2)},
@@ -310,7 +310,7 @@ func TestRestoreNeedsLittleMore(t *testing.T) {
 	}
 }
 
-// TestStateOfVersion1 keeps the states that were written able to come back: testdata is never changed, only added to (D81).
+// TestStateOfVersion1 keeps the states that were written able to come back: testdata is never changed, only added to.
 func TestStateOfVersion1(t *testing.T) {
 	text, err := os.ReadFile("testdata/state1.hex")
 	if err != nil {
@@ -365,7 +365,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(state)
 	f.Add(stateOf(f, New()))
 	for i := range state {
-		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff)) // D75
+		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m := New()

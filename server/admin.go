@@ -47,7 +47,7 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 	return g, text, err
 }
 
-// administer passes on what an administrator asks, and waits elections out.
+// administer passes an administrative operation to the host, and waits out elections.
 func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	reply := protocol.Reply{Kind: protocol.ReplyAdmin}

@@ -57,7 +57,7 @@ func TestAdministrationOverQUIC(t *testing.T) {
 }
 
 // TestAdministrationRefused: a refusal reaches the administrator with its reason, and at once; a node that is behind in epochs is asked
-// until it has healed (P26).
+// until it has healed.
 func TestAdministrationRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)

@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is one native connection. Its reader, the goroutine of ServeClientConn, takes requests apart and hands
-// them to the pool; a second goroutine writes replies.
+// clientConn is one native connection. The goroutine of ServeClientConn decodes requests and hands them to the pool; a second
+// goroutine writes replies.
 type clientConn struct {
 	server *Server
 	qc     *quic.Conn
@@ -24,13 +24,13 @@ type clientConn struct {
 	ctx      context.Context
 	bytes    *semaphore.Weighted
 	inFlight atomic.Int64
-	// version is what client and server speak, once they have greeted.
+	// version is the protocol version agreed on in the hellos.
 	version protocol.Version
-	// exporting is set while a snapshot is on its way.
+	// exporting is set during an export.
 	exporting atomic.Bool
 }
 
-// closing is why a session ends: the code and text the client is told.
+// closing is the reason for closing a connection, as told to the client.
 type closing struct {
 	code protocol.CloseCode
 	text string
@@ -98,7 +98,7 @@ func (c *clientConn) serve() error {
 	if errors.As(err, &why) {
 		c.close(why)
 	} else {
-		c.close(&closing{code: protocol.CloseDone}) // also lets the others go
+		c.close(&closing{code: protocol.CloseDone}) // also ends the goroutines above
 	}
 	c.out.Close()
 	<-written
@@ -115,7 +115,7 @@ func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 	if err != nil {
 		return nil, nil, late
 	}
-	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout)) // fails on a dead stream only, as the next call does
+	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout)) // fails only on a dead stream, which the next call reports
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
 	if err != nil {
@@ -135,7 +135,7 @@ func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 		return nil, nil, err
 	}
 	if welcome.Version == 0 {
-		return nil, nil, &closing{protocol.CloseVersion, "no version in common"} // P35
+		return nil, nil, &closing{protocol.CloseVersion, "no version in common"}
 	}
 	c.version = welcome.Version
 	return stream, frames, stream.SetDeadline(time.Time{})
@@ -166,7 +166,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
-	if err := s.host.Serving(); err != nil { // P13
+	if err := s.host.Serving(); err != nil {
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)

@@ -17,7 +17,7 @@ func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, comma
 		return kv.Result{}, commandError(g, err)
 	}
 	result, err := kv.DecodeResult(answer)
-	if err != nil { // applied, but nobody can say with what result
+	if err != nil { // applied, but the result is unreadable
 		return kv.Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "the machine's result is not one of kv", Cause: err}
 	}
 	return result, nil
@@ -49,7 +49,7 @@ func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []
 	return page, nil
 }
 
-// commandError types the error of a command; one that says nothing of the outcome leaves it unknown (N7).
+// commandError returns err as a *wire.Error. An untyped error becomes an unknown outcome, because the command may have been applied.
 func commandError(g wire.GroupID, err error) *wire.Error {
 	var e *wire.Error
 	if errors.As(err, &e) {
@@ -58,7 +58,7 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "no answer in time", Cause: err}
 }
 
-// queryError types the error of a query, which changed nothing whatever went wrong.
+// queryError returns err as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal error.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	var e *wire.Error
 	switch {
@@ -70,7 +70,7 @@ func queryError(g wire.GroupID, err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeInternal, Group: g, Cause: err}
 }
 
-// notServing types the reason why the node does not serve (P13).
+// notServing returns the reason why the node does not serve as a *wire.Error.
 func notServing(err error) *wire.Error {
 	var e *wire.Error
 	if errors.As(err, &e) {
@@ -101,8 +101,8 @@ func checkValue(n int) *wire.Error {
 // groupOf returns the group of a key.
 func (s *Server) groupOf(key []byte) wire.GroupID { return s.host.GroupOf(wire.ShardOf(key)) }
 
-// holdsKeys reports whether keys are routed to group g. Those of another kind do not understand what is meant for keys, and a machine that fails
-// on it is out of service on all nodes.
+// holdsKeys reports whether keys are routed to group g. Other groups may run another kind of machine, which a key-value command
+// could take out of service on all nodes.
 func (s *Server) holdsKeys(g wire.GroupID) bool {
 	for shard := range wire.Shard(wire.Shards) {
 		if s.host.GroupOf(shard) == g {

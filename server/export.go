@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// export answers a task of KindExport: the group's snapshot goes out piece by piece as the client takes it, so that neither side
-// holds more than a few. The reply that ends it is the last piece, or an error.
+// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. The final reply
+// is the last piece or an error.
 func (t *task) export() {
 	c := t.conn
 	err := c.enterExport(t.group)
@@ -21,7 +21,7 @@ func (t *task) export() {
 		c.leaveExport()
 	}
 	if err != nil {
-		_ = c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}) // it closes the connection itself
+		_ = c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}) // on failure, reply closes the connection
 	}
 	c.server.metrics.request(err)
 }
@@ -48,7 +48,7 @@ func (t *task) send() *wire.Error {
 	return nil
 }
 
-// enterExport refuses more snapshots at a time than one connection and the node may have under way.
+// enterExport reserves a place for an export. A connection has one place, the node limits.exports.
 func (c *clientConn) enterExport(g wire.GroupID) *wire.Error {
 	switch {
 	case !c.exporting.CompareAndSwap(false, true):
@@ -71,7 +71,7 @@ type pieces struct {
 	c   *clientConn
 	id  uint64
 	buf []byte
-	// told is set with each piece: the client sees by it that the node is at work.
+	// told is set when a piece is sent, which makes the next beat unnecessary.
 	told atomic.Bool
 }
 
@@ -104,8 +104,8 @@ func (p *pieces) push(ctx context.Context, more bool) error {
 	return err
 }
 
-// beat tells the client that the node is at work whenever no piece has done so for a while: a snapshot is being made, or goes slowly
-// because others need the disk.
+// beat sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
+// the disk is busy.
 func (p *pieces) beat(every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -116,7 +116,7 @@ func (p *pieces) beat(every time.Duration) {
 		case <-tick.C:
 		}
 		if !p.told.Swap(false) && p.c.out.Below(p.ctx, p.c.server.limits.exportBytes) == nil {
-			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // it closes the connection itself
+			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection
 		}
 	}
 }

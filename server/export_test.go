@@ -70,7 +70,7 @@ func exported(ctx context.Context, cl *client.Client, g wire.GroupID) (state []b
 	return state, err
 }
 
-// TestExport: a client gets a group's whole state, whoever leads the group, from the empty one to many pieces.
+// TestExport: a client gets a group's whole state, whichever node leads the group, from the empty one to many pieces.
 func TestExport(t *testing.T) {
 	c := newCluster(t, newBackend(4), 3, defaultLimits())
 	files, states := map[wire.GroupID][]byte{}, map[wire.GroupID][]byte{}
@@ -155,7 +155,7 @@ func TestExportBreaksOff(t *testing.T) {
 }
 
 // TestExportWaitsForItsReader: what the client does not take stays with the host, but for a few pieces and what QUIC has on its way; a
-// client that takes nothing at all is cut off, and the place is free for others (D75).
+// client that takes nothing at all is cut off, and the place is free for others.
 func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
 	l.exports, l.writeTimeout = 1, 500*time.Millisecond

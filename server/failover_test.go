@@ -40,7 +40,7 @@ func (c *cutConn) ReadFrom(b []byte) (int, net.Addr, error) {
 
 // TestSilentLeaderIsLeft: a leader that says nothing any more (killed, stopped, cut off), or that is there and cannot
 // answer, is left for the next one as soon as another node knows who that is; nobody waits for QUIC to give the connection
-// up, and each write still happens once (N7, D39, P18).
+// up, and each write still happens once.
 func TestSilentLeaderIsLeft(t *testing.T) {
 	for name, silent := range map[string]bool{"silent": true, "hanging": false} {
 		t.Run(name, func(t *testing.T) {

@@ -294,7 +294,7 @@ func must[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-// newCluster starts n nodes over b and checks at the end of the test that no goroutine is left (P8, D80).
+// newCluster starts n nodes over b and checks at the end of the test that no goroutine is left.
 func newCluster(t testing.TB, b *backend, n int, l limits) *fakeCluster {
 	t.Helper()
 	before := leak.Running()

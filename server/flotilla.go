@@ -16,7 +16,7 @@ import (
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server { return Over(node{host, cfg.Version.Version}, cfg) }
 
-// node makes a flotilla.Host a Host.
+// node adapts a flotilla.Host to the Host interface.
 type node struct {
 	host    *flotilla.Host
 	version string
@@ -96,7 +96,7 @@ func (n node) Status() *protocol.Status {
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	tombs := max(len(from.Nodes)-protocol.MaxNodes, 0) // those removed first are left out when there are too many nodes
+	tombs := max(len(from.Nodes)-protocol.MaxNodes, 0) // how many removed nodes to leave out so that the list fits
 	for _, m := range from.Nodes {
 		if m.State == catalog.NodeRemoved.String() && tombs > 0 {
 			tombs--
@@ -136,8 +136,7 @@ func (n node) Routes() *protocol.Routes {
 	return r
 }
 
-// routesVersion orders routes by how much of group 0's log they know: it rises with every change of shards and of nodes, so that a
-// node which is behind takes nothing from a client that has heard of more. Each of the two only ever rises along the log.
+// routesVersion is the sum of two versions that only rise along group 0's log. It lets a client ignore the routes of a lagging node.
 func routesVersion(v *catalog.Snapshot) uint64 {
 	return v.Routing.Version + v.Topology.Version
 }

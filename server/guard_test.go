@@ -30,7 +30,7 @@ func status(t *testing.T, c *http.Client, url, host string) int {
 }
 
 // Without a token only this machine is asked: a web page whose name was made to point at loopback (DNS rebinding) is of the
-// server's own origin, and tells itself by that name (D77).
+// server's own origin, and tells itself by that name.
 func TestForeignNamesAreRefused(t *testing.T) {
 	w := newWeb(t, Config{LocalNames: true})
 	for host, want := range map[string]int{
@@ -50,7 +50,7 @@ func TestForeignNamesAreRefused(t *testing.T) {
 	}
 }
 
-// Each kind of caller against each kind of path of a listener off loopback that has no token (D77).
+// Each kind of caller against each kind of path of a listener off loopback that has no token.
 func TestClientCertificates(t *testing.T) {
 	ca, foreign := must[*pki.Authority](t)(pki.CreateCA("test")), must[*pki.Authority](t)(pki.CreateCA("test"))
 	own := must[*pki.Bundle](t)(ca.IssueNode("test", 1, []string{"127.0.0.1"}, time.Hour))

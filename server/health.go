@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// livez answers whether the process works; peers have no say in it (N13).
+// livez reports whether the process works, regardless of its peers.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	if err := s.host.Health().Alive; err != nil {
 		http.Error(w, "not alive: "+err.Error(), http.StatusServiceUnavailable)
@@ -15,7 +15,7 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	writeText(w, http.StatusOK, "ok\n")
 }
 
-// readyz answers whether the node serves: past the latch (P13), not draining, every check well (N13).
+// readyz reports whether the node serves: it has become ready, is not stopping, and passes every check.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	serving := s.serving() // first: a node knows which votes it lacks only once it serves
 	health := s.host.Health()
@@ -44,7 +44,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serving is the host's latch, and not closing.
+// serving returns nil if the host serves and the server is open.
 func (s *Server) serving() error {
 	if s.life.Err() != nil {
 		return errClosed

@@ -76,7 +76,7 @@ var registerModel = porcupine.Model{
 }
 
 // TestHistoriesAreLinearizable: with a third of all commands going wrong in every way there is, what the callers of
-// many clients see is what one register a key would have shown them, revisions included (N7, D39).
+// many clients see is what one register a key would have shown them, revisions included.
 func TestHistoriesAreLinearizable(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Groups is how a Server reaches the replicated groups. It is called from many goroutines at a time and may block until
-// ctx ends. Errors are *wire.Error; what is not counts as unknown for a command, as internal for a query.
+// Groups gives a Server access to the replicated groups. Its methods are called concurrently and may block until ctx ends.
+// Errors should be *wire.Error. Any other error counts as an unknown outcome for a command, and as internal for a query.
 type Groups interface {
 	// GroupOf returns the group that a shard is routed to. It does not block.
 	GroupOf(shard wire.Shard) wire.GroupID
@@ -19,9 +19,9 @@ type Groups interface {
 	Query(ctx context.Context, g wire.GroupID, request []byte, c protocol.Consistency) ([]byte, error)
 }
 
-// Cluster is what a Server says about the cluster. Nothing of it blocks.
+// Cluster tells a Server about the cluster. Its methods do not block.
 type Cluster interface {
-	// Serving returns nil when the node serves clients (P13), else a *wire.Error that says why not.
+	// Serving returns nil when the node serves clients, else a *wire.Error that says why not.
 	Serving() error
 	// Epoch is the applied epoch.
 	Epoch() uint64
@@ -32,13 +32,13 @@ type Cluster interface {
 	Health() Health
 }
 
-// Administration is what a Server passes on from administrators. It may block until ctx ends.
+// Administration carries out administrative operations. It may block until ctx ends.
 type Administration interface {
-	// Administer carries a out and returns what the reply says. Errors are *wire.Error or *epoch.BehindError.
+	// Administer carries out a and returns the Group and Text of the reply. Errors are *wire.Error or *epoch.BehindError.
 	Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error)
 }
 
-// Exports is how a Server gets at the state of whole groups.
+// Exports gives a Server snapshots of whole groups.
 type Exports interface {
 	// Export writes the state of group g, with everything that was acknowledged before the call, as a snapshot to w: package
 	// snapshotstream has the format. It may block until ctx ends. Errors are *wire.Error, or w's.
@@ -55,7 +55,7 @@ type Host interface {
 
 // Health is what /livez and /readyz tell.
 type Health struct {
-	// Alive is nil while the loop and the disk writer respond; it never depends on peers (N13).
+	// Alive is nil while the loop and the disk writer respond; it never depends on peers.
 	Alive error
 	// Checks are the parts of readiness beyond Serving, in the order to be shown.
 	Checks []Check
@@ -64,8 +64,8 @@ type Health struct {
 // Check is one part of readiness.
 type Check struct {
 	Name string
-	// Err is why not, nil if all is well.
+	// Err is why the check fails, or nil.
 	Err error
-	// Note is what to know although all is well; may be empty.
+	// Note is an optional remark on a check that passes.
 	Note string
 }

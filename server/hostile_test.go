@@ -101,7 +101,7 @@ func (r *rawConn) ended(t *testing.T) protocol.CloseCode {
 var anyVersion = protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax}
 
 // TestHostileClientsAreCutOff: each way to break the protocol ends that connection with a typed reason, and nobody
-// else notices (P34, P35, D75).
+// else notices.
 func TestHostileClientsAreCutOff(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
@@ -171,7 +171,7 @@ func openAll(r *rawConn) {
 	}
 }
 
-// TestSlowReaderIsCutOff: who does not read its replies is refused, then cut off, and meanwhile others are served.
+// TestSlowReaderIsCutOff: a client that does not read its replies is refused, then cut off, and meanwhile others are served.
 func TestSlowReaderIsCutOff(t *testing.T) {
 	l := defaultLimits()
 	l.writeTimeout = 500 * time.Millisecond
@@ -280,7 +280,7 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	}
 }
 
-// TestTooManyConnections: those over the bound are refused with a reason (D73).
+// TestTooManyConnections: those over the bound are refused with a reason.
 func TestTooManyConnections(t *testing.T) {
 	l := defaultLimits()
 	l.conns = 2
@@ -293,7 +293,7 @@ func TestTooManyConnections(t *testing.T) {
 	}
 }
 
-// TestCloseWhileBusy: Close ends requests under way and tells clients why (P7, P8).
+// TestCloseWhileBusy: Close ends requests under way and tells clients why.
 func TestCloseWhileBusy(t *testing.T) {
 	b := newBackend(1)
 	hung := make(chan struct{}, 100)
@@ -325,7 +325,7 @@ func TestCloseWhileBusy(t *testing.T) {
 }
 
 // FuzzRequests: no frame makes the server panic, and none that it takes becomes a command which the machine cannot
-// read, as that would quarantine the group everywhere (F17).
+// read, as that would quarantine the group everywhere.
 func FuzzRequests(f *testing.F) {
 	for _, q := range []protocol.Request{
 		{Kind: protocol.KindPut, ID: 1, Group: 1, Session: 1, Sequence: 1, Acked: 1, Key: []byte("k"), Value: []byte("v"), Require: protocol.AtRevision(3)},

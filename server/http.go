@@ -19,8 +19,8 @@ import (
 // kvPrefix is where keys begin in a path.
 const kvPrefix = "/v1/kv/"
 
-// Handler returns the HTTP side: key-value API, status, health, metrics, live page. Limits of headers, times and
-// connections are the http.Server's.
+// Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit
+// headers, times and connections.
 func (s *Server) Handler() http.Handler { return s.handler }
 
 // routes puts the handlers together.
@@ -61,8 +61,7 @@ func (s *Server) routes() http.Handler {
 	return http.NewCrossOriginProtection().Handler(root) // a web page elsewhere must not write through a browser
 }
 
-// open reports whether r needs no token: health checks as long as they name nothing inside, and the page, which
-// holds nothing.
+// open reports whether r needs no authorization. Terse health checks and the static page reveal nothing.
 func open(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/livez":
@@ -73,7 +72,7 @@ func open(r *http.Request) bool {
 	return false
 }
 
-// authorize demands what the configuration says: the bearer token, a certificate, or that the caller knows where it is.
+// authorize requires a bearer token, a client certificate or a local Host header, as configured.
 func (s *Server) authorize(next http.Handler) http.Handler {
 	want := sha256.Sum256(s.cfg.Token)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -109,14 +108,14 @@ func (s *Server) authorize(next http.Handler) http.Handler {
 }
 
 // bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the
-// lengths are (D77).
+// lengths are.
 func bearer(r *http.Request, want [sha256.Size]byte) bool {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	got := sha256.Sum256([]byte(token))
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1 && ok
 }
 
-// plainHost reports whether a Host header names a machine without any name service.
+// plainHost reports whether a Host header is empty, localhost or an IP address.
 func plainHost(host string) bool {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -138,8 +137,7 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	_ = json.NewEncoder(w).Encode(v) // a client that is gone is the only error
 }
 
-// writeProblem answers with a JSON error. Who is told when to try again does so without a thought, so nobody is whose write may have
-// happened.
+// writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for a write that may have happened.
 func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	if p.Class == protocol.ClassUnavailable {
 		w.Header().Set("Retry-After", "1")
@@ -147,7 +145,7 @@ func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	writeJSON(w, code, p)
 }
 
-// writeError answers with what went wrong in a group or on the way to it.
+// writeError counts e and answers with the matching HTTP status.
 func (s *Server) writeError(w http.ResponseWriter, e *wire.Error) {
 	s.metrics.request(e)
 	p := protocol.ProblemOf(e)

@@ -150,7 +150,7 @@ func TestHTTPTells(t *testing.T) {
 	}
 }
 
-// TestHTTPErrors: each kind of failure has its status; only what may have happened says so (N7, D36).
+// TestHTTPErrors: each kind of failure has its status; only what may have happened says so.
 func TestHTTPErrors(t *testing.T) {
 	w := newWeb(t, Config{})
 	w.server.limits.leaderWait = 50 * time.Millisecond
@@ -178,7 +178,7 @@ func TestHTTPErrors(t *testing.T) {
 		t.Errorf("stale epoch: %d %s", status, body)
 	}
 	before := w.b.proposals.Load()
-	w.refusal.Store(&wire.Error{Code: wire.CodeNoLeader, Detail: "not ready"}) // P13
+	w.refusal.Store(&wire.Error{Code: wire.CodeNoLeader, Detail: "not ready"})
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		if status, body, _ := w.do(t, method, "/v1/kv/a", ""); status != 503 {
 			t.Errorf("%s before ready: %d %s", method, status, body)
@@ -189,7 +189,7 @@ func TestHTTPErrors(t *testing.T) {
 	}
 }
 
-// TestHealth: liveness is about this process alone, readiness about serving (P13, N13).
+// TestHealth: liveness is about this process alone, readiness about serving.
 func TestHealth(t *testing.T) {
 	w := newWeb(t, Config{})
 	check := func(path string, status int, contains string) {
@@ -253,7 +253,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 }
 
 // TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks
-// like (D77).
+// like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true})

@@ -19,14 +19,14 @@ const revisionHeader = "X-Flotilla-Revision"
 
 var noSuchKey = protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"}
 
-// kv serves one key. Its time begins when all of the request is here; how long that may take is the listener's.
+// kv serves a request for one key. Its timeout starts after the body is read; the http.Server limits the reading.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) {
 	key, query, refusal := parseKey(r)
 	if refusal != nil {
 		s.writeError(w, refusal)
 		return
 	}
-	if err := s.host.Serving(); err != nil { // P13
+	if err := s.host.Serving(); err != nil {
 		s.writeError(w, notServing(err))
 		return
 	}
@@ -79,7 +79,7 @@ func bodyError(err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeBadRequest, Detail: "body cut short", Cause: err}
 }
 
-// only refuses query parameters other than name (unknown ones are errors).
+// only refuses a query with anything but a single parameter name.
 func only(query url.Values, name string) *wire.Error {
 	for k, v := range query {
 		if k != name || len(v) != 1 {
@@ -130,7 +130,7 @@ type httpWritten struct {
 	Epoch       uint64       `json:"epoch"`
 }
 
-// httpWrite carries out a write outside of any session: when its outcome is unknown the caller has to look.
+// httpWrite writes without a session. If the outcome is unknown, the caller must read the key to find out.
 func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Command, query url.Values) {
 	if err := only(query, "expect_revision"); err != nil {
 		s.writeError(w, err)

@@ -9,23 +9,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// redirects says what becomes of an answer that names another node as leader.
+// redirects says how to treat an answer that names another node as leader.
 type redirects uint8
 
 const (
-	// redirectsReturned: the client finds its way, a native one.
+	// redirectsReturned passes the answer on to a native client, which follows it.
 	redirectsReturned redirects = iota
-	// redirectsWaited: it cannot. The node follows by itself once it knows better.
+	// redirectsWaited retries at this node, for requests whose client does not follow redirects.
 	redirectsWaited
 )
 
-// led has ask carried out, and again for as long as it is refused because its group has no leader: an election is worth
-// waiting for, within ctx and the patience of three election timeouts (P18 leaves that to the engine's callers). What may have
-// had an effect is never repeated.
+// led calls ask, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
+// for elections. A request that may have had an effect is never repeated.
 func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)*3/4) // a refusal that comes too late is an unknown outcome to who asked
+		wait = min(wait, time.Until(deadline)*3/4) // a refusal after the deadline is an unknown outcome to the client
 	}
 	over, delay := time.Now().Add(wait), firstLeaderPause
 	for {

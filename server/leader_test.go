@@ -11,7 +11,7 @@ import (
 )
 
 // TestElectionsAreWaitedOut: a write that comes during an election, or while a node has yet to hear of a change of epoch, is
-// answered after it, over HTTP and natively, and is applied once; one whose outcome is unknown is never tried again (P18, N7).
+// answered after it, over HTTP and natively, and is applied once; one whose outcome is unknown is never tried again.
 func TestElectionsAreWaitedOut(t *testing.T) {
 	b := newBackend(1)
 	var once atomic.Uint32 // the fault of the next try: elected, or healed, before the one after it

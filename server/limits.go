@@ -6,7 +6,7 @@ import (
 	"flotilla/client/protocol"
 )
 
-// Limits of a server, with the reason of each. Fields of the Server's limits are these; tests make them smaller.
+// Limits of a server, with the reason for each. Tests use smaller ones through the type limits.
 const (
 	// defaultConns bounds native connections: each costs two goroutines and up to 16 MiB of replies not read.
 	defaultConns = 512
@@ -15,16 +15,15 @@ const (
 	// defaultRequestBytes bounds the commands of one connection that are under way; above it the connection is not
 	// read, so QUIC's flow control slows the client down.
 	defaultRequestBytes = 16 << 20
-	// defaultReplyBytes is how much of replies may wait for a client to read before values and pages are refused
-	// as overload, so that a slow reader holds no memory.
+	// defaultReplyBytes bounds a client's unread replies. Above it, gets and scans are refused as overload.
 	defaultReplyBytes = 8 << 20
-	// hardReplyBytes, for all replies: a client that reads not even its refusals is cut off.
+	// hardReplyBytes is the backlog at which a client is cut off, because it does not even read its refusals.
 	hardReplyBytes = 2 * defaultReplyBytes
-	// defaultExports bounds the snapshots that are on their way to clients: each is read from the disk, and was written for it.
+	// defaultExports bounds concurrent exports. Each writes a snapshot to disk and reads it back.
 	defaultExports = 2
-	// defaultExportBytes is how much of a snapshot waits for its client to take it.
+	// defaultExportBytes bounds the bytes of an export that wait to be sent.
 	defaultExportBytes = 4 * protocol.MaxPieceBytes
-	// defaultExportBeat is how often a client to which nothing comes of its snapshot is told that the node is at work.
+	// defaultExportBeat is the interval between signs of life while an export has no data to send.
 	defaultExportBeat = time.Second
 	// defaultWorkers bounds the requests under way of all connections: a goroutine each, 8 KiB and a command.
 	defaultWorkers = 16_384
@@ -35,10 +34,9 @@ const (
 	defaultHelloTimeout = 5 * time.Second
 	// defaultWriteTimeout bounds one write to a client: one that takes nothing for so long is cut off.
 	defaultWriteTimeout = 10 * time.Second
-	// defaultLeaderWait bounds how long a request waits for a group to have a leader: three election timeouts, which a node
-	// knows better.
+	// defaultLeaderWait is the default of Config.LeaderWait: three default election timeouts.
 	defaultLeaderWait = 3 * time.Second
-	// firstLeaderPause to maxLeaderPause is the pause between the tries meanwhile: a heartbeat tells who leads.
+	// firstLeaderPause to maxLeaderPause is the pause between tries without a leader. A new leader is known within a heartbeat.
 	firstLeaderPause = 5 * time.Millisecond
 	maxLeaderPause   = 100 * time.Millisecond
 	// httpTimeout bounds the work on one HTTP request.

@@ -46,7 +46,7 @@ func (c *fakeCluster) replace(t *testing.T, round int, settled func()) {
 
 // TestClientFollowsMovedGroups: all groups move, again and again, to nodes that the client was never told of, and those that had
 // them leave. Its callers see no error, each write happens once, each read sees the write before it. Its one endpoint is cut off
-// and names nodes that are gone (N7, P18).
+// and names nodes that are gone.
 func TestClientFollowsMovedGroups(t *testing.T) {
 	b := newBackend(3)
 	b.strict = true

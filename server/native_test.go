@@ -180,7 +180,7 @@ func TestRequestsGoToLeaders(t *testing.T) {
 }
 
 // TestWritesHappenExactlyOnce: whatever goes wrong with a command, and however often it is sent again, each write that
-// succeeded raised the revision by one (N7, D39).
+// succeeded raised the revision by one.
 func TestWritesHappenExactlyOnce(t *testing.T) {
 	b := newBackend(2)
 	var mu sync.Mutex
@@ -221,7 +221,7 @@ func TestWritesHappenExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestOutcomes: what a caller learns when its patience ends says whether the write may have happened (N7).
+// TestOutcomes: what a caller learns when its patience ends says whether the write may have happened.
 func TestOutcomes(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault fault
@@ -280,7 +280,7 @@ func impatientPut(t *testing.T, cl *client.Client, patience time.Duration, want 
 }
 
 // TestExpiredSession: a write without doubt goes on in a new session; one in doubt is reported as unknown, never sent
-// again under another identity (N7).
+// again under another identity.
 func TestExpiredSession(t *testing.T) {
 	b := newBackend(1)
 	evict := func() { // as many other sessions as it takes
@@ -325,7 +325,7 @@ func TestExpiredSession(t *testing.T) {
 	}
 }
 
-// TestNotServedBeforeReady: nothing but the status is served before the latch; a client waits for it (P13).
+// TestNotServedBeforeReady: nothing but the status is served before the latch; a client waits for it.
 func TestNotServedBeforeReady(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())
@@ -367,7 +367,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 }
 
-// TestStrangersAreRefused: no certificate, another cluster's, a foreign CA: authentication errors, exit code 6 (D77).
+// TestStrangersAreRefused: no certificate, another cluster's, a foreign CA: authentication errors, exit code 6.
 func TestStrangersAreRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	other := must[*pki.Authority](t)(pki.CreateCA("test"))
@@ -399,7 +399,7 @@ func TestStrangersAreRefused(t *testing.T) {
 }
 
 // TestNodeGoesAwayAndComesBack: requests go on at the other nodes, and the restarted one is used again; no write is
-// lost or done twice (N7).
+// lost or done twice.
 func TestNodeGoesAwayAndComesBack(t *testing.T) {
 	b := newBackend(3)
 	c := newCluster(t, b, 3, defaultLimits())
@@ -452,7 +452,7 @@ func wait(t testing.TB, d time.Duration) {
 	}
 }
 
-// TestClosedClient: Close ends what waits, and afterwards everything fails at once (P7, P8).
+// TestClosedClient: Close ends what waits, and afterwards everything fails at once.
 func TestClosedClient(t *testing.T) {
 	b := newBackend(1)
 	hung := make(chan struct{}, 10)
@@ -535,7 +535,7 @@ func TestStrangerAmongEndpoints(t *testing.T) {
 	}
 }
 
-// What is meant for keys goes to groups that have some: another group's machine may fail on what it does not know, on all nodes (P34).
+// What is meant for keys goes to groups that have some: another group's machine may fail on what it does not know, on all nodes.
 func TestGroupsWithoutKeys(t *testing.T) {
 	b := newBackend(2)
 	for shard := range b.mu.shards {

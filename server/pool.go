@@ -5,7 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// pool runs tasks on goroutines that are kept: a fresh one would grow its stack anew for every request.
+// pool runs tasks on reused goroutines, whose stacks have already grown. A new goroutine per request costs about 20 % more CPU
+// time and two to three more allocations in BenchmarkPut1024.
 type pool struct {
 	work    chan task
 	done    <-chan struct{}
@@ -22,8 +23,7 @@ func newPool(max int, done <-chan struct{}) pool {
 	}
 }
 
-// run has t carried out at once, or returns false when too much is under way. The caller's own goroutine must be one
-// that the server joins before it waits for the pool.
+// run starts t at once, or returns false if all workers are busy. The server must join the calling goroutine before it calls wait.
 func (p *pool) run(t task) bool {
 	select {
 	case p.work <- t:

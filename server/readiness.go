@@ -40,16 +40,15 @@ func certificateValid(expiry pki.Expiry) Check {
 	return c
 }
 
-// leadersKnown is the check that this node is in touch with the cluster: of some group that it has a replica of it knows
-// the leader. A leader that has lost its majority steps down within an election timeout, so a node on its own
-// fails, and one group in the middle of an election does not take a node out that serves others (N13).
+// leadersKnown checks that this node knows the leader of at least one of its groups. An isolated node fails, because a leader
+// without a majority steps down within an election timeout. An election in one group does not fail a node that serves others.
 func leadersKnown(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: "leaders"}
 	var unknown []wire.GroupID
 	known := 0
 	for _, g := range replicas {
 		switch {
-		case g.Err != nil: // out of service, whoever leads it
+		case g.Err != nil: // out of service, so its leader does not matter
 		case g.Leader == wire.NoNode:
 			unknown = append(unknown, g.ID)
 		default:
@@ -66,8 +65,8 @@ func leadersKnown(replicas []flotilla.GroupStatus) Check {
 	return c
 }
 
-// ledProgress is the check that every group led here commits, or could: its majority is heard, or it would not be led any
-// more, what is in its log gets applied, and commands are taken (N13).
+// ledProgress checks that every group led here accepts commands and applies its log. Contact with the majority needs no check,
+// because a leader without it steps down.
 func ledProgress(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: "progress"}
 	var stuck []wire.GroupID

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// N13: what a node says of its groups. One without any leader it knows is not ready; nor is one that leads a group which
+// A node that knows no leader of any of its groups is not ready; nor is one that leads a group which
 // makes no progress. A group in the middle of an election is named and no more.
 func TestReadiness(t *testing.T) {
 	led := func(id wire.GroupID, by wire.NodeID) flotilla.GroupStatus {

@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// task is one request on its way through the pool. It holds nothing of the frame it came in.
+// task is one request for the pool. It does not alias the request's frame.
 type task struct {
 	conn        *clientConn
 	kind        protocol.Kind
@@ -24,7 +24,7 @@ type task struct {
 	cost    int64
 }
 
-// prepare checks q and turns it into a task, in the byte form of the group's machine.
+// prepare checks q, which comes from DecodeRequest, and turns it into a task with a payload for the group's machine.
 func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	t := task{conn: c, kind: q.Kind, id: q.ID, group: q.Group, timeout: cmp.Or(q.Timeout, protocol.MaxTimeout), consistency: q.Consistency}
 	switch q.Kind {
@@ -91,24 +91,24 @@ func (t task) run() {
 		return
 	}
 	var reply protocol.Reply
-	err := t.unread() // before the group is asked: it has others to serve
+	err := t.unread() // spares the group a read whose answer would be dropped
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.execute(ctx)
 		cancel()
 	}
 	if err == nil {
-		err = t.unread() // many that came at once passed the first look together
+		err = t.unread() // again, because many concurrent reads may have passed the first check
 	}
 	reply.ID = t.id
 	if err != nil {
 		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}
 	}
-	_ = c.reply(&reply) // it closes the connection itself; there is nobody else to tell
+	_ = c.reply(&reply) // on failure, reply closes the connection
 	c.server.metrics.request(err)
 }
 
-// unread refuses a read while too much of earlier replies waits for a client that does not take them.
+// unread refuses a get or a scan while the client has too many unread replies.
 func (t *task) unread() *wire.Error {
 	c := t.conn
 	if t.kind != protocol.KindGet && t.kind != protocol.KindScan || c.out.Backlog() <= c.server.limits.replyBytes {
@@ -117,7 +117,7 @@ func (t *task) unread() *wire.Error {
 	return &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "earlier replies are not read yet"}
 }
 
-// execute asks the host. The error, when not nil, is what to reply.
+// execute asks the host. If the error is not nil, it is sent instead of the reply.
 func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	switch t.kind {
@@ -150,7 +150,7 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	}
 }
 
-// explained has the reason of a refusal travel: causes do not.
+// explained moves e's Cause into an empty Detail, because causes are not sent to the client.
 func explained(e *wire.Error) *wire.Error {
 	if e.Detail != "" || e.Cause == nil {
 		return e

@@ -10,7 +10,7 @@ import (
 
 // TestSessionsOfAnEarlierCluster: clients live on while a cluster is made anew from a backup, which gives the ids of sessions out again
 // that were opened after the backup was made. Two clients that hold the same one notice: what was acknowledged to either is there,
-// and both go on (N7).
+// and both go on.
 func TestSessionsOfAnEarlierCluster(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())

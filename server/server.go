@@ -21,14 +21,14 @@ type Config struct {
 	Metrics prometheus.Gatherer
 	// Registerer gets the Server's own metrics; nil for none.
 	Registerer prometheus.Registerer
-	// Token, when not empty, is demanded as a bearer token of every HTTP request but health checks and the page, which
-	// holds nothing. For listeners that are not on loopback.
+	// Token, if not empty, is the bearer token that HTTP requests must carry. Terse health checks and the static page are exempt.
+	// Use it on listeners that are not on loopback.
 	Token []byte
-	// ClientCerts demands a certificate of the cluster, which the listener has verified, of every HTTP request but those
-	// that need no token either. For HTTPS that is not on loopback and has no Token.
+	// ClientCerts requires a client certificate, which the listener must verify. The same paths are exempt as for Token. Use it for
+	// HTTPS that is not on loopback and has no Token.
 	ClientCerts bool
-	// LocalNames serves those requests only when their Host header is an address or localhost. For plain HTTP on loopback
-	// without a Token: a web page may have its own name point there, and is of the same origin then (DNS rebinding).
+	// LocalNames requires a Host header that is an IP address or localhost, with the same exemptions. Use it for plain HTTP on
+	// loopback without a Token. It stops DNS rebinding, where a web page points its own name at loopback.
 	LocalNames bool
 	// LeaderWait bounds how long a request waits for its group to have a leader: three election timeouts. Zero means 3 s.
 	LeaderWait time.Duration
@@ -56,7 +56,7 @@ type Server struct {
 	cfg     Config
 	limits  limits
 	pool    pool
-	exports *semaphore.Weighted // snapshots on their way to clients
+	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
 	handler http.Handler
 

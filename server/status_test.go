@@ -12,7 +12,7 @@ import (
 )
 
 // TestStatusOfTransfers: clients see the snapshots that a node sends and receives; one that speaks an older version gets a status that it
-// can read, without them (P35).
+// can read, without them.
 func TestStatusOfTransfers(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	began := time.Now()

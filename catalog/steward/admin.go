@@ -13,16 +13,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Admin is what administrators ask of a cluster, at any node. A node that has heard of an epoch which it has not applied
-// refuses all of it with *epoch.BehindError, worth a retry (P26); other errors are *wire.Error. What returned nil is
-// in group 0's log: it happens, whatever becomes of this node. Doing it twice does no harm.
+// Admin administers the cluster from any node. If a method returns nil, the change is in group 0's log and takes effect even if
+// this node fails. Repeating a change is harmless, but each CreateGroup and JoinToken makes a new group or token.
+//
+// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry. Other errors
+// are *wire.Error.
 type Admin struct{ s *Steward }
 
-// Admin returns what administrators ask of s's cluster.
+// Admin returns the administration of s's cluster.
 func (s *Steward) Admin() *Admin { return &Admin{s} }
 
-// AddNode makes a node known under an address before it joins. A node that joins makes itself known, too. One that is known under
-// another address is MoveNode's; that is CodeConflict, as an address is at which another node is reached now.
+// AddNode announces a node and its address before it joins. This is optional: a joining node announces itself. It fails with
+// CodeConflict if the node is known at another address (use MoveNode), or if another node is running at addr.
 func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := dialable(addr); err != nil {
 		return err
@@ -35,10 +37,11 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	})
 }
 
-// RemoveNode takes a node out of the cluster for good: its id never comes back. Its replicas move away first, which
-// goes on after this has returned and is seen in its state, "leaving", and in the number of its replicas; with Force it is out at
-// once, and groups that have lost their majority by that stay without. Without Force it is refused with CodeUnsafe when
-// a group would lose its majority.
+// RemoveNode takes a node out of the cluster for good; its id is never reused.
+//
+// With Gently, the node is "leaving" until its replicas have moved away, which continues after the call returns. If a group
+// would lose its majority, the error is CodeUnsafe. With Force, the node is out at once, and such a group stays without a
+// majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
 	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
 		n, err := known(v, id)
@@ -50,7 +53,7 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 		case n.State == catalog.NodeRemoved:
 			return nil, nil
 		}
-		// If the node is leaving already, a refusal would say that it stays.
+		// If the node is already leaving, a refusal would wrongly suggest that it stays.
 		if err := placement.CanRemove(v, id, a.s.alive()); err != nil && n.State != catalog.NodeLeaving {
 			return nil, &wire.Error{Code: wire.CodeUnsafe, Cause: err}
 		}
@@ -65,12 +68,11 @@ type Removal uint8
 const (
 	// Gently moves its replicas away first.
 	Gently Removal = iota
-	// Force does not, and asks for nothing.
+	// Force removes the node at once, without safety checks.
 	Force
 )
 
-// DrainNode moves leaderships and replicas away from a node, which stays a member. UndrainNode ends that, and calls off a removal
-// that has not come to its end; DrainNode does not.
+// DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a node that is being removed.
 func (a *Admin) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return a.setState(ctx, id, catalog.NodeDraining)
 }
@@ -97,7 +99,7 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 	})
 }
 
-// MoveNode tells the cluster that a node is dialled elsewhere from now on, where no other node is reached now.
+// MoveNode changes the address at which a node is dialled. It fails if another node is running there.
 func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := dialable(addr); err != nil {
 		return err
@@ -107,8 +109,7 @@ func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error
 	})
 }
 
-// vacant refuses an address for a node where another one is reached now. That of a node that is down may be given to the one
-// that takes its place.
+// vacant fails if a node other than id is running at addr. The address of a node that is down may go to its replacement.
 func (a *Admin) vacant(v *catalog.Snapshot, id wire.NodeID, addr string) error {
 	alive := a.s.alive()
 	for _, n := range v.Topology.Nodes {
@@ -119,9 +120,9 @@ func (a *Admin) vacant(v *catalog.Snapshot, id wire.NodeID, addr string) error {
 	return nil
 }
 
-// CreateGroup makes a group of the machine kind that the nodes know by that name, "" for the default one, and returns its
-// id once it is in the log. Its first voters are voters, or as many nodes as replication says, those with the fewest
-// replicas, when voters is empty; placement goes on from there. A kind that this program does not know is CodeBadRequest.
+// CreateGroup creates a group and returns its id once the creation is in the log. kind names the state machine, "" for the
+// default; an unknown kind is CodeBadRequest. If voters is empty, the nodes with the fewest replicas are chosen, up to the
+// replication factor. Placement may move the replicas later.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -143,8 +144,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	return made, err
 }
 
-// DeleteGroup ends a data group and lets go of its data on all nodes; its id never comes back (D54). Refused while keys
-// are routed to it.
+// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
 		_, found := v.FindGroup(id)
@@ -161,8 +161,8 @@ func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	})
 }
 
-// PlaceGroup says where a group's voters and learners are to be. version, when not 0, is that of the topology it was decided on:
-// CodeConflict when that has changed. The planner moves replicas away from nodes that must not have any, and none back.
+// PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the topology's present version, the
+// error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -180,8 +180,9 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 	})
 }
 
-// TransferLeader hands a group's leadership to another of its voters, and has that preferred from now on, as long as leaderships stay
-// spread evenly enough. If the preference is recorded and the handover fails, the error is CodeUnknownOutcome: placement may still bring it about.
+// TransferLeader hands a group's leadership to another voter. That voter stays preferred as long as leaderships are spread
+// evenly enough. If the preference is recorded and the handover fails, the error is CodeUnknownOutcome: placement may still
+// complete it.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	recorded := false
 	err := a.carryResult(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
@@ -200,8 +201,8 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 	return err
 }
 
-// JoinToken returns a secret by which a node without a certificate may join within ten minutes, once. It is refused when no
-// node here keeps the authority's key.
+// JoinToken returns a secret that lets one node without a certificate join within ten minutes. It fails unless this node has
+// the certificate authority's key.
 func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	ca, err := a.s.authority()
 	if err != nil {
@@ -211,7 +212,7 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", &wire.Error{Code: wire.CodeInternal, Cause: err}
 	}
-	if !token.Names(ca.Certificate) { // the joiner would trust one and be certified by the other
+	if !token.Names(ca.Certificate) { // the joiner would trust one authority and be certified by another
 		return "", &wire.Error{Code: wire.CodeBadRequest, Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first"}
 	}
 	now := time.Now()
@@ -220,8 +221,8 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	return token.Text(), err
 }
 
-// carry has what decide makes of the present state carried out, decided anew when the state has changed meanwhile. No
-// change and no error is a success.
+// carry proposes the change that decide derives from the catalog. If the catalog changed meanwhile, it calls decide again. A
+// nil change with a nil error is a success.
 func (a *Admin) carry(ctx context.Context, decide func(*catalog.Snapshot) (catalog.Change, error)) error {
 	return a.carryResult(ctx, decide, func(catalog.Result) {})
 }
@@ -260,7 +261,7 @@ func known(v *catalog.Snapshot, id wire.NodeID) (catalog.Node, error) {
 	return n, nil
 }
 
-// alive tells which nodes are connected right now, and this one.
+// alive returns a predicate that holds for this node and its connected peers.
 func (s *Steward) alive() func(wire.NodeID) bool {
 	peers := s.cfg.Peers()
 	return func(n wire.NodeID) bool {

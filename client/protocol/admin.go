@@ -7,12 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// AdminOp is what an administrator asks of the cluster. Numbers never change.
+// AdminOp is an administrative operation. The numbers never change. Package server describes how to add one.
 type AdminOp uint8
 
 // The operations. Which fields of Admin each uses is said beside it.
 const (
-	// OpAddNode makes Node known at Address before it joins.
+	// OpAddNode announces Node at the address Text before it joins.
 	OpAddNode AdminOp = 1
 	// OpRemoveNode takes Node out of the cluster, its replicas first; OpForceRemoveNode at once.
 	OpRemoveNode      AdminOp = 2
@@ -20,7 +20,7 @@ const (
 	// OpDrainNode takes leaderships and replicas from Node, OpUndrainNode ends that.
 	OpDrainNode   AdminOp = 4
 	OpUndrainNode AdminOp = 5
-	// OpMoveNode tells that Node is dialled at Address from now on.
+	// OpMoveNode changes the address of Node to Text.
 	OpMoveNode AdminOp = 6
 	// OpJoinToken makes a token, the reply's Text.
 	OpJoinToken AdminOp = 7
@@ -66,7 +66,7 @@ func (o AdminOp) AllowedIn(v Version) bool {
 	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer
 }
 
-// Admin is the part of a request of KindAdmin that says what is asked.
+// Admin holds the operation and arguments of a KindAdmin request.
 type Admin struct {
 	Op     AdminOp
 	Node   wire.NodeID

@@ -9,7 +9,7 @@ import (
 // Class sorts errors by what a caller can do about them. Its number is the exit code of the command line.
 type Class uint8
 
-// The classes (interfaces: exit codes).
+// The classes. docs/INTERFACES.md lists them as exit codes.
 const (
 	// ClassInternal: a fault of this software.
 	ClassInternal Class = 1
@@ -52,7 +52,7 @@ func (c Class) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
 // Problem is an error as callers outside of Go see it: the JSON of HTTP and of the command line.
 type Problem struct {
-	// Code is a stable name of this very error.
+	// Code is the stable name of the specific error.
 	Code    string `json:"code"`
 	Class   Class  `json:"class"`
 	Message string `json:"message"`
@@ -60,7 +60,7 @@ type Problem struct {
 	Hint string `json:"hint"`
 }
 
-// kindOfCode says for each code of the wire how callers see it.
+// kindOfCode is how a wire code is presented to callers.
 type kindOfCode struct {
 	name  string
 	class Class
@@ -103,7 +103,7 @@ func ProblemOf(e *wire.Error) Problem {
 	}
 	p := Problem{Code: k.name, Class: k.class, Message: e.Error(), Hint: k.hint}
 	if k.class == ClassUsage && e.Detail != "" {
-		p.Message = e.Code.String() + ": " + e.Detail // no group has a part in it
+		p.Message = e.Code.String() + ": " + e.Detail // the group is irrelevant to a usage error
 	}
 	return p
 }

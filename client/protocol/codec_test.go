@@ -79,7 +79,7 @@ func TestRepliesRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHostileBodies: what cannot be understood is a typed error; declared counts are not believed (D75).
+// TestHostileBodies: what cannot be understood is a typed error; declared counts are not believed.
 func TestHostileBodies(t *testing.T) {
 	whole := AppendRequest(nil, &requests[0])
 	for name, b := range map[string][]byte{
@@ -109,7 +109,7 @@ func TestHostileBodies(t *testing.T) {
 	}
 }
 
-// TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has (P35).
+// TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has.
 func TestUnknownErrorCodes(t *testing.T) {
 	for class := ClassInternal; class <= maxClass; class++ {
 		b := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 7), uint64(ReplyError)), 1)
@@ -173,7 +173,7 @@ func TestStatusJSON(t *testing.T) {
 	}
 }
 
-// TestVersions: the highest common version is spoken, none without one in common (P35).
+// TestVersions: the highest common version is spoken, none without one in common.
 func TestVersions(t *testing.T) {
 	for h, want := range map[Hello]Version{
 		{VersionMin, VersionMax}: VersionMax, {1, 900}: VersionMax, {VersionMax + 1, 900}: 0, {0, 0}: 0, {5, 2}: 0,

@@ -1,15 +1,9 @@
-// Package protocol holds what clients and servers of flotilla say to each other: requests, replies, the
-// frames they travel in, the classes of errors that callers see, and the shapes of status and routes.
+// Package protocol defines the native client protocol: requests, replies, frames, error classes, status and routes.
 //
-// A client opens one bidirectional stream on a QUIC connection of ALPN, sends a Hello, and gets one back with
-// the version to speak. From then on both directions are frames: a length of four bytes, big endian, then one
-// msgpack array (docs/format.md, "native client protocol"). Requests carry a number; replies carry it back, in
-// any order. Any number of requests may be under way.
+// A client opens one bidirectional stream on a QUIC connection of ALPN and sends a Hello. The server answers with a Welcome
+// that names the version. A frame is a big-endian length of four bytes and one msgpack array (docs/format.md, "Native client
+// protocol"). Many requests may be pending. Replies come in any order and carry the request's ID.
 //
-// It hides the bytes. It guarantees that nothing a stranger sends makes it allocate more than twice
-// MaxFrameBytes, and that decoders return typed errors and never panic. Decoded Requests and Replies alias the
-// frame they came from: who keeps them copies.
-//
-// Writer gathers the frames of many goroutines and writes everything pending at once; FrameReader takes frames
-// apart without a copy.
+// No input makes a decoder panic or allocate more than twice MaxFrameBytes, and errors are typed. Decoded Requests and Replies
+// alias their frame: copy what you keep. Writer batches the frames of many goroutines; FrameReader splits a stream into frames.
 package protocol

@@ -43,7 +43,7 @@ func TestFramesComeBackWhole(t *testing.T) {
 	}
 }
 
-// TestDeclaredLengthsAreNotBelieved: a length out of bounds is refused, one within costs its sender the bytes (D75, D76).
+// TestDeclaredLengthsAreNotBelieved: a length out of bounds is refused, one within costs its sender the bytes.
 func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
 	for _, n := range []uint32{0, MaxFrameBytes + 1, 1 << 31, 1<<32 - 1} {
 		if _, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next(); !errors.Is(err, ErrFrame) {
@@ -76,7 +76,7 @@ func (g *gate) Write(p []byte) (int, error) {
 	return len(p), <-g.release
 }
 
-// TestWriterSendsEverythingPendingAtOnce: what comes while a Write is under way goes out with the next one (P5).
+// TestWriterSendsEverythingPendingAtOnce: what comes while a Write is under way goes out with the next one.
 func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	w := NewWriter(1<<20, time.Second)
 	g := &gate{make(chan []byte), make(chan error)}
@@ -145,7 +145,7 @@ func TestWriterIsBounded(t *testing.T) {
 	}
 }
 
-// TestWriterBelow: who waits for room goes on with the first Write that makes some, and learns of the end of the writer and of its own.
+// TestWriterBelow: a caller that waits for room goes on with the first Write that makes some, and learns of the end of the writer and of its own.
 func TestWriterBelow(t *testing.T) {
 	w := NewWriter(1<<20, time.Second)
 	g := &gate{make(chan []byte), make(chan error)}

@@ -5,7 +5,7 @@ import "flotilla/raft/wire"
 // Hello is a client's first frame: the versions it speaks.
 type Hello struct{ Min, Max Version }
 
-// Welcome is a server's first frame: the version to speak, and who it is.
+// Welcome is a server's first frame: the version to speak and the server's identity.
 type Welcome struct {
 	// Version is 0 when there is none in common; the server closes then.
 	Version Version
@@ -13,7 +13,7 @@ type Welcome struct {
 	Cluster string
 }
 
-// Choose returns the highest version that both h and this package speak, 0 if there is none (P35).
+// Choose returns the highest version that both h and this package speak, 0 if there is none.
 func (h Hello) Choose() Version {
 	if v := min(h.Max, VersionMax); v >= max(h.Min, VersionMin) {
 		return v

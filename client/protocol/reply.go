@@ -22,7 +22,7 @@ const (
 	ReplyRoutes Kind = 69
 	// ReplyError answers any request: Err.
 	ReplyError Kind = 70
-	// ReplyAdmin answers what an administrator asked: Group, Text.
+	// ReplyAdmin answers an administrative operation: Group, Text.
 	ReplyAdmin Kind = 71
 	// ReplyExport answers an export with the next piece of a snapshot's bytes: Value, and More unless it was the last one. An
 	// empty piece with More says that the node is at work.
@@ -44,7 +44,7 @@ type Reply struct {
 	Status   *Status
 	Routes   *Routes
 	Text     string
-	// Err is never nil in a ReplyError; its Cause does not travel.
+	// Err is never nil in a ReplyError. Its Cause is not sent.
 	Err *wire.Error
 }
 
@@ -93,8 +93,8 @@ func appendError(dst []byte, e *wire.Error) []byte {
 	return wire.AppendString(dst, cut(e.Detail))
 }
 
-// DecodeReply reads the body of a frame into p, which it overwrites but for the room of p.Items; byte slices alias
-// body. Errors are *wire.DecodeError.
+// DecodeReply overwrites p with the body of a frame, reusing the capacity of p.Items. Byte slices alias body. Errors are
+// *wire.DecodeError.
 func DecodeReply(body []byte, p *Reply) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -154,8 +154,7 @@ func readOutcome(r *wire.Reader) Outcome {
 	return o
 }
 
-// readError reads what appendError wrote. The class is for readers that do not know the code: such an error becomes
-// one that this version knows and treats alike.
+// readError reads what appendError wrote. It replaces an unknown code by a known one that suits the error's class.
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}

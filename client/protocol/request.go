@@ -22,8 +22,8 @@ const (
 	KindCloseSession Kind = 7
 	KindRoutes       Kind = 8
 	KindAdmin        Kind = 16
-	// KindExport asks for the state of Group as a snapshot, which comes as ReplyExport after ReplyExport. Timeout means nothing: what
-	// counts is that the client takes what comes.
+	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is ignored: the export runs as
+	// long as the client reads.
 	KindExport Kind = 17
 )
 
@@ -43,16 +43,16 @@ type Request struct {
 	Acked    Sequence
 	// Require is the precondition of a put or a delete.
 	Require Precondition
-	// Consistency is that of a get or a scan.
+	// Consistency applies to a get or a scan.
 	Consistency Consistency
-	// Key is that of a put, get or delete, and the prefix of a scan.
+	// Key is the key of a put, get or delete, or the prefix of a scan.
 	Key []byte
-	// Value is that of a put.
+	// Value is the value of a put.
 	Value []byte
 	// After and Limit page through a scan: keys after After, Limit at most, 0 for the server's choice.
 	After []byte
 	Limit int
-	// Admin is what an administrator asks.
+	// Admin is the operation of a KindAdmin request.
 	Admin Admin
 	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest sets it; AppendRequest ignores it.
 	Encoded []byte

@@ -14,7 +14,8 @@ type Status struct {
 	Node   wire.NodeID   `json:"node"`
 	Nodes  []NodeStatus  `json:"nodes"`
 	Groups []GroupStatus `json:"groups"`
-	// Transfers are the snapshots on their way to Node and from it. Nil leaves them out for a peer below VersionTransfers.
+	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not encoded, as clients below
+	// VersionTransfers require.
 	Transfers []TransferStatus `json:"transfers"`
 }
 
@@ -24,7 +25,7 @@ type NodeStatus struct {
 	Address string      `json:"address"`
 	State   string      `json:"state"`
 	Version string      `json:"version"`
-	// Replicas is how many groups have a member on it, Leads how many it leads as far as the node that answered knows.
+	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as the answering node knows.
 	Replicas int `json:"replicas"`
 	Leads    int `json:"leads"`
 }
@@ -48,15 +49,15 @@ type GroupStatus struct {
 	Moving bool `json:"moving"`
 }
 
-// TransferStatus describes a snapshot on its way.
+// TransferStatus describes a snapshot transfer in progress.
 type TransferStatus struct {
 	Group wire.GroupID `json:"group"`
 	Peer  wire.NodeID  `json:"peer"`
 	// Direction is "out" on the way to Peer, "in" on the way from it.
 	Direction string     `json:"direction"`
 	Index     wire.Index `json:"index"`
-	// BytesDone of BytesTotal, which is 0 while nobody knows, are durable at the receiver; BytesBefore were when the transfer began,
-	// ElapsedMS milliseconds ago.
+	// BytesDone is how much is durable at the receiver. BytesBefore is how much was when the transfer began, ElapsedMS milliseconds
+	// ago. BytesTotal is 0 while unknown.
 	BytesDone   uint64 `json:"bytes_done"`
 	BytesBefore uint64 `json:"bytes_before"`
 	BytesTotal  uint64 `json:"bytes_total"`
@@ -200,7 +201,7 @@ func readNodes(r *wire.Reader) []wire.NodeID {
 	return ids
 }
 
-// cut shortens text that comes from configuration to what a reader takes.
+// cut truncates s to the length that a reader accepts.
 func cut(s string) string { return s[:min(len(s), MaxTextBytes)] }
 
 // Routes tells a client where to send what.

@@ -3,7 +3,7 @@ package protocol
 // ALPN is the application protocol that clients ask for in the TLS handshake.
 const ALPN = "flotilla-client/1"
 
-// The versions of the protocol this package speaks (P35).
+// The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
 	VersionMax Version = 3
@@ -14,7 +14,7 @@ const (
 	VersionOpenAdmin Version = 3
 )
 
-// Version numbers what may be said on a stream after the hellos.
+// Version is a version of the protocol, agreed on in the hellos.
 type Version uint16
 
 // Consistency says how fresh a read must be.
@@ -28,7 +28,7 @@ const (
 	Stale Consistency = 1
 )
 
-// CloseCode is the application error code a stream or connection is closed with (P34).
+// CloseCode is the application error code a stream or connection is closed with.
 type CloseCode uint64
 
 // The reasons for closing. Numbers never change.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// What a Writer returns to those who add frames.
+// Errors from adding a frame to a Writer.
 var (
 	// ErrBacklog says that too many bytes wait to be written: the other side does not read. Nothing was added.
 	ErrBacklog = errors.New("too many bytes wait to be written")
@@ -23,8 +23,8 @@ type Stream interface {
 	SetWriteDeadline(t time.Time) error
 }
 
-// Writer gathers frames from many goroutines and writes all that is pending with one Write, unless that is very much. Adding never
-// blocks. Run, called by one goroutine, does the writing.
+// Writer collects frames from many goroutines and writes them in batches. Adding never blocks. One goroutine calls Run to do
+// the writing.
 type Writer struct {
 	limit   int
 	timeout time.Duration
@@ -34,15 +34,15 @@ type Writer struct {
 		sync.Mutex
 		pending []byte
 		spare   []byte
-		// writing is the size of the batch that is being written, which is held until all of it is.
+		// writing is the size of the batch being written. It counts as backlog until the whole batch is out.
 		writing int
 		closed  bool
-		// moved is closed when bytes have been written, or none will be any more; nil while nobody waits for that.
+		// moved is closed when a batch has been written or the Writer closes. It is nil while no goroutine waits in Below.
 		moved chan struct{}
 	}
 }
 
-// NewWriter returns a Writer that takes frames until limitBytes wait, and ends when not even a writeStep could be written in the timeout.
+// NewWriter returns a Writer that accepts frames until limitBytes are waiting. It ends if one write takes longer than timeout.
 func NewWriter(limitBytes int, timeout time.Duration) *Writer {
 	return &Writer{limit: limitBytes, timeout: timeout, wake: make(chan struct{}, 1)}
 }
@@ -82,8 +82,8 @@ func (w *Writer) Backlog() int {
 	return len(w.mu.pending) + w.mu.writing
 }
 
-// Below waits until less than bytes are not yet taken over by the stream: for who has much to say and does not want to hold it in
-// memory. Errors: ErrWriterClosed, or why ctx ended.
+// Below waits until the backlog is less than bytes, so that a bulk sender can bound its memory. It fails with ErrWriterClosed
+// or the cause of ctx.
 func (w *Writer) Below(ctx context.Context, bytes int) error {
 	for {
 		w.mu.Lock()
@@ -108,7 +108,7 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 	}
 }
 
-// tell lets those look again who wait in Below; w.mu is held.
+// tell wakes the goroutines in Below; w.mu is held.
 func (w *Writer) tell() {
 	if w.mu.moved != nil {
 		close(w.mu.moved)
@@ -165,7 +165,7 @@ func (w *Writer) take() (batch []byte, closed bool) {
 	return batch, w.mu.closed
 }
 
-// giveBack lets the next batch have the room of this one.
+// giveBack marks batch as written and keeps its buffer for reuse.
 func (w *Writer) giveBack(batch []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,11 +15,11 @@ import (
 type invocation struct {
 	args []string
 	cmd  *cli.Command
-	// given is what arrange was given.
+	// given is the original command line.
 	given []string
 }
 
-// said returns the value given for a flag, whatever else is wrong with the command line, or that of the environment.
+// said returns a flag's value from the command line or the environment. It works even if the command line is invalid.
 func (v invocation) said(name string) string {
 	value := os.Getenv(envName(name))
 	for i, arg := range v.given {
@@ -145,7 +145,7 @@ func isHelp(arg string) bool {
 
 func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" || arg == "-v" }
 
-// names lists the commands that are built, or all where none is.
+// names lists the visible commands, or all of them if none is visible.
 func names(commands []*cli.Command) string {
 	var built, all []string
 	for _, c := range commands {

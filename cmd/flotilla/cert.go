@@ -59,7 +59,7 @@ func (s *settings) required(name string) string {
 	return x.value
 }
 
-// hosts reads a list of names and addresses for a certificate; one that none could ever match is a fault.
+// hosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
 func (s *settings) hosts(name string) []string {
 	x := s.find(name)
 	if s.required(name) == "" {
@@ -87,8 +87,8 @@ func (s *settings) cluster() string {
 	return x.value
 }
 
-// authority loads the authority that --ca names, with the cluster that it signs for: its own. Faults of the settings
-// read before are reported first.
+// authority loads the authority that --ca names and returns it with its cluster's name. Earlier faults in the settings are
+// reported first.
 func (s *settings) authority() (*pki.Authority, string, error) {
 	dir, x := s.required("ca"), s.find("cluster")
 	if x.value != "" {
@@ -158,7 +158,7 @@ func (sh *shell) certClient(_ context.Context, s *settings) error {
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
 }
 
-// wrote says which files now are in dir, unless err says why not.
+// wrote prints the files written to dir, or returns err if that is not nil.
 func wrote(sh *shell, mode, dir string, err error, files ...string) error {
 	if err != nil {
 		return err
@@ -201,10 +201,10 @@ func (sh *shell) certInspect(_ context.Context, s *settings) error {
 	return err
 }
 
-// refuseDirectory names the certificates in a directory that was given for one.
+// refuseDirectory fails if path is a directory, and suggests the certificates in it.
 func refuseDirectory(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
-		return nil // who reads it says what is wrong
+		return nil // reading the file will report any problem
 	}
 	var names []string
 	files, err := filepath.Glob(filepath.Join(path, "*.crt"))

@@ -12,19 +12,19 @@ import (
 // maxAnswer bounds what is read of an answer: a line typed by a person.
 const maxAnswer = 256
 
-// attended reports whether somebody is there to be asked: what asks goes to stderr, what answers comes from stdin.
+// attended reports whether a person can be prompted: stdin and stderr are both terminals.
 func attended() bool { return isTerminal(os.Stdin) && isTerminal(os.Stderr) }
 
-// confirm asks whether to go on where somebody is there to be asked. A script has said what it wants by its command line. ctx ends
-// by a signal only: nobody thinks within --timeout.
+// confirm asks a person whether to go on; scripts are not asked. Pass a ctx that only a signal ends, so that --timeout does not
+// limit the time to think.
 func (sh *shell) confirm(ctx context.Context, question string) error {
 	if !sh.attended {
 		return nil
 	}
 	fmt.Fprintf(sh.err, "%s [y/N] ", question)
 	answer := make(chan string, 1)
-	go func() { // a read of a terminal ends with the process at the latest
-		line, _ := bufio.NewReaderSize(sh.in, maxAnswer).ReadSlice('\n') // an answer that is cut off is none
+	go func() { // may block until the process exits
+		line, _ := bufio.NewReaderSize(sh.in, maxAnswer).ReadSlice('\n') // after an error, what was read so far decides
 		answer <- strings.ToLower(strings.TrimSpace(string(line)))
 	}()
 	select {

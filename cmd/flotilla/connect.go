@@ -22,7 +22,7 @@ func clientFlags(more ...cli.Flag) []cli.Flag {
 	return patientFlags("how long to try, a `DURATION`", more...)
 }
 
-// patientFlags are those of a command for which the timeout is something else.
+// patientFlags is clientFlags with a different help text for --timeout.
 func patientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
 		text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
@@ -106,7 +106,7 @@ func interruptedHint(err error) string {
 	return ""
 }
 
-// findCluster fills in what a running dev in the working directory knows.
+// findCluster takes missing endpoints and a missing TLS directory from a dev running in the working directory.
 func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	if len(endpoints) > 0 && dir != "" {
 		return endpoints, dir, nil

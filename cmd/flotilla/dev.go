@@ -67,7 +67,7 @@ type devCluster struct {
 	size, groups int
 	base         int
 	dir, tlsDir  string
-	kept         bool // the data in dir is of an earlier run
+	kept         bool // dir holds data from an earlier run
 	drain        time.Duration
 	log          *slog.Logger
 	nodes        []*node
@@ -136,7 +136,7 @@ func (d *devCluster) start(ctx context.Context) error {
 
 const devClusterName = "dev"
 
-// authority makes the cluster's certificate authority, or takes the one that the data was born with.
+// authority loads the certificate authority from the data directory, or creates one.
 func (d *devCluster) authority() (*pki.Authority, error) {
 	dir := filepath.Join(d.dir, "ca")
 	if _, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err == nil {
@@ -172,7 +172,7 @@ func (d *devCluster) startNode(ctx context.Context, ca *pki.Authority, i int) (*
 	}, d.log.With("node", i))
 }
 
-// explain adds dev's own next step to why node i did not start.
+// explain adds a hint for dev to the error with which node i failed to start.
 func (d *devCluster) explain(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		hint := "another dev or serve runs there: stop it, or start this one with --base-port " + strconv.Itoa(d.base+1000)

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// remember takes from kept data what it was made with: nodes, groups and ports were fixed then, so silence means them.
+// remember takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
+// an error.
 func (d *devCluster) remember(s *settings) error {
 	path := filepath.Join(d.dir, "node-1", "catalog.db")
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
@@ -26,7 +27,7 @@ func (d *devCluster) remember(s *settings) error {
 	_, text, _ := net.SplitHostPort(first.Addr)
 	port, err := strconv.Atoi(text)
 	if !v.Born || !found || err != nil {
-		return nil // no birth of ours: opening it says what it is
+		return nil // not made by dev: opening it will report the problem
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	born := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since

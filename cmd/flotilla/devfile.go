@@ -21,8 +21,8 @@ type devFile struct {
 	PID       int      `json:"pid"`
 }
 
-// readDevFile returns the file of the working directory, or false when there is none. A dev that was killed and left
-// its file is an error: waiting for it would tell less.
+// readDevFile returns the file in the working directory, or false if there is none. A file left by a killed dev is an error,
+// which explains more than a timeout would.
 func readDevFile() (devFile, bool, error) {
 	var d devFile
 	raw, err := os.ReadFile(devFileName)
@@ -49,8 +49,7 @@ func (d devFile) running() bool {
 	return d.PID <= 0 || !errors.Is(syscall.Kill(d.PID, 0), syscall.ESRCH)
 }
 
-// write puts d in place, whole, unless another dev runs in this directory: that one stays the one found, and holder is
-// its process.
+// write stores d atomically. If another dev runs in this directory, its file stays and holder is its process id.
 func (d devFile) write() (remove func() error, holder int, err error) {
 	if other, found, err := readDevFile(); err == nil && found && other.PID > 0 {
 		return func() error { return nil }, other.PID, nil

@@ -14,8 +14,7 @@ import (
 	"flotilla"
 )
 
-// callName is what to type for this program in another terminal: what was typed here, but for go run, whose binary
-// nobody can name.
+// callName returns the command that starts this program in another terminal. That is arg0, unless it is a temporary binary of go run.
 func callName(arg0 string) string {
 	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
 		return "go run ./cmd/flotilla"
@@ -23,8 +22,8 @@ func callName(arg0 string) string {
 	return arg0
 }
 
-// welcome prints what to try next. Where another dev, process holder, is the one that commands find in this directory,
-// they are told where this one is.
+// welcome prints commands to try. If another dev, process holder, owns the file in this directory, they include flags to reach
+// this one.
 func (d *devCluster) welcome(holder int) {
 	call, http := callName(os.Args[0]), d.nodes[0].http.addr()
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + d.tlsDir
@@ -79,7 +78,7 @@ func (d *devCluster) live(signals <-chan os.Signal) error {
 	}
 }
 
-// heedEnds lets go of nodes that were removed from the cluster; any other end of a node ends dev.
+// heedEnds retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
 func (d *devCluster) heedEnds() error {
 	for _, n := range slices.Clone(d.nodes) {
 		err := n.host.Err()

@@ -1,10 +1,8 @@
-// Command flotilla runs nodes of a flotilla cluster and talks to them.
+// Command flotilla runs the nodes of a cluster and talks to them.
 //
-// One file holds one command. main.go arranges the arguments and hands them to urfave/cli; settings.go
-// resolves every flag from the command line, the environment, the configuration file and the defaults, in
-// that order, and remembers where each came from; exit.go owns the exit codes. The environment is read here and
-// nowhere else in the house.
+// Each command has its own file. arrange.go orders the arguments for urfave/cli. settings.go resolves each flag from the
+// command line, the environment, the configuration file and the defaults, in that order. exit.go maps errors to exit codes. The
+// library packages take no settings from the environment. Package server describes how to add an administrative command.
 //
-// What scripts depend on (flags, outputs, exit codes) is bound by docs/INTERFACES.md and held by
-// testdata/script.
+// docs/INTERFACES.md specifies the flags, outputs and exit codes that scripts depend on; testdata/script tests them.
 package main

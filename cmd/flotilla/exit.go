@@ -36,7 +36,7 @@ const (
 	exitInterrupted  = 130
 )
 
-// className is a class as it stands in JSON.
+// className returns the JSON name of an exit code's class.
 func className(code int) string {
 	switch code {
 	case exitCorrupt:
@@ -52,7 +52,7 @@ func className(code int) string {
 // exitError is an error that knows the process's exit code and the operator's next step.
 type exitError struct {
 	code int
-	// name is the stable name of this very error; the class's when empty.
+	// name is the stable name of the specific error. If it is empty, the class's name is used.
 	name string
 	err  error
 	hint string
@@ -155,7 +155,7 @@ func classify(err error) *exitError {
 	return fail(exitInternal, err, "this looks like a fault of flotilla: please report it with the command line")
 }
 
-// askedFault is how a request to the cluster failed, with next steps in the words of this program.
+// askedFault converts a client error, with hints for the command line.
 func askedFault(err error, e *client.Error) *exitError {
 	hint := e.Hint
 	switch {
@@ -167,21 +167,21 @@ func askedFault(err error, e *client.Error) *exitError {
 	return &exitError{e.ExitCode(), e.Code, err, hint}
 }
 
-// remoteFault is what a node said, in the words of the protocol.
+// remoteFault converts an error that a node returned.
 func remoteFault(err error, e *flotilla.Error) *exitError {
 	p := protocol.ProblemOf(e)
 	return &exitError{p.Class.ExitCode(), p.Code, err, p.Hint}
 }
 
-// certificateFlags are next steps that differ where there are flags.
+// certificateFlags replaces some hints of package pki by ones that name flags.
 var certificateFlags = map[pki.Fault]string{
 	pki.FaultMissing:      "create it with `flotilla cert` and copy it here, or point --tls-dir at the right directory",
 	pki.FaultWrongCluster: "check --cluster, or issue a certificate for this cluster",
 	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
 }
 
-// certificateFault puts the next step of a certificate's fault where the other errors have theirs. A directory that
-// nobody named on the command line may be one meant for another command: the text says who named it.
+// certificateFault converts a certificate error and moves its advice into the hint. If the directory came from the environment
+// or a file, the text says so: the setting may have been meant for another command.
 func certificateFault(err error, e *pki.Error) *exitError {
 	bare := *e
 	bare.Path = "" // without it, the text leaves the next step out

@@ -12,10 +12,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// followEvery is how often a command that waits looks how far things have come.
+// followEvery is how often --wait polls the status.
 const followEvery = 200 * time.Millisecond
 
-// follow prints a line whenever what look says changes, until it is done or ctx ends. Lines go to stderr: stdout has the result.
+// follow polls the status until look reports done or ctx ends, and prints look's line whenever it changes. Lines go to stderr,
+// because stdout has the result.
 func (c connection) follow(ctx context.Context, sh *shell, look func(client.Status) (said string, done bool)) error {
 	defer surviveBrokenPipes()()
 	every := time.NewTicker(followEvery)
@@ -42,8 +43,8 @@ func (c connection) follow(ctx context.Context, sh *shell, look func(client.Stat
 	}
 }
 
-// unfinished says that something was agreed on and goes on, though nobody waits for it any more. Its exit code is not that of a timeout,
-// which promises that nothing was written.
+// unfinished reports a committed change that was not seen to finish. It avoids the exit code of a timeout, which promises that
+// nothing was written.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
@@ -51,7 +52,7 @@ func unfinished(last string, err error) error {
 	return &exitError{exitUnknown, "under_way", fmt.Errorf("agreed on, but not seen to end: %w", err), "it goes on by itself: look again, or wait longer with --timeout"}
 }
 
-// printNode prints one node as member list does, or what was done.
+// printNode prints the node as JSON like member list, or else the line said.
 func (c connection) printNode(ctx context.Context, sh *shell, id wire.NodeID, said string) error {
 	return c.print(ctx, sh, said, func(st client.Status) any {
 		i := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
@@ -62,8 +63,8 @@ func (c connection) printNode(ctx context.Context, sh *shell, id wire.NodeID, sa
 	})
 }
 
-// printGroup prints one group as group list does, or what was done. leader is the one that was just confirmed, or NoNode: a node without
-// a replica does not know it.
+// printGroup prints the group as JSON like group list, or else the line said. leader is the leader just confirmed, or NoNode; a
+// node without a replica would not know it.
 func (c connection) printGroup(ctx context.Context, sh *shell, id wire.GroupID, leader wire.NodeID, said string) error {
 	return c.print(ctx, sh, said, func(st client.Status) any {
 		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id })

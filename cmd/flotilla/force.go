@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// dare says what the removal of a node by force means, and asks whether it is meant unless yes says so. The context that it
-// returns has the whole timeout: thinking takes none of it.
+// dare prints the consequences of a forced removal and, unless yes is set, asks for confirmation. It returns a context with a
+// fresh timeout.
 func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes bool) (context.Context, context.CancelFunc, error) {
 	st, err := c.Status(ctx)
 	if err != nil {
@@ -43,7 +43,7 @@ func losses(st client.Status, id wire.NodeID) (lines []string) {
 	return lines
 }
 
-// reachable counts the voters of a group beside one that are up, as far as the node that was asked can tell.
+// reachable counts the voters of g that are up according to st, without the node beside.
 func reachable(st client.Status, g client.GroupStatus, beside wire.NodeID) (n int) {
 	for _, member := range st.Nodes {
 		if member.ID != beside && slices.Contains(g.Voters, member.ID) && member.State != "down" && member.State != "listed" && member.State != "removed" {

@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestLosses: who removes a node by force is told which groups lose a replica, and which their majority.
+// TestLosses: an operator who removes a node by force is told which groups lose a replica, and which their majority.
 func TestLosses(t *testing.T) {
 	st := client.Status{
 		Nodes: []client.NodeStatus{{ID: 1, State: "up"}, {ID: 2, State: "draining"}, {ID: 3, State: "down"}, {ID: 4, State: "down"}, {ID: 5, State: "up"}},

@@ -65,8 +65,8 @@ func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
 	})
 }
 
-// unknownGroup says that there is no such group where err may come from that: nodes refuse one that they have not heard of, as another
-// may have, so it has been tried until the timeout was over.
+// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
+// client retries that refusal until the timeout, because another node might know the group.
 func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	var refused *client.Error
 	if !errors.As(err, &refused) || refused.Code != "unknown_group" {

@@ -82,7 +82,7 @@ func (h *httpServer) close(ctx context.Context) error {
 	return err
 }
 
-// readToken returns the token that file holds, by the name of what it is; no file, no token.
+// readToken reads a token from file, or returns nil if file is "". what names the token in errors.
 func readToken(what, file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil

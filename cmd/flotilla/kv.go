@@ -37,7 +37,7 @@ func (s *settings) expected() (client.Revision, bool) {
 	return client.Revision(s.number("expect-revision", 0, math.MaxInt64)), s.text("expect-revision") != ""
 }
 
-// key checks a key on this side already: an empty one makes no sense to any server.
+// key returns the first argument and checks its length.
 func (s *settings) key() []byte {
 	k := []byte(s.args[0])
 	if len(k) == 0 || len(k) > protocol.MaxKeyBytes {

@@ -19,15 +19,15 @@ func main() {
 type shell struct {
 	in       io.Reader
 	out, err io.Writer
-	// terminal says whether out is one: tables and colour there, JSON elsewhere.
+	// terminal is set if out is a terminal. Results are tables then, and JSON otherwise.
 	terminal bool
-	// live says whether err is one.
+	// live is set if err is a terminal.
 	live progress.Mode
-	// attended says whether there is somebody to be asked.
+	// attended is set if a person can be prompted.
 	attended bool
 }
 
-// progress is told on stderr: stdout has the result.
+// progress returns a reporter on stderr, because stdout has the result.
 func (sh *shell) progress() *progress.Progress { return progress.New(sh.err, sh.live) }
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }

@@ -40,7 +40,7 @@ func memberCommand(sh *shell) *cli.Command {
 	}
 }
 
-// nodeID reads the first argument.
+// nodeID reads argument number arg as a node id.
 func (s *settings) nodeID(arg int) wire.NodeID {
 	return wire.NodeID(s.argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
@@ -99,7 +99,7 @@ func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
 	})
 }
 
-// drained says how far the replicas of data groups have left a node.
+// drained describes the data replicas left on a node, and reports whether there are none.
 func drained(st client.Status, id wire.NodeID) (string, bool) {
 	if unheard(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
@@ -144,7 +144,7 @@ func (sh *shell) memberRemove(ctx context.Context, s *settings) error {
 	})
 }
 
-// removed says how far a removal has come.
+// removed describes the progress of a removal, and reports whether it is complete.
 func removed(st client.Status, id wire.NodeID) (string, bool) {
 	if unheard(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false

@@ -12,7 +12,7 @@ var synonyms = map[string]string{
 	"start": "serve", "run": "serve", "server": "serve", "init": "cert", "verify": "offline",
 }
 
-// nearest returns the known word that given was probably meant to be, or "": a slip of the pen, else what is called so elsewhere.
+// nearest returns the known word that given is a typo or a synonym for, or "".
 func nearest(given string, known []string) string {
 	word := typo.Nearest(given, known)
 	if s := synonyms[given]; word == "" && slices.Contains(known, s) {

@@ -31,7 +31,7 @@ type node struct {
 	cluster string
 }
 
-// startNode opens a node. The HTTP side answers at once, with 503 where readiness counts.
+// startNode opens a node. HTTP is served at once; paths that need readiness answer 503 until then.
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {
 	web, err := listenHTTP(o.http)
 	if err != nil {
@@ -86,8 +86,7 @@ func (n *node) readyLine() string {
 		n.host.NodeID(), n.cluster, n.host.Epoch(), n.host.Addr(), n.http.addr())
 }
 
-// close stops the node with every courtesy until ctx ends. The host goes first: it refuses what is new and finishes
-// what is under way, whose callers are then still there to be answered.
+// close stops the node gracefully until ctx ends. The host closes first, so that the requests it finishes can still be answered.
 func (n *node) close(ctx context.Context) error {
 	return errors.Join(n.host.Close(ctx), n.clients.Close(ctx), n.http.close(ctx))
 }

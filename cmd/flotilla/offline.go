@@ -33,7 +33,7 @@ func offlineCommand(sh *shell) *cli.Command {
 	}
 }
 
-// offlineLock is how long a look into a directory waits for the node that holds it.
+// offlineLock is how long an offline command waits for the lock on a data directory.
 const offlineLock = 200 * time.Millisecond
 
 func (sh *shell) offlineVerify(_ context.Context, s *settings) error {
@@ -50,7 +50,7 @@ func (sh *shell) offlineVerify(_ context.Context, s *settings) error {
 			bad++
 		}
 		if mode == "json" {
-			_ = printJSON(sh.out, f) // a reader that is gone wants no more
+			_ = printJSON(sh.out, f) // fails only if the reader is gone
 			return
 		}
 		fmt.Fprintln(sh.out, f)
@@ -71,7 +71,7 @@ func (sh *shell) offlineVerify(_ context.Context, s *settings) error {
 	return nil
 }
 
-// checkDataDir refuses what was never a node's directory.
+// checkDataDir refuses a directory without a catalog.
 func checkDataDir(dir string) error {
 	_, err := os.Stat(filepath.Join(dir, "catalog.db"))
 	if errors.Is(err, fs.ErrNotExist) {

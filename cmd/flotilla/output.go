@@ -16,7 +16,7 @@ func outputFlag() cli.Flag {
 	return text("output", "", "`FORMAT` of results: table or json (table on a terminal, json elsewhere)")
 }
 
-// outputMode is what to write: the mode asked for, else what out is made for.
+// outputMode returns the mode asked for. The default is table on a terminal and json elsewhere.
 func outputMode(asked string, sh *shell) string {
 	switch {
 	case asked != "":
@@ -35,8 +35,8 @@ func (s *settings) output(sh *shell, extra ...string) string {
 	return outputMode(s.text("output"), sh)
 }
 
-// errorsAsJSON reports whether the error that a command line ended with is written as JSON: as the command's results
-// are; where there is no command to run, as results in general. A node writes a log instead, whose format decides.
+// errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the
+// format of the log.
 func errorsAsJSON(v invocation, err error, sh *shell) bool {
 	said := v.said
 	if run := (*runError)(nil); errors.As(err, &run) {

@@ -52,7 +52,7 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 			notify(log, "READY=1\nSTATUS="+n.readyLine())
 		case <-n.host.Failed():
 			err := n.host.Err()
-			if errors.Is(err, flotilla.ErrSuperseded) { // its disk was lost, or what it needs on it
+			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
 				log.Warn("this disk is given up, or another one is known to the cluster: joining anew", "reason", err)
 				if err := n.stop(o.drain, signals, log); err != nil {
 					return err
@@ -103,7 +103,7 @@ func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) {
 	if err == nil {
 		var l slog.Level
 		if err = l.UnmarshalText([]byte(x.value)); err == nil {
-			level.Set(min(l, level.Level())) // the line is to be seen either way
+			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it
 			log.Info("log level", "level", l, "from", x.origin)
 			level.Set(l)
 		}

@@ -97,8 +97,7 @@ func readServe(s *settings) serveOptions {
 	return o
 }
 
-// birthOnly fills in what counts when the cluster is born: given values only, so that on a restart
-// silence contradicts nothing (P33).
+// birthOnly reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.
 func (s *settings) birthOnly(c *flotilla.Config) {
 	if s.given("cluster") {
 		c.Cluster = s.text("cluster")
@@ -159,7 +158,7 @@ func (s *settings) initialCluster() map[flotilla.NodeID]string {
 	return list
 }
 
-// refuseWildcard demands an address that others can dial, before a node is born with none.
+// refuseWildcard refuses to bootstrap a node without an address that others can dial.
 func (s *settings) refuseWildcard(c flotilla.Config) {
 	host, _, err := net.SplitHostPort(c.Listen)
 	if err != nil || !c.Bootstrap || c.Advertise != "" {
@@ -170,7 +169,7 @@ func (s *settings) refuseWildcard(c flotilla.Config) {
 	}
 }
 
-// refuseExposedHTTP demands TLS or a token where others than this machine can connect.
+// refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func (s *settings) refuseExposedHTTP(h httpOptions) {
 	if h.addr == "" || isLoopback(h.addr) || h.tls || h.tokenFile != "" {
 		return

@@ -94,7 +94,7 @@ func action(fn func(ctx context.Context, s *settings) error) cli.ActionFunc {
 	}
 }
 
-// runError is how a command failed whose settings were resolved.
+// runError is a command's error together with its resolved settings.
 type runError struct {
 	error
 	settings *settings
@@ -179,10 +179,10 @@ func (s *settings) fault(x setting, format string, args ...any) {
 	s.faults = append(s.faults, fmt.Errorf("%s: %s", x.where, fmt.Sprintf(format, args...)))
 }
 
-// given reports whether name was set by anybody.
+// given reports whether name was set by a flag, the environment or the file.
 func (s *settings) given(name string) bool { return s.find(name).origin != fromDefault }
 
-// elsewhere reports whether name was set, if it is a setting here, by the environment or the file.
+// elsewhere reports whether the command has the setting name and took it from the environment or the file.
 func (s *settings) elsewhere(name string) bool {
 	return slices.ContainsFunc(s.list, func(x setting) bool {
 		return x.name == name && (x.origin == fromEnv || x.origin == fromFile)

@@ -42,7 +42,7 @@ func snapshotCommand(sh *shell) *cli.Command {
 	}
 }
 
-// onFile makes an action of a command that has to do with a cluster in a file, whose faults have next steps of their own.
+// onFile is action for commands on a backup file, whose errors have their own hints.
 func onFile(fn func(context.Context, *settings) error) cli.ActionFunc {
 	return action(func(ctx context.Context, s *settings) error { return fileFault(fn(ctx, s)) })
 }
@@ -56,7 +56,7 @@ func fileFault(err error) error {
 	)
 	switch {
 	case errors.As(err, &asked):
-		return err // of the cluster, not of the file
+		return err // an error of the cluster, not of the file
 	case errors.As(err, &config):
 		return fail(exitUsage, err, "see: flotilla snapshot restore --help")
 	case errors.As(err, &notEmpty):

@@ -38,7 +38,7 @@ func (sh *shell) snapshotInspect(ctx context.Context, s *settings) error {
 	return printSummary(sh, mode, s.args[0], sum)
 }
 
-// withProgress returns f as a reader that says how far it was read, and fails when ctx has ended.
+// withProgress returns a reader of f that reports to p and fails once ctx has ended.
 func withProgress(ctx context.Context, p *progress.Progress, f *os.File) (*watchedFile, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -65,7 +65,7 @@ func (w *watchedFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// printSummary prints what a file holds: inspect's result, and save's.
+// printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
 func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 	if mode == "json" {
 		return summaryJSON(sh, path, &sum)

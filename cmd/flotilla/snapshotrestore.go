@@ -71,7 +71,7 @@ func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *floti
 	return err
 }
 
-// startHint is the next step.
+// startHint says how to start the restored node.
 func startHint(cfg *flotilla.RestoreConfig) string {
 	hint := fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", cfg.Dir, cfg.Nodes[cfg.NodeID])
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {

@@ -37,7 +37,7 @@ func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
 	})
 }
 
-// save fills f. Not time counts, but that something moves: there may be much to save.
+// save fills f. It has no overall timeout, because there may be much to save; it fails if data stops coming.
 func (c connection) save(sh *shell, path string, f *archive.File, m archive.Manifest) error {
 	p := sh.progress()
 	defer p.End()
@@ -72,7 +72,7 @@ func savingFault(err error) error {
 	return err
 }
 
-// manifestOf is what a cluster says of itself as it begins to be saved.
+// manifestOf makes a backup's manifest from the status at the start of the save.
 func manifestOf(st *client.Status) (archive.Manifest, error) {
 	m := archive.Manifest{
 		Cluster: st.Cluster, Epoch: epoch.Epoch(st.Epoch), Saved: time.Now().UTC().Truncate(time.Second), Program: versionInfo().Version,

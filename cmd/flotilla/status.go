@@ -33,7 +33,7 @@ func statusCommand(sh *shell) *cli.Command {
 	}
 }
 
-// statusAction asks a node and hands the answer on.
+// statusAction returns an action that fetches the status and passes it to show.
 func statusAction(sh *shell, show func(connection, client.Status) error) func(context.Context, *settings) error {
 	return func(ctx context.Context, s *settings) error {
 		s.output(sh)
@@ -71,7 +71,7 @@ func printNodes(sh *shell, nodes []client.NodeStatus) error {
 	return t.flush()
 }
 
-// printGroups prints groups as node self sees them: of those that have no replica there it knows no more than where they are.
+// printGroups prints groups as node self sees them. It does not know the term and indexes of a group without a replica there.
 func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error {
 	t := newTable(sh.out, "group", "leader", "term", "commit", "applied", "voters", "learners", "moving to")
 	for _, g := range groups {
@@ -102,7 +102,7 @@ func printTransfers(sh *shell, transfers []client.TransferStatus) error {
 	return t.flush()
 }
 
-// movingTo says where a group's replicas are on their way to, "-" when they are there.
+// movingTo lists the nodes that a group is moving to, or "-" if it is settled.
 func movingTo(g client.GroupStatus) string {
 	if !g.Moving {
 		return "-"

@@ -47,7 +47,7 @@ func formatBytes(n int64) string {
 	return strconv.FormatInt(n, 10) + "B"
 }
 
-// address returns a HOST:PORT, or "" where that is allowed by the default.
+// address returns a setting of the form HOST:PORT, or "" if it is empty.
 func (s *settings) address(name string) string {
 	x := s.find(name)
 	if x.value == "" {

@@ -10,15 +10,15 @@ import (
 	"flotilla"
 )
 
-// Book is the file that holds the ledgers of all groups of a node: a bucket per group, in it the head and the accounts. The loop calls
-// the machines of different groups at the same time; bbolt lets one transaction write at a time.
+// Book is the file that holds the ledgers of all groups of a node. Each group has a bucket with its head and its accounts.
+// Machines of different groups run concurrently; bbolt serializes their writes.
 type Book struct {
 	db *bbolt.DB
 	// committed is called after each transaction. Tests only.
 	committed func()
 }
 
-// Open opens or makes the book at path, whose directory must exist. It waits two seconds for another process that has it.
+// Open opens or creates the book at path, whose directory must exist. It waits up to two seconds for the file's lock.
 func Open(path string) (*Book, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, InitialMmapSize: mapBytes})
 	if err != nil {
@@ -28,7 +28,7 @@ func Open(path string) (*Book, error) {
 	return &Book{db: db, committed: func() {}}, nil
 }
 
-// Close lets go of the file. Close the node first.
+// Close closes the file. Close the node first.
 func (b *Book) Close() error { return b.db.Close() }
 
 // Machine returns the machine of a group; it is made for Config.NewMachine.
@@ -45,7 +45,7 @@ func (b *Book) ledger(g flotilla.GroupID) *Ledger {
 	return l
 }
 
-// update runs one transaction, durable when it returns nil; after an error nobody knows whether it is.
+// update runs one transaction. It is durable if update returns nil; after an error it may or may not be.
 func (b *Book) update(change func(*bbolt.Tx) error) error {
 	err := b.db.Update(change)
 	if err == nil {
@@ -54,16 +54,16 @@ func (b *Book) update(change func(*bbolt.Tx) error) error {
 	return err
 }
 
-// head is what a ledger knows of itself. It is written in the transaction of what it describes.
+// head is a ledger's metadata. It is written in the same transaction as the changes it describes.
 type head struct {
 	applied  flotilla.Index
 	accounts uint64
-	live     byte // which of the two buckets of accounts counts: 0 or 1
+	live     byte // which of the two account buckets is in use: 0 or 1
 }
 
 var headKey = []byte("head")
 
-// bucket is the name of the accounts that count.
+// bucket returns the name of the account bucket in use.
 func (h head) bucket() []byte { return []byte{'0' + h.live} }
 
 func (h head) bytes() []byte {

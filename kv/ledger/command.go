@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Account names an account. There is each of them; most have nothing.
+// Account names an account. Every account exists, with an initial balance of 0.
 type Account uint64
 
 // Amount is an amount of money in its smallest unit.
 type Amount uint64
 
-// version stands first in commands and states. Another one is not understood.
+// version is the first byte of commands and states. Any other version is an error.
 const version = 1
 
 // The commands: version, operation, from, to, amount; 26 bytes, big endian.
@@ -27,7 +27,7 @@ type Status byte
 const (
 	// Done says that the money has moved.
 	Done Status = 1
-	// Short says that the account has less than was to be taken from it.
+	// Short says that the balance is too low.
 	Short Status = 2
 	// Full says that an account cannot hold so much, or that there are MaxAccounts already.
 	Full Status = 3
@@ -48,7 +48,7 @@ func appendCommand(b []byte, op byte, from, to Account, amount Amount) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(to)), uint64(amount))
 }
 
-// Vet is for Config.Vet: it keeps out of the log what no replica could apply.
+// Vet is for Config.Vet. It refuses commands that no replica could apply.
 func Vet(command []byte) error {
 	if len(command) != commandSize || command[0] != version || command[1] != opDeposit && command[1] != opTransfer {
 		return fmt.Errorf("%d bytes that are no command of a ledger of version %d", len(command), version)

@@ -13,20 +13,20 @@ import (
 
 var _ flotilla.Durable = (*Ledger)(nil)
 
-// Ledger is one group's accounts. An account that has nothing is not there, so that equal states are equal bytes.
+// Ledger holds one group's accounts. Empty accounts are not stored, so that equal states encode to equal bytes.
 type Ledger struct {
 	book *Book
 	name []byte // of the group's bucket
 	head head   // as on disk
-	// fault is why nothing is done any more: a transaction failed, and what is on disk is known after a restart only.
+	// fault is the error of a failed transaction. It stops all writes, because only a restart shows what reached the disk.
 	fault error
 }
 
 // Applied implements flotilla.Durable.
 func (l *Ledger) Applied() flotilla.Index { return l.head.applied }
 
-// Apply implements flotilla.StateMachine: one transaction for the batch, its effects and its index, and one fsync. A batch is what came in
-// while the one before was written, so that there are few of them under load.
+// Apply implements flotilla.StateMachine. It writes the batch's effects and its index in one transaction. Commands that arrive
+// meanwhile form the next batch, so transactions stay few under load.
 func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 	next := l.head
 	next.applied = batch[len(batch)-1].Index
@@ -59,7 +59,7 @@ func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 	return results, nil
 }
 
-// update runs a transaction, the last one if it fails.
+// update runs a transaction, unless an earlier one has failed.
 func (l *Ledger) update(change func(*bbolt.Tx) error) error {
 	if l.fault != nil {
 		return l.fault
@@ -68,14 +68,15 @@ func (l *Ledger) update(change func(*bbolt.Tx) error) error {
 	return l.fault
 }
 
-// sheet is the accounts within a transaction. The first error stays.
+// sheet gives access to the accounts within a transaction. It keeps the first error.
 type sheet struct {
 	*bbolt.Bucket
 	used uint64
 	err  error
 }
 
-// execute does what a command says, all of it or nothing, and returns its result: status, balance of the account that it began with.
+// execute applies a command entirely or not at all. The result is the status and a balance: the source's for a transfer, the
+// target's for a deposit.
 func (s *sheet) execute(c []byte) []byte {
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
@@ -107,7 +108,7 @@ func balance(accounts *bbolt.Bucket, of []byte) uint64 {
 	return 0
 }
 
-// set gives an account that had was another balance.
+// set changes an account's balance from was to now.
 func (s *sheet) set(account []byte, was, now uint64) {
 	var err error
 	if now == 0 {
@@ -140,7 +141,7 @@ func (l *Ledger) Query(request []byte) (answer []byte, err error) {
 	return answer, err
 }
 
-// accounts are those that count as of tx; nil before the first command.
+// accounts returns the account bucket in use, or nil before the first command.
 func (l *Ledger) accounts(tx *bbolt.Tx) *bbolt.Bucket {
 	if group := tx.Bucket(l.name); group != nil {
 		return group.Bucket(l.head.bucket())
@@ -148,7 +149,7 @@ func (l *Ledger) accounts(tx *bbolt.Tx) *bbolt.Bucket {
 	return nil
 }
 
-// Close implements io.Closer: the replica has ended, and its accounts go. The file is the book's.
+// Close implements io.Closer. It deletes the accounts of a replica that has ended. The Book keeps the file open.
 func (l *Ledger) Close() error {
 	return l.book.update(func(tx *bbolt.Tx) error {
 		if tx.Bucket(l.name) == nil {

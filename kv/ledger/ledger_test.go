@@ -66,7 +66,7 @@ func some(rng *rand.Rand) []byte {
 	return AppendTransfer(nil, Account(rng.IntN(60)), to, amount)
 }
 
-// TestContract: the example keeps what it shows (D2, D19).
+// TestContract: the example keeps what it shows.
 func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New:     func(t testing.TB) multiraft.Snapshotter { return fresh(t) },
@@ -168,7 +168,7 @@ func TestBatchThatFailsIsLeftOut(t *testing.T) {
 }
 
 // TestKilledBetweenTransactions: killed after any transaction of batches, restores and the end of a replica, the file holds a state that
-// was, with its index; money is neither made nor lost (D2, D18, D19).
+// was, with its index; money is neither made nor lost.
 func TestKilledBetweenTransactions(t *testing.T) {
 	const money = 1 << 40
 	source := fresh(t)
@@ -256,7 +256,7 @@ func TestKilledBetweenTransactions(t *testing.T) {
 	}
 }
 
-// TestFrozenStateMakesNobodyWait: while a state is being written for however long, the file grows many times over (D25).
+// TestFrozenStateMakesNobodyWait: while a state is being written for however long, the file grows many times over.
 func TestFrozenStateMakesNobodyWait(t *testing.T) {
 	l := fresh(t)
 	do(t, l, AppendDeposit(nil, 1, 5))

@@ -18,14 +18,14 @@ const (
 	stateItemSize = 8 + 8
 )
 
-// frozen is a transaction that reads: bbolt keeps the pages it sees, while later ones go elsewhere.
+// frozen is a read transaction. bbolt keeps the pages it sees unchanged while later transactions write.
 type frozen struct {
 	tx       *bbolt.Tx
 	accounts *bbolt.Bucket // nil for none
 	count    uint64
 }
 
-// Freeze implements flotilla.Snapshotter. Every transaction is durable, so everything is.
+// Freeze implements flotilla.Snapshotter. It has nothing to flush, because every transaction is durable.
 func (l *Ledger) Freeze() (flotilla.Frozen, error) {
 	if l.fault != nil {
 		return nil, l.fault
@@ -69,8 +69,8 @@ func (c *counter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Restore implements flotilla.Snapshotter. The state comes in beside the present one, in many transactions; the last one lets it count, with
-// its index. A crash before leaves accounts that do not count, which the next Restore takes away, and so does an error.
+// Restore implements flotilla.Snapshotter. It fills the spare account bucket in many transactions, then switches bucket and
+// index in one. After an error it deletes the spare bucket; after a crash the next Restore does.
 func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	next := head{applied: at, live: 1 - l.head.live}
 	err := l.update(func(tx *bbolt.Tx) error {
@@ -111,8 +111,8 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	return err
 }
 
-// bringIn writes a state to where it does not count yet, and returns how many accounts it has. It reads outside of transactions: the
-// stream may be slow, and other groups write to the same file.
+// bringIn writes a state into the spare bucket and returns the number of accounts. It reads outside of transactions, because
+// the stream may be slow and other groups write to the same file.
 func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	start := make([]byte, stateHeadSize)
 	if _, err := io.ReadFull(r, start); err != nil {
@@ -122,7 +122,7 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	if start[0] != version || count > MaxAccounts {
 		return 0, fmt.Errorf("version %d with %d accounts: this program reads version %d with %d at most", start[0], count, version, MaxAccounts)
 	}
-	last := make([]byte, 0, 8) // a copy: the next batch overwrites what it was in
+	last := make([]byte, 0, 8) // a copy, because the next batch overwrites the buffer
 	batch := make([]byte, stateItemSize*min(count, restoreBatch))
 	for left := count; left > 0; {
 		items := batch[:stateItemSize*min(left, restoreBatch)]
@@ -165,7 +165,7 @@ func fill(accounts *bbolt.Bucket, items []byte) error {
 	return nil
 }
 
-// cutOff makes the end of a stream that comes too early an error that says so.
+// cutOff turns io.EOF into io.ErrUnexpectedEOF.
 func cutOff(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -1,6 +1,7 @@
-// Package metrics shows one node's counters to Prometheus. It hides how the storeys below count; it guarantees that
-// nothing is counted twice, as it only reads what they count anyway when it is asked, and that no metric has a
-// label per group: ten thousand groups cost nothing here.
+// Package metrics exports a node's counters to Prometheus.
+//
+// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per group, so ten thousand groups
+// add no series.
 //
 //	registry.MustRegister(metrics.New(host))
 package metrics

@@ -18,7 +18,7 @@ type null struct{}
 func (null) Apply(batch []flotilla.Command) ([][]byte, error) { return make([][]byte, len(batch)), nil }
 func (null) Query([]byte) ([]byte, error)                     { return nil, nil }
 
-// TestNamesScriptsRelyOn: the metrics of docs/INTERFACES.md exist, count, and none has a label per group (P17).
+// TestNamesScriptsRelyOn: the metrics of docs/INTERFACES.md exist, count, and none has a label per group.
 func TestNamesScriptsRelyOn(t *testing.T) {
 	host := openNode(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

@@ -1,7 +1,7 @@
-// Package autopsy looks into the data directory of a node that is stopped, and never writes.
+// Package autopsy verifies the data directory of a stopped node: the catalog, the log, and complete or partial snapshots. It
+// never writes.
 //
-// It hides which files a node has and who can read them: the catalog, the log, snapshots that are whole or were received in part.
-// What is wrong is a finding; an error means that something could not be looked at. A node that runs is catalog.ErrInUse.
+// Damage is reported as a Finding. An error means that something could not be checked; for a running node it is catalog.ErrInUse.
 //
 //	err := autopsy.Verify("flotilla-data", time.Second, func(f autopsy.Finding) { fmt.Println(f) })
 package autopsy
@@ -18,13 +18,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Finding is one thing that is not as it was written.
+// Finding is one piece of damage.
 type Finding struct {
 	// Part is "catalog", "log" or "snapshots".
 	Part string `json:"part"`
-	// Group is the one concerned, nil when the finding is about a file.
+	// Group is the affected group, or nil if the finding is about a file.
 	Group *wire.GroupID `json:"group,omitempty"`
-	// Harmless says that nobody misses anything.
+	// Harmless is set if no needed data is lost.
 	Harmless bool   `json:"harmless"`
 	Message  string `json:"message"`
 }

@@ -1,5 +1,5 @@
-// Package progress tells people how far a long transfer of bytes has come: size, rate and time left, on one line that changes on a terminal,
-// on lines now and then elsewhere. It hides when something is worth saying; how much is through is told by its owner.
+// Package progress shows the size, rate and remaining time of a long transfer. On a terminal it redraws one line; elsewhere it
+// prints a line now and then.
 //
 //	p := progress.New(os.Stderr, progress.Live)
 //	defer p.End()
@@ -15,13 +15,13 @@ import (
 	"time"
 )
 
-// liveEvery is how often a terminal is told how far something has come, and linesEvery a file.
+// The intervals between updates in the modes Live and Lines.
 const (
 	liveEvery  = 200 * time.Millisecond
 	linesEvery = 10 * time.Second
 )
 
-// Mode says what it is told to.
+// Mode is the kind of output.
 type Mode bool
 
 // The modes.
@@ -32,7 +32,7 @@ const (
 	Live Mode = true
 )
 
-// Progress says how far something has come. It is safe for concurrent use.
+// Progress reports on a transfer. It is safe for concurrent use.
 type Progress struct {
 	w    io.Writer
 	mode Mode
@@ -41,7 +41,7 @@ type Progress struct {
 	mu struct {
 		sync.Mutex
 		told time.Time
-		// what is under way since when, and how much was through by then: before that others were waited for.
+		// The rate is measured for the current item, what. It began at the time since, when from bytes were done.
 		what  string
 		since time.Time
 		from  int64
@@ -49,14 +49,14 @@ type Progress struct {
 	}
 }
 
-// New returns a Progress that writes to w, whose failures nobody learns of.
+// New returns a Progress that writes to w and ignores write errors.
 func New(w io.Writer, mode Mode) *Progress {
 	p := &Progress{w: w, mode: mode, now: time.Now}
 	p.mu.told = p.now()
 	return p
 }
 
-// Moved says that done bytes of about total are through, 0 for nobody knows; what says of what.
+// Moved reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
 func (p *Progress) Moved(what string, done, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -74,7 +74,7 @@ func (p *Progress) Moved(what string, done, total int64) {
 	p.say(what + ": " + pace(done, total, " of about ", done-p.mu.from, now.Sub(p.mu.since)))
 }
 
-// Waits says what is waited for, where somebody looks.
+// Waits shows what the transfer is waiting for, on a terminal only.
 func (p *Progress) Waits(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +83,7 @@ func (p *Progress) Waits(text string) {
 	}
 }
 
-// Step says that something is done, however short ago something was said.
+// Step prints a permanent line at once.
 func (p *Progress) Step(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,14 +92,14 @@ func (p *Progress) Step(text string) {
 	p.mu.told = p.now()
 }
 
-// End leaves no half line behind.
+// End clears the line on a terminal.
 func (p *Progress) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.clear()
 }
 
-// say writes text, in the place of what was there on a terminal; p.mu is held.
+// say writes text, which replaces the previous line on a terminal; p.mu is held.
 func (p *Progress) say(text string) {
 	if p.mode == Lines {
 		fmt.Fprintln(p.w, text)
@@ -116,23 +116,23 @@ func (p *Progress) clear() {
 	}
 }
 
-// barWidth is that of a drawn bar, in characters.
+// barWidth is the width of a bar in characters.
 const barWidth = 20
 
-// Bar is like "[##########..........]  50%  1.5 GiB of 3.0 GiB, 30.2 MiB/s, 51s left", where moved of what is done went through in took. A
-// total of 0 is one that nobody knows.
+// Bar returns a line like "[##########..........]  50% 1.5 GiB of 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took. total
+// is 0 if unknown.
 func Bar(done, total, moved int64, took time.Duration) string {
 	part, percent := 0.0, "   -"
 	if total > 0 {
 		part = float64(min(max(done, 0), total)) / float64(total)
-		percent = fmt.Sprintf("%3d%%", int(100*part)) // 100 is all of it
+		percent = fmt.Sprintf("%3d%%", int(100*part)) // rounds down, so 100% means complete
 	}
 	full := int(barWidth * part)
 	bar := strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
 	return "[" + bar + "] " + percent + "  " + pace(done, total, " of ", moved, took)
 }
 
-// pace is like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left", where moved of what is done went through in took.
+// pace returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took.
 func pace(done, total int64, of string, moved int64, took time.Duration) string {
 	text := Size(done)
 	if total > done {

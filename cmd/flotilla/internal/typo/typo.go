@@ -1,5 +1,4 @@
-// Package typo finds the word of a list that was probably meant by one that is not in it: a slip of the pen, or a part of the
-// word. It says nothing rather than something far-fetched.
+// Package typo suggests the word that a misspelt or partial word was meant to be. It makes no far-fetched suggestions.
 package typo
 
 import (

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -70,5 +71,16 @@ func TestAdministrationRefused(t *testing.T) {
 	defer cancel()
 	if err := cl.DrainNode(ctx, 1); !errors.As(err, &e) || e.Code != "stale_epoch" || ctx.Err() == nil {
 		t.Errorf("behind: %v, %v", err, ctx.Err())
+	}
+}
+
+// An operation of a newer client is a bad request, not a bad frame that ends the connection.
+func TestUnknownOperationIsRefused(t *testing.T) {
+	q := protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: 200}}
+	if err := protocol.DecodeRequest(protocol.AppendRequest(nil, &q), &q); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := (node{host: &flotilla.Host{}}).Administer(t.Context(), q.Admin); wire.CodeOf(err) != wire.CodeBadRequest {
+		t.Errorf("got %v, want a bad request", err)
 	}
 }

@@ -45,7 +45,8 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 		return notSent, err
 	}
 	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) {
-		return notSent, &wire.Error{Code: wire.CodeBadRequest, Detail: "the node at " + p.addr + " is too old for this operation: upgrade it"}
+		detail := "the node at " + p.addr + " is too old for this operation: upgrade it"
+		return notSent, &wire.Error{Code: wire.CodeBadRequest, Group: q.Admin.Group, Detail: detail}
 	}
 	q.Timeout = attemptTimeout
 	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() {

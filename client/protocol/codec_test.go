@@ -46,7 +46,7 @@ func replies() []Reply {
 	return []Reply{
 		{Kind: ReplyWrite, ID: 1, Outcome: OutcomeConflict, Revision: 9, Group: 2, Epoch: 7},
 		{Kind: ReplyValue, ID: 2, Outcome: OutcomeOK, Revision: 9, Group: 2, Value: []byte("v")},
-		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{[]byte("a"), []byte("1"), 4}, {[]byte("b"), []byte{}, 5}}},
+		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{Key: []byte("a"), Value: []byte("1"), Revision: 4}, {Key: []byte("b"), Value: []byte{}, Revision: 5}}},
 		{Kind: ReplyPage, ID: 3},
 		{Kind: ReplyStatus, ID: 4, Status: status},
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,7 +18,7 @@ import (
 	"flotilla/internal/udpaddr"
 )
 
-// errBackoff says that an address failed a moment ago and is not tried yet again.
+// errBackoff says that an address failed too recently to be dialled again.
 var errBackoff = errors.New("not tried again yet")
 
 // errForgotten says that an address was given up between being chosen and being dialled.
@@ -34,7 +35,7 @@ type peer struct {
 		pause   time.Duration
 		again   time.Time
 		avoided time.Time // when it last could not help
-		gone    bool      // no longer the client's: never dialled again
+		gone    bool      // forgotten by the client; never dialled again
 	}
 }
 
@@ -45,7 +46,7 @@ const (
 	standsConnected standing = iota
 	standsAvoided            // connected, and could not help a moment ago
 	standsFree               // to be dialled
-	standsDialing            // somebody waits already
+	standsDialing            // being dialled
 	standsSilent             // connected, and does not answer
 	standsPausing            // asking would fail at once
 )
@@ -89,7 +90,7 @@ func (c *Client) warm(p *peer) bool {
 	if p.live() != nil {
 		return true
 	}
-	_ = c.startDial(p) // in its pause: the next request asks again
+	_ = c.startDial(p) // fails during the back-off; the next request tries again
 	return false
 }
 
@@ -100,7 +101,7 @@ func (p *peer) failure() error {
 	return p.mu.failed
 }
 
-// live returns the connection if it stands; p.mu is held.
+// live returns the open connection, or nil; p.mu is held.
 func (p *peer) live() *conn {
 	if p.mu.conn == nil {
 		return nil
@@ -113,8 +114,7 @@ func (p *peer) live() *conn {
 	return p.mu.conn
 }
 
-// connection returns a connection to p, waiting for an attempt to make one. The attempt is not the caller's: it goes
-// on when ctx ends, for those who come next.
+// connection returns a connection to p, dialling if necessary. If ctx ends, the dial continues for later callers.
 func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	p.mu.Lock()
 	if cn := p.live(); cn != nil {
@@ -137,13 +137,10 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	if cn := p.live(); cn != nil {
 		return cn, nil
 	}
-	if p.mu.failed != nil {
-		return nil, fmt.Errorf("connect to %s: %w", p.addr, p.mu.failed)
-	}
-	return nil, fmt.Errorf("connect to %s: %w", p.addr, errLost)
+	return nil, fmt.Errorf("connect to %s: %w", p.addr, cmp.Or(p.mu.failed, errLost))
 }
 
-// startDial sees to it that an attempt is under way, unless the last one failed a moment ago; p.mu is held.
+// startDial makes sure that p is being dialled, unless it is in its back-off; p.mu is held.
 func (c *Client) startDial(p *peer) error {
 	if p.mu.dialing != nil {
 		return nil
@@ -167,7 +164,7 @@ func (c *Client) dial(p *peer) {
 	cn, err := c.establish(p.addr)
 	defer func() {
 		if cn != nil && c.life.Err() != nil {
-			cn.fail(ErrClosed) // Close has looked before the connection was there to be seen
+			cn.fail(ErrClosed) // Close ran before this connection was recorded
 		}
 	}()
 	p.mu.Lock()
@@ -195,7 +192,7 @@ func (c *Client) establish(addr string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	cn := newConn(addr, l.qc)
+	cn := newConn(addr, l)
 	if !c.spawn(func() { cn.read(l.frames) }) || !c.spawn(func() { cn.write(l.stream) }) {
 		cn.fail(ErrClosed)
 		return nil, ErrClosed
@@ -221,12 +218,13 @@ func preferred(ips []netip.Addr) netip.Addr {
 
 // link is a fresh connection on which the hellos have been exchanged.
 type link struct {
-	qc     *quic.Conn
-	stream *quic.Stream
-	frames *protocol.FrameReader
+	qc      *quic.Conn
+	stream  *quic.Stream
+	frames  *protocol.FrameReader
+	version protocol.Version
 }
 
-// close ends the connection; nothing more comes of it either way.
+// close ends the connection.
 func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
 
 // connect makes one connection, within ctx.
@@ -239,10 +237,8 @@ func (c *Client) connect(ctx context.Context, addr net.Addr) (*link, error) {
 		return nil, err
 	}
 	l := &link{qc: qc}
-	if l.stream, l.frames, err = handshake(ctx, qc); err != nil {
-		if cause := context.Cause(qc.Context()); cause != nil {
-			err = cause // a refused certificate shows only now: TLS 1.3 clients finish first
-		}
+	if err := l.handshake(ctx); err != nil {
+		err = cmp.Or(context.Cause(qc.Context()), err) // a refused certificate shows only now: TLS 1.3 clients finish first
 		l.close()
 		return nil, err
 	}

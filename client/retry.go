@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -16,19 +17,19 @@ var errUnexpected = errors.New("the node answered something else than asked")
 // quickTries is how many leader hints a request follows without a pause.
 const quickTries = 2
 
-// pause is the growing pause between the tries of one request.
-type pause struct {
+// backoff is the growing pause between the tries of one request.
+type backoff struct {
 	next  time.Duration
 	quick int
 }
 
-func newPause() pause { return pause{next: firstBackoff, quick: quickTries} }
+func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
 // wait pauses, jittered; the next pause is twice as long.
-func (p *pause) wait(ctx context.Context) error {
+func (p *backoff) wait(ctx context.Context) error {
 	d := p.next
 	p.next = min(2*d, maxBackoff)
-	return wait(ctx, jitter(d))
+	return pause.For(ctx, jitter(d))
 }
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
@@ -43,7 +44,14 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 	if err != nil {
 		return notSent, err
 	}
+	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) {
+		detail := "the node at " + p.addr + " is too old for this operation: upgrade it"
+		return notSent, &wire.Error{Code: wire.CodeBadRequest, Group: q.Admin.Group, Detail: detail}
+	}
 	q.Timeout = attemptTimeout
+	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() {
+		q.Timeout = protocol.MaxTimeout // there is no other node to try
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))
 	}
@@ -69,14 +77,13 @@ func (c *Client) target(g wire.GroupID) *peer {
 	return c.anyPeer()
 }
 
-// again decides after a failed attempt whether to try once more, having waited as long as is due. It returns nil to
-// try, or the error to give up with.
-func (c *Client) again(ctx context.Context, g wire.GroupID, p *pause, err error) error {
+// again decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
+func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
 	if c.life.Err() != nil {
 		return ErrClosed
 	}
 	if errors.Is(err, errMoved) {
-		return nil // where to is known, and the wait is over already
+		return nil // the new leader is known, and the call has waited already
 	}
 	var w *wire.Error
 	if errors.As(err, &w) {
@@ -90,13 +97,13 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *pause, err error)
 		}
 	}
 	if w == nil || w.Code != wire.CodeOverloaded {
-		c.learnLeader(g, wire.NoNode) // whoever it was, it did not help: anyone may know better
+		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.wantRoutes()
 	}
 	return wrapEnd(ctx, p.wait(ctx), err)
 }
 
-// wrapEnd joins the end of the caller's patience with what went wrong last.
+// wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended is nil.
 func wrapEnd(ctx context.Context, ended, last error) error {
 	switch {
 	case ended == nil:
@@ -115,10 +122,10 @@ func (d noAnswer) Error() string { return fmt.Sprintf("no answer within %v", tim
 // Is matches context.DeadlineExceeded.
 func (noAnswer) Is(target error) bool { return target == context.DeadlineExceeded }
 
-// read carries q out until it succeeds; nothing is changed by it, so any outcome may be repeated. shard, when not nil,
-// is the key whose group to ask, anew with each try as routes change.
+// read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
+// because routes change. Otherwise it asks q.Group.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request, w *call) error {
-	p := newPause()
+	p := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
 		if key != nil {

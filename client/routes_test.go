@@ -11,7 +11,7 @@ import (
 )
 
 // TestAddressesAreForgotten: a client outlives more addresses than it remembers, keeps those that are dialled at the moment, and
-// whoever has chosen one before it was forgotten does not dial it.
+// a call that chose one before it was forgotten does not dial it.
 func TestAddressesAreForgotten(t *testing.T) {
 	c := &Client{endpoints: []string{"endpoint:1"}}
 	c.mu.peers = make(map[string]*peer)
@@ -65,7 +65,7 @@ func TestHintToUnknownNode(t *testing.T) {
 		leader wire.NodeID
 		fresh  int
 	}{1: {1, 0}, 9: {wire.NoNode, 1}} {
-		p := newPause()
+		p := newBackoff()
 		if err := c.again(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}); err != nil {
 			t.Error(err)
 		}

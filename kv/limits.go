@@ -3,10 +3,6 @@ package kv
 // Limits of the state machine. They are part of the replicated behaviour: every replica of a group must
 // have the same ones, so they are constants and change only together with commandVersion.
 const (
-	// MaxKeyBytes bounds a key: one tree node of keys stays within a few pages.
-	MaxKeyBytes = 4096
-	// MaxValueBytes bounds a value: with its key it fits one entry of the log (1 MiB, 8 MiB hard).
-	MaxValueBytes = 1 << 20
 	// MaxSessions bounds the sessions of one group: a client has one per group, so this is the number of
 	// clients that write to a group at the same time.
 	MaxSessions = 4096
@@ -15,13 +11,11 @@ const (
 	MaxWindow = 4096
 	// MaxResults bounds the results kept for all sessions of one group, 16 bytes each: 16 MiB.
 	MaxResults = 1 << 20
-	// MaxPageItems bounds the items of one page of a scan.
-	MaxPageItems = 1000
 	// MaxPageBytes bounds keys and values of one page, unless it is a single item that is larger by itself: a
 	// page stays under a frame of 2 MiB.
 	MaxPageBytes = 1 << 20
 
-	// firstResults is the ring a session starts with: most clients write one at a time.
+	// firstResults is the initial size of a session's ring. Most clients make one write at a time.
 	firstResults = 8
 	// resultBytes is the most one encoded result takes: array, status, two 64-bit numbers.
 	resultBytes = 1 + 2 + 9 + 9
@@ -30,7 +24,7 @@ const (
 
 	// maxRecordBytes is the most one record of a state takes: the largest item and its array.
 	maxRecordBytes = 1 + MaxKeyBytes + MaxValueBytes + itemOverhead
-	// firstStateBytes is what is read of a state at once, unless an item is larger; flushBytes what is written.
+	// firstStateBytes is the initial buffer size for reading a state; flushBytes is the buffer size for writing one.
 	firstStateBytes = 64 << 10
 	flushBytes      = 64 << 10
 )

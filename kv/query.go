@@ -17,13 +17,6 @@ const (
 	queryStats queryOp = 3
 )
 
-// Item is one key with its value and the revision of its last write.
-type Item struct {
-	Key      []byte
-	Value    []byte
-	Revision Revision
-}
-
 // Scan asks for a page of the keys that start with Prefix, in order.
 type Scan struct {
 	Prefix []byte
@@ -46,7 +39,7 @@ type Stats struct {
 	Bytes    uint64
 	Revision Revision
 	Sessions uint64
-	// Results is the number of results there is room for in all sessions.
+	// Results is the total capacity of all sessions for results.
 	Results uint64
 }
 

@@ -16,7 +16,7 @@ import (
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server { return Over(node{host, cfg.Version.Version}, cfg) }
 
-// node makes a flotilla.Host a Host.
+// node adapts a flotilla.Host to the Host interface.
 type node struct {
 	host    *flotilla.Host
 	version string
@@ -47,42 +47,12 @@ func (n node) Export(ctx context.Context, g wire.GroupID, w io.Writer) error {
 	return err
 }
 
-// Administer implements Administration.
-func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error) {
-	admin := n.host.Admin()
-	switch a.Op {
-	case protocol.OpAddNode:
-		err = admin.AddNode(ctx, a.Node, a.Text)
-	case protocol.OpRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Gently)
-	case protocol.OpForceRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Force)
-	case protocol.OpDrainNode:
-		err = admin.DrainNode(ctx, a.Node)
-	case protocol.OpUndrainNode:
-		err = admin.UndrainNode(ctx, a.Node)
-	case protocol.OpMoveNode:
-		err = admin.MoveNode(ctx, a.Node, a.Text)
-	case protocol.OpJoinToken:
-		text, err = admin.JoinToken(ctx)
-	case protocol.OpCreateGroup:
-		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
-	case protocol.OpDeleteGroup:
-		g, err = a.Group, admin.DeleteGroup(ctx, a.Group)
-	case protocol.OpTransfer:
-		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
-	default:
-		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
-	}
-	return g, text, err
-}
-
 // Serving implements Cluster.
 func (n node) Serving() error {
 	if n.host.Serving() {
 		return nil
 	}
-	return whyNotServing(n.host.Err(), n.host.Health().Disk, n.host.Ready())
+	return whyNotServing(n.host.Err(), n.host.Reverted(), n.host.Ready())
 }
 
 // whyNotServing returns the refusal of a node that does not serve.
@@ -126,7 +96,7 @@ func (n node) Status() *protocol.Status {
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	tombs := max(len(from.Nodes)-protocol.MaxNodes, 0) // those removed first are left out when there are too many nodes
+	tombs := max(len(from.Nodes)-protocol.MaxNodes, 0) // how many removed nodes to leave out so that the list fits
 	for _, m := range from.Nodes {
 		if m.State == catalog.NodeRemoved.String() && tombs > 0 {
 			tombs--
@@ -166,8 +136,7 @@ func (n node) Routes() *protocol.Routes {
 	return r
 }
 
-// routesVersion orders routes by how much of group 0's log they know: it rises with every change of shards and of nodes, so that a
-// node which is behind takes nothing from a client that has heard of more. Each of the two only ever rises along the log.
+// routesVersion is the sum of two versions that only rise along group 0's log. It lets a client ignore the routes of a lagging node.
 func routesVersion(v *catalog.Snapshot) uint64 {
 	return v.Routing.Version + v.Topology.Version
 }

@@ -17,14 +17,16 @@ import (
 // revisionHeader carries a key's revision.
 const revisionHeader = "X-Flotilla-Revision"
 
-// kv serves one key. Its time begins when all of the request is here; how long that may take is the listener's.
+var noSuchKey = protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"}
+
+// kv serves a request for one key. Its timeout starts after the body is read; the http.Server limits the reading.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) {
 	key, query, refusal := parseKey(r)
 	if refusal != nil {
 		s.writeError(w, refusal)
 		return
 	}
-	if err := s.host.Serving(); err != nil { // P13
+	if err := s.host.Serving(); err != nil {
 		s.writeError(w, notServing(err))
 		return
 	}
@@ -77,7 +79,7 @@ func bodyError(err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeBadRequest, Detail: "body cut short", Cause: err}
 }
 
-// only refuses query parameters other than name (unknown ones are errors).
+// only refuses a query with anything but a single parameter name.
 func only(query url.Values, name string) *wire.Error {
 	for k, v := range query {
 		if k != name || len(v) != 1 {
@@ -104,12 +106,12 @@ func (s *Server) httpGet(ctx context.Context, w http.ResponseWriter, key []byte,
 	g := s.groupOf(key)
 	it, ok, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, key), consistency)
 	if err != nil {
-		s.writeError(w, queryError(g, err))
+		s.writeError(w, err)
 		return
 	}
 	s.metrics.request(nil)
 	if !ok {
-		writeProblem(w, http.StatusNotFound, protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"})
+		writeProblem(w, http.StatusNotFound, noSuchKey)
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -128,7 +130,7 @@ type httpWritten struct {
 	Epoch       uint64       `json:"epoch"`
 }
 
-// httpWrite carries out a write outside of any session: when its outcome is unknown the caller has to look.
+// httpWrite writes without a session. If the outcome is unknown, the caller must read the key to find out.
 func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Command, query url.Values) {
 	if err := only(query, "expect_revision"); err != nil {
 		s.writeError(w, err)
@@ -145,7 +147,7 @@ func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Comm
 	g := s.groupOf(c.Key)
 	result, err := s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &c))
 	if err != nil {
-		s.writeError(w, commandError(g, err))
+		s.writeError(w, err)
 		return
 	}
 	s.metrics.request(nil)
@@ -162,7 +164,7 @@ func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Comm
 			Message: fmt.Sprintf("the key's revision is %d", result.Revision), Hint: "read the key and decide anew",
 		})
 	case kv.StatusNotFound:
-		writeProblem(w, http.StatusNotFound, protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"})
+		writeProblem(w, http.StatusNotFound, noSuchKey)
 	default:
 		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status)})
 	}

@@ -5,38 +5,38 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
-// redirects says what becomes of an answer that names another node as leader.
+// redirects says how to treat an answer that names another node as leader.
 type redirects uint8
 
 const (
-	// redirectsReturned: the client finds its way, a native one.
+	// redirectsReturned passes the answer on to a native client, which follows it.
 	redirectsReturned redirects = iota
-	// redirectsWaited: it cannot. The node follows by itself once it knows better.
+	// redirectsWaited retries at this node, for requests whose client does not follow redirects.
 	redirectsWaited
 )
 
-// led has ask carried out, and again for as long as it is refused because its group has no leader: an election is worth
-// waiting for, within ctx and the patience of three election timeouts (P18 leaves that to the engine's callers). What may have
-// had an effect is never repeated.
+// led calls ask, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
+// for elections. A request that may have had an effect is never repeated.
 func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)*3/4) // a refusal that comes too late is an unknown outcome to who asked
+		wait = min(wait, time.Until(deadline)*3/4) // a refusal after the deadline is an unknown outcome to the client
 	}
-	over, pause := time.Now().Add(wait), firstLeaderPause
+	over, delay := time.Now().Add(wait), firstLeaderPause
 	for {
 		answer, err := ask()
 		left := time.Until(over)
 		if !leaderless(err, r) || left <= 0 {
 			return answer, err
 		}
-		if rest(ctx, min(pause, left)) != nil {
+		if pause.For(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
-		pause = min(2*pause, maxLeaderPause)
+		delay = min(2*delay, maxLeaderPause)
 	}
 }
 
@@ -55,16 +55,4 @@ func leaderless(err error, r redirects) bool {
 		return r == redirectsWaited
 	}
 	return false
-}
-
-// rest waits for d, or fails when ctx ends first.
-func rest(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -1,17 +1,18 @@
 package protocol
 
 import (
+	"cmp"
 	"math"
 
 	"flotilla/raft/wire"
 )
 
-// AdminOp is what an administrator asks of the cluster. Numbers never change.
+// AdminOp is an administrative operation. The numbers never change. Package server describes how to add one.
 type AdminOp uint8
 
 // The operations. Which fields of Admin each uses is said beside it.
 const (
-	// OpAddNode makes Node known at Address before it joins.
+	// OpAddNode announces Node at the address Text before it joins.
 	OpAddNode AdminOp = 1
 	// OpRemoveNode takes Node out of the cluster, its replicas first; OpForceRemoveNode at once.
 	OpRemoveNode      AdminOp = 2
@@ -19,7 +20,7 @@ const (
 	// OpDrainNode takes leaderships and replicas from Node, OpUndrainNode ends that.
 	OpDrainNode   AdminOp = 4
 	OpUndrainNode AdminOp = 5
-	// OpMoveNode tells that Node is dialled at Address from now on.
+	// OpMoveNode changes the address of Node to Text.
 	OpMoveNode AdminOp = 6
 	// OpJoinToken makes a token, the reply's Text.
 	OpJoinToken AdminOp = 7
@@ -29,14 +30,43 @@ const (
 	OpDeleteGroup AdminOp = 9
 	// OpTransfer hands the leadership of Group to Node.
 	OpTransfer AdminOp = 10
-
-	maxAdminOp = OpTransfer
+	// OpSnapshot makes Node write a snapshot of its replica of Group. The reply's Text is the snapshot's index, in decimal.
+	OpSnapshot AdminOp = 11
 )
 
-// Repeatable reports whether doing it twice does no harm, so that a try of unknown outcome may be repeated.
-func (o AdminOp) Repeatable() bool { return o != OpJoinToken && o != OpCreateGroup }
+// adminOps tells a client how to treat each operation.
+var adminOps = map[AdminOp]struct {
+	action            string
+	repeatable, local bool
+}{
+	OpAddNode:         {action: "add node", repeatable: true},
+	OpRemoveNode:      {action: "remove node", repeatable: true},
+	OpForceRemoveNode: {action: "remove node", repeatable: true},
+	OpDrainNode:       {action: "drain node", repeatable: true},
+	OpUndrainNode:     {action: "undrain node", repeatable: true},
+	OpMoveNode:        {action: "move node", repeatable: true},
+	OpJoinToken:       {action: "make join token"},
+	OpCreateGroup:     {action: "create group"},
+	OpDeleteGroup:     {action: "delete group", repeatable: true},
+	OpTransfer:        {action: "transfer leadership", repeatable: true},
+	OpSnapshot:        {action: "write snapshot", repeatable: true, local: true},
+}
 
-// Admin is the part of a request of KindAdmin that says what is asked.
+// Action names the operation in error messages.
+func (o AdminOp) Action() string { return cmp.Or(adminOps[o].action, "administer") }
+
+// Repeatable reports whether doing the operation twice is harmless, so that a try of unknown outcome may be repeated.
+func (o AdminOp) Repeatable() bool { return adminOps[o].repeatable }
+
+// Local reports whether the operation must be sent to Admin.Node. Any node accepts the other operations.
+func (o AdminOp) Local() bool { return adminOps[o].local }
+
+// AllowedIn reports whether the operation may be sent on a connection of version v.
+func (o AdminOp) AllowedIn(v Version) bool {
+	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer
+}
+
+// Admin holds the operation and arguments of a KindAdmin request.
 type Admin struct {
 	Op     AdminOp
 	Node   wire.NodeID
@@ -52,12 +82,8 @@ func appendAdmin(dst []byte, a *Admin) []byte {
 }
 
 func readAdmin(r *wire.Reader) Admin {
-	a := Admin{
+	return Admin{
 		Op: AdminOp(r.UintMax(math.MaxUint8)), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))),
 		Group: wire.GroupID(r.UintMax(wire.MaxNumber)), Text: r.String(MaxTextBytes), Voters: readNodes(r),
 	}
-	if r.Err() == nil && (a.Op == 0 || a.Op > maxAdminOp) {
-		r.Fail("operation", wire.ErrInvalid)
-	}
-	return a
 }

@@ -46,7 +46,7 @@ func replies() []Reply {
 	return []Reply{
 		{Kind: ReplyWrite, ID: 1, Outcome: OutcomeConflict, Revision: 9, Group: 2, Epoch: 7},
 		{Kind: ReplyValue, ID: 2, Outcome: OutcomeOK, Revision: 9, Group: 2, Value: []byte("v")},
-		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{[]byte("a"), []byte("1"), 4}, {[]byte("b"), []byte{}, 5}}},
+		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{Key: []byte("a"), Value: []byte("1"), Revision: 4}, {Key: []byte("b"), Value: []byte{}, Revision: 5}}},
 		{Kind: ReplyPage, ID: 3},
 		{Kind: ReplyStatus, ID: 4, Status: status},
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1
@@ -63,7 +63,7 @@ func TestRequestsRoundTrip(t *testing.T) {
 	for _, want := range requests {
 		var got Request
 		err := DecodeRequest(AppendRequest(nil, &want), &got)
-		if diff := cmp.Diff(want, got); err != nil || diff != "" {
+		if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Request{}, "Encoded")); err != nil || diff != "" {
 			t.Errorf("kind %d: %v\n%s", want.Kind, err, diff)
 		}
 	}
@@ -79,7 +79,7 @@ func TestRepliesRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHostileBodies: what cannot be understood is a typed error; declared counts are not believed (D75).
+// TestHostileBodies: what cannot be understood is a typed error; declared counts are not believed.
 func TestHostileBodies(t *testing.T) {
 	whole := AppendRequest(nil, &requests[0])
 	for name, b := range map[string][]byte{
@@ -109,7 +109,7 @@ func TestHostileBodies(t *testing.T) {
 	}
 }
 
-// TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has (P35).
+// TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has.
 func TestUnknownErrorCodes(t *testing.T) {
 	for class := ClassInternal; class <= maxClass; class++ {
 		b := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 7), uint64(ReplyError)), 1)
@@ -173,7 +173,7 @@ func TestStatusJSON(t *testing.T) {
 	}
 }
 
-// TestVersions: the highest common version is spoken, none without one in common (P35).
+// TestVersions: the highest common version is spoken, none without one in common.
 func TestVersions(t *testing.T) {
 	for h, want := range map[Hello]Version{
 		{VersionMin, VersionMax}: VersionMax, {1, 900}: VersionMax, {VersionMax + 1, 900}: 0, {0, 0}: 0, {5, 2}: 0,
@@ -207,7 +207,7 @@ func FuzzDecodeRequest(f *testing.F) {
 		if err := DecodeRequest(AppendRequest(nil, &q), &again); err != nil {
 			t.Fatalf("%+v: %v", q, err)
 		}
-		if diff := cmp.Diff(q, again); diff != "" {
+		if diff := cmp.Diff(q, again, cmpopts.IgnoreFields(Request{}, "Encoded")); diff != "" {
 			t.Fatal(diff)
 		}
 	})

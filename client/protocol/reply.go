@@ -22,19 +22,12 @@ const (
 	ReplyRoutes Kind = 69
 	// ReplyError answers any request: Err.
 	ReplyError Kind = 70
-	// ReplyAdmin answers what an administrator asked: Group, Text.
+	// ReplyAdmin answers an administrative operation: Group, Text.
 	ReplyAdmin Kind = 71
 	// ReplyExport answers an export with the next piece of a snapshot's bytes: Value, and More unless it was the last one. An
 	// empty piece with More says that the node is at work.
 	ReplyExport Kind = 72
 )
-
-// Item is one key of a scan.
-type Item struct {
-	Key      []byte
-	Value    []byte
-	Revision Revision
-}
 
 // Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
 type Reply struct {
@@ -51,7 +44,7 @@ type Reply struct {
 	Status   *Status
 	Routes   *Routes
 	Text     string
-	// Err is never nil in a ReplyError; its Cause does not travel.
+	// Err is never nil in a ReplyError. Its Cause is not sent.
 	Err *wire.Error
 }
 
@@ -97,11 +90,11 @@ func appendError(dst []byte, e *wire.Error) []byte {
 	dst = wire.AppendUint(dst, uint64(e.Code))
 	dst = wire.AppendUint(dst, uint64(e.Group))
 	dst = wire.AppendUint(dst, uint64(e.Leader))
-	return wire.AppendString(dst, e.Detail[:min(len(e.Detail), MaxTextBytes)])
+	return wire.AppendString(dst, cut(e.Detail))
 }
 
-// DecodeReply reads the body of a frame into p, which it overwrites but for the room of p.Items; byte slices alias
-// body. Errors are *wire.DecodeError.
+// DecodeReply overwrites p with the body of a frame, reusing the capacity of p.Items. Byte slices alias body. Errors are
+// *wire.DecodeError.
 func DecodeReply(body []byte, p *Reply) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -154,15 +147,14 @@ func DecodeReply(body []byte, p *Reply) error {
 }
 
 func readOutcome(r *wire.Reader) Outcome {
-	o := Outcome(r.UintMax(uint64(maxOutcome)))
+	o := Outcome(r.UintMax(uint64(OutcomeInvalid)))
 	if r.Err() == nil && o == 0 {
 		r.Fail("outcome", wire.ErrInvalid)
 	}
 	return o
 }
 
-// readError reads what appendError wrote. The class is for readers that do not know the code: such an error becomes
-// one that this version knows and treats alike.
+// readError reads what appendError wrote. It replaces an unknown code by a known one that suits the error's class.
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,11 +15,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 // The HTTP port of dev's node i is this far above its UDP port.
@@ -66,7 +67,7 @@ type devCluster struct {
 	size, groups int
 	base         int
 	dir, tlsDir  string
-	kept         bool // the data in dir is of an earlier run
+	kept         bool // dir holds data from an earlier run
 	drain        time.Duration
 	log          *slog.Logger
 	nodes        []*node
@@ -83,10 +84,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
 	}
-	if d.tlsDir == "" {
-		d.tlsDir = filepath.Join(d.dir, "tls")
-	}
-	if d.tlsDir, err = filepath.Abs(d.tlsDir); err != nil { // clients may run elsewhere
+	if d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))); err != nil { // clients may run elsewhere
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
@@ -138,7 +136,7 @@ func (d *devCluster) start(ctx context.Context) error {
 
 const devClusterName = "dev"
 
-// authority makes the cluster's certificate authority, or takes the one that the data was born with.
+// authority loads the certificate authority from the data directory, or creates one.
 func (d *devCluster) authority() (*pki.Authority, error) {
 	dir := filepath.Join(d.dir, "ca")
 	if _, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err == nil {
@@ -174,7 +172,7 @@ func (d *devCluster) startNode(ctx context.Context, ca *pki.Authority, i int) (*
 	}, d.log.With("node", i))
 }
 
-// explain adds dev's own next step to why node i did not start.
+// explain adds a hint for dev to the error with which node i failed to start.
 func (d *devCluster) explain(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		hint := "another dev or serve runs there: stop it, or start this one with --base-port " + strconv.Itoa(d.base+1000)

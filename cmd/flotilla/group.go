@@ -2,16 +2,18 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
-	"flotilla/client"
-	"flotilla/raft/wire"
-
 	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 func groupCommand(sh *shell) *cli.Command {
@@ -26,7 +28,7 @@ func groupCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "transfer", ArgsUsage: "GROUP NODE", Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
-				Flags: clientFlags(), Action: action(groupTransfer(sh)),
+				Flags: clientFlags(), Action: action(sh.groupTransfer),
 			},
 			{
 				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
@@ -34,11 +36,15 @@ func groupCommand(sh *shell) *cli.Command {
 					text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
 					text("voters", "", "`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
 				),
-				Action: action(groupCreate(sh)),
+				Action: action(sh.groupCreate),
 			},
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
-				Flags: clientFlags(), Action: action(groupDelete(sh)),
+				Flags: clientFlags(), Action: action(sh.groupDelete),
+			},
+			{
+				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
+				Flags: patientFlags("how long to try for each replica, a `DURATION`"), Action: action(sh.groupSnapshot),
 			},
 		},
 	}
@@ -48,21 +54,19 @@ func (s *settings) groupID(arg int) wire.GroupID {
 	return wire.GroupID(s.argument(arg, "group", 0, wire.MaxNumber))
 }
 
-func groupTransfer(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		group, node := s.groupID(0), s.nodeID(1)
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			if err := c.TransferLeader(ctx, group, node); err != nil {
-				return c.unknownGroup(group, err)
-			}
-			return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
-		})
-	}
+func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
+	group, node := s.groupID(0), s.nodeID(1)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.TransferLeader(ctx, group, node); err != nil {
+			return c.unknownGroup(group, err)
+		}
+		return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
+	})
 }
 
-// unknownGroup says that there is no such group where err may come from that: nodes refuse one that they have not heard of, as another
-// may have, so it has been tried until the timeout was over.
+// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
+// client retries that refusal until the timeout, because another node might know the group.
 func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	var refused *client.Error
 	if !errors.As(err, &refused) || refused.Code != "unknown_group" {
@@ -74,21 +78,23 @@ func (c connection) unknownGroup(id wire.GroupID, err error) error {
 	if asked != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
 		return err
 	}
+	return noSuchGroup(id)
+}
+
+func noSuchGroup(id wire.GroupID) error {
 	return fail(exitPrecondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
 }
 
-func groupCreate(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		kind, voters := s.text("kind"), s.nodes("voters")
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			group, err := c.CreateGroup(ctx, kind, voters)
-			if err != nil {
-				return err
-			}
-			return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
-		})
-	}
+func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
+	kind, voters := s.text("kind"), s.nodes("voters")
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		group, err := c.CreateGroup(ctx, kind, voters)
+		if err != nil {
+			return err
+		}
+		return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
+	})
 }
 
 // nodes reads a list of node ids.
@@ -112,18 +118,52 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 	return ids
 }
 
-func groupDelete(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		group := s.groupID(0)
-		s.output(sh)
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			if err := c.DeleteGroup(ctx, group); err != nil {
-				return err
+func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
+	group := s.groupID(0)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.DeleteGroup(ctx, group); err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {
+			ID      wire.GroupID `json:"id"`
+			Deleted bool         `json:"deleted"`
+		}{group, true})
+	})
+}
+
+// groupSnapshot asks every replica, even after one has failed.
+func (sh *shell) groupSnapshot(ctx context.Context, s *settings) error {
+	group := s.groupID(0)
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == group })
+		if i < 0 {
+			return noSuchGroup(group)
+		}
+		for _, node := range slices.Concat(st.Groups[i].Voters, st.Groups[i].Learners) {
+			if failed := c.snapshotReplica(sh, group, node); failed != nil {
+				err = errors.Join(err, fmt.Errorf("node %d: %w", node, failed))
 			}
-			return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {
-				ID      wire.GroupID `json:"id"`
-				Deleted bool         `json:"deleted"`
-			}{group, true})
-		})
+		}
+		return err
+	})
+}
+
+func (c connection) snapshotReplica(sh *shell, group wire.GroupID, node wire.NodeID) error {
+	ctx, cancel := c.operation()
+	defer cancel()
+	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpSnapshot, Group: group, Node: node})
+	if err != nil {
+		return err
 	}
+	return sh.doneAs(c.mode, fmt.Sprintf("node %d has a snapshot of group %d at index %s", node, group, r.Text), struct {
+		Group wire.GroupID `json:"group"`
+		Node  wire.NodeID  `json:"node"`
+		Index json.Number  `json:"index"`
+	}{group, node, json.Number(r.Text)})
 }

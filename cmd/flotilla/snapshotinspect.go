@@ -9,38 +9,36 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
 
-func snapshotInspect(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		mode := s.output(sh)
-		if err := s.err(); err != nil {
-			return err
-		}
-		f, err := os.Open(s.args[0])
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		p := sh.progress()
-		defer p.End()
-		r, err := withProgress(ctx, p, f)
-		if err != nil {
-			return err
-		}
-		sum, err := archive.Inspect(r)
-		if err != nil {
-			return fmt.Errorf("%s: %w", s.args[0], err)
-		}
-		p.End()
-		return printSummary(sh, mode, s.args[0], sum)
+func (sh *shell) snapshotInspect(ctx context.Context, s *settings) error {
+	mode := s.output(sh)
+	if err := s.err(); err != nil {
+		return err
 	}
+	f, err := os.Open(s.args[0])
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	p := sh.progress()
+	defer p.End()
+	r, err := withProgress(ctx, p, f)
+	if err != nil {
+		return err
+	}
+	sum, err := archive.Inspect(r)
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.args[0], err)
+	}
+	p.End()
+	return printSummary(sh, mode, s.args[0], sum)
 }
 
-// withProgress returns f as a reader that says how far it was read, and fails when ctx has ended.
+// withProgress returns a reader of f that reports to p and fails once ctx has ended.
 func withProgress(ctx context.Context, p *progress.Progress, f *os.File) (*watchedFile, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -67,7 +65,7 @@ func (w *watchedFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// printSummary prints what a file holds: inspect's result, and save's.
+// printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
 func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 	if mode == "json" {
 		return summaryJSON(sh, path, &sum)

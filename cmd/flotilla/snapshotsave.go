@@ -8,38 +8,36 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/epoch"
-	"flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
 
-func snapshotSave(sh *shell) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		s.output(sh)
-		policy := archive.Fresh
-		if s.on("force") {
-			policy = archive.Replace
-		}
-		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			st, err := c.Status(ctx)
-			if err != nil {
-				return err
-			}
-			m, err := manifestOf(&st)
-			if err != nil {
-				return err
-			}
-			f, err := archive.Create(s.args[0], m, policy)
-			if err != nil {
-				return err
-			}
-			return c.save(sh, s.args[0], f, m)
-		})
+func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
+	s.output(sh)
+	policy := archive.Fresh
+	if s.on("force") {
+		policy = archive.Replace
 	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := manifestOf(&st)
+		if err != nil {
+			return err
+		}
+		f, err := archive.Create(s.args[0], m, policy)
+		if err != nil {
+			return err
+		}
+		return c.save(sh, s.args[0], f, m)
+	})
 }
 
-// save fills f. Not time counts, but that something moves: there may be much to save.
+// save fills f. It has no overall timeout, because there may be much to save; it fails if data stops coming.
 func (c connection) save(sh *shell, path string, f *archive.File, m archive.Manifest) error {
 	p := sh.progress()
 	defer p.End()
@@ -74,7 +72,7 @@ func savingFault(err error) error {
 	return err
 }
 
-// manifestOf is what a cluster says of itself as it begins to be saved.
+// manifestOf makes a backup's manifest from the status at the start of the save.
 func manifestOf(st *client.Status) (archive.Manifest, error) {
 	m := archive.Manifest{
 		Cluster: st.Cluster, Epoch: epoch.Epoch(st.Epoch), Saved: time.Now().UTC().Truncate(time.Second), Program: versionInfo().Version,

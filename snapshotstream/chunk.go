@@ -7,24 +7,24 @@ import (
 )
 
 const (
-	// chunkLead are the bytes in front of a chunk's data: offset, length, checksum.
-	chunkLead = 16
+	// ChunkLead are the bytes in front of a chunk's data: offset, length, checksum.
+	ChunkLead = 16
 	// chunkCovered are those of them that the checksum covers, beside the data.
 	chunkCovered = 12
 
 	trailerMagic = 0x464c5445 // "FLTE"
-	trailerSize  = 4 + 8 + sha256.Size + 4
+	TrailerSize  = 4 + 8 + sha256.Size + 4
 )
 
 // sealChunk fills the lead of record, whose data stands behind it already.
 func sealChunk(record []byte, offset uint64) {
 	binary.BigEndian.PutUint64(record, offset)
-	binary.BigEndian.PutUint32(record[8:], uint32(len(record)-chunkLead))
+	binary.BigEndian.PutUint32(record[8:], uint32(len(record)-ChunkLead))
 	binary.BigEndian.PutUint32(record[chunkCovered:], chunkSum(record))
 }
 
 func chunkSum(record []byte) uint32 {
-	return crc32.Update(crc32.Checksum(record[:chunkCovered], castagnoli), castagnoli, record[chunkLead:])
+	return crc32.Update(crc32.Checksum(record[:chunkCovered], castagnoli), castagnoli, record[ChunkLead:])
 }
 
 // checkLead says whether a chunk of length bytes begins here, at offset. It is asked before the data is read, so that
@@ -38,7 +38,7 @@ func checkLead(lead []byte, offset uint64, length int) error {
 
 // checkChunk says whether record is the chunk of its length that begins at offset, as it was written.
 func checkChunk(record []byte, offset uint64) error {
-	if err := checkLead(record, offset, len(record)-chunkLead); err != nil {
+	if err := checkLead(record, offset, len(record)-ChunkLead); err != nil {
 		return err
 	}
 	if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {
@@ -61,9 +61,9 @@ func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
 	at := uint64(h.at(h.BodyLength))
 	var sum [sha256.Size]byte
 	switch {
-	case len(b) != trailerSize:
+	case len(b) != TrailerSize:
 		return sum, corrupt("trailer", at, errLength)
-	case binary.BigEndian.Uint32(b[trailerSize-4:]) != crc32.Checksum(b[:trailerSize-4], castagnoli):
+	case binary.BigEndian.Uint32(b[TrailerSize-4:]) != crc32.Checksum(b[:TrailerSize-4], castagnoli):
 		return sum, corrupt("trailer", at, errChecksum)
 	case binary.BigEndian.Uint32(b) != trailerMagic || binary.BigEndian.Uint64(b[4:]) != h.BodyLength:
 		return sum, corrupt("trailer", at, errPlace)

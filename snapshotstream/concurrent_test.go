@@ -69,29 +69,3 @@ func TestAllAtOnce(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying included.
-func BenchmarkTransfer(b *testing.B) {
-	const size = 64 << 20
-	from, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
-	h, err := make1(from, 4, 12, bodyOf(12, size))
-	if err != nil {
-		b.Fatal(err)
-	}
-	x := mustOpen(b, from, h)
-	to, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.SetBytes(size)
-	b.ReportAllocs()
-	for b.Loop() {
-		res := transfer(b.Context(), x, to, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
-		if err := errors.Join(res.send, res.recv, to.Drop(4)); err != nil {
-			b.Fatal(err)
-		}
-	}
-}

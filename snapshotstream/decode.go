@@ -51,31 +51,31 @@ func (d *Decoder) next() error {
 	if d.offset == d.header.BodyLength {
 		return d.end()
 	}
-	n := d.header.chunkAt(d.offset)
+	n := d.header.ChunkAt(d.offset)
 	if d.record == nil {
-		d.record = make([]byte, chunkLead+n) // the first chunk is the largest
+		d.record = make([]byte, ChunkLead+n) // the first chunk is the largest
 	}
-	record := d.record[:chunkLead+n]
-	if err := readFull(d.r, record[:chunkLead], "chunk", d.offset); err != nil {
+	record := d.record[:ChunkLead+n]
+	if err := readFull(d.r, record[:ChunkLead], "chunk", d.offset); err != nil {
 		return err
 	}
 	if err := checkLead(record, d.offset, n); err != nil {
 		return err
 	}
-	if err := readFull(d.r, record[chunkLead:], "chunk", d.offset); err != nil {
+	if err := readFull(d.r, record[ChunkLead:], "chunk", d.offset); err != nil {
 		return err
 	}
 	if err := checkChunk(record, d.offset); err != nil {
 		return err
 	}
-	d.sum.Write(record[chunkLead:])
-	d.unread, d.offset = record[chunkLead:], d.offset+uint64(n)
+	d.sum.Write(record[ChunkLead:])
+	d.unread, d.offset = record[ChunkLead:], d.offset+uint64(n)
 	return nil
 }
 
 // end reads the trailer and looks for what must not follow it.
 func (d *Decoder) end() error {
-	b := make([]byte, trailerSize)
+	b := make([]byte, TrailerSize)
 	at := uint64(d.header.at(d.header.BodyLength))
 	if err := readFull(d.r, b, "trailer", at); err != nil {
 		return err
@@ -89,7 +89,7 @@ func (d *Decoder) end() error {
 	}
 	switch n, err := io.ReadFull(d.r, b[:1]); {
 	case n > 0:
-		return corrupt("end", at+trailerSize, errTrailing)
+		return corrupt("end", at+TrailerSize, errTrailing)
 	case err != io.EOF:
 		return err
 	}

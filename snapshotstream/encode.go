@@ -19,11 +19,11 @@ type chunker struct {
 }
 
 func newChunker(w io.Writer, size uint32) *chunker {
-	return &chunker{w: w, record: make([]byte, chunkLead, chunkLead+int(size)), sum: sha256.New()}
+	return &chunker{w: w, record: make([]byte, ChunkLead, ChunkLead+int(size)), sum: sha256.New()}
 }
 
 // length is that of the body up to here.
-func (c *chunker) length() uint64 { return c.offset + uint64(len(c.record)-chunkLead) }
+func (c *chunker) length() uint64 { return c.offset + uint64(len(c.record)-ChunkLead) }
 
 // Write takes p in; full chunks go out.
 func (c *chunker) Write(p []byte) (int, error) {
@@ -41,18 +41,18 @@ func (c *chunker) Write(p []byte) (int, error) {
 
 // flush writes the record out, if it holds anything.
 func (c *chunker) flush() {
-	n := len(c.record) - chunkLead
+	n := len(c.record) - ChunkLead
 	if n == 0 || c.err != nil {
 		return
 	}
 	sealChunk(c.record, c.offset)
-	c.sum.Write(c.record[chunkLead:])
+	c.sum.Write(c.record[ChunkLead:])
 	if _, err := c.w.Write(c.record); err != nil {
 		c.err = fmt.Errorf("write chunk at byte %d of a snapshot: %w", c.offset, err)
 		return
 	}
 	c.offset += uint64(n)
-	c.record = c.record[:chunkLead]
+	c.record = c.record[:ChunkLead]
 }
 
 // finish writes the last chunk out and returns the checksum of the body.
@@ -74,7 +74,7 @@ func NewEncoder(w io.Writer, h Header) (*Encoder, error) {
 	if err := h.Validate(); err != nil {
 		return nil, err
 	}
-	if _, err := w.Write(appendHeader(nil, &h)); err != nil {
+	if _, err := w.Write(AppendHeader(nil, &h)); err != nil {
 		return nil, fmt.Errorf("write header of snapshot %s: %w", h.ID, err)
 	}
 	return &Encoder{header: h, body: newChunker(w, h.ChunkSize)}, nil

@@ -93,3 +93,30 @@ func (e *QuarantinedError) Error() string {
 
 // Unwrap returns the last corruption.
 func (e *QuarantinedError) Unwrap() error { return e.Err }
+
+// RefusedError is a receiver's no, at the sender.
+type RefusedError struct {
+	Reason Reason
+	Detail string
+}
+
+// Error is what the receiver said.
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("snapshot refused (%d): %s", e.Reason, e.Detail)
+}
+
+// Reason says why a snapshot, or what came of it, was refused.
+type Reason uint8
+
+// The reasons. Unknown ones up to 255 are read and mean no more than no.
+const (
+	ReasonStale       Reason = 1 // the sender's epoch is behind
+	ReasonNotWanted   Reason = 2 // the receiver needs no such snapshot now
+	ReasonOvertaken   Reason = 3 // it has a newer one
+	ReasonQuarantined Reason = 4 // corrupt chunks twice: another snapshot has to be offered
+	ReasonNoSpace     Reason = 5
+	ReasonCorrupt     Reason = 6 // a corrupt chunk: try once more
+	ReasonTakenOver   Reason = 7 // another session goes on with it
+	ReasonVersion     Reason = 8
+	ReasonFailed      Reason = 9 // the receiver's disk, or another trouble of its own
+)

@@ -8,7 +8,7 @@ import (
 
 // EncodeHeaderOfVersion is a header as a later program could write it.
 func EncodeHeaderOfVersion(h Header, version uint32) []byte {
-	b := appendHeader(nil, &h)
+	b := AppendHeader(nil, &h)
 	binary.BigEndian.PutUint32(b[4:], version)
 	return reseal(b, len(b))
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"flotilla/internal/atomicfile"
 )
 
 // Files is what a Store asks of a file system; nil in a Config is the operating system's. Package snapshottest has one
@@ -69,13 +71,7 @@ func (osFiles) Mkdir(dir string) error {
 	return nil
 }
 
-func (osFiles) SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func (osFiles) SyncDir(dir string) error { return atomicfile.SyncDir(dir) }
 
 func (osFiles) List(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
@@ -105,16 +101,4 @@ func absent(files Files, path string) error {
 		return err
 	}
 	return nil
-}
-
-// writerAt writes one piece behind the other.
-type writerAt struct {
-	file File
-	at   int64
-}
-
-func (w *writerAt) Write(p []byte) (int, error) {
-	n, err := w.file.WriteAt(p, w.at)
-	w.at += int64(n)
-	return n, err
 }

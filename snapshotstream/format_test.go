@@ -138,7 +138,7 @@ func mustBeFound(t *testing.T, bit int, file []byte) {
 func TestChunksAreCheckedOneByOne(t *testing.T) {
 	body := bytesOf(4, 3*MinChunk)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)
-	file[h.at(MinChunk)+chunkLead+100] ^= 1
+	file[h.at(MinChunk)+ChunkLead+100] ^= 1
 	_, read, err := decode(bytes.NewReader(file))
 	var bad *CorruptError
 	if !errors.As(err, &bad) || bad.What != "chunk" || bad.Offset != MinChunk {
@@ -188,7 +188,7 @@ func TestHostileHeaders(t *testing.T) {
 		"group": put64(28, 1<<63), "no index": put64(36, 0), "index": put64(36, 1<<63), "no term": put64(44, 0), "term": put64(44, 1<<63),
 		"body": put64(60, MaxBody+1), "chunk of nothing": put32(68, 0), "small chunk": put32(68, MinChunk-1), "large chunk": put32(68, MaxChunk+1),
 		"membership of later": put64(36, uint64(joint.Index)-1), "membership": put32(headerFixed, 0xffffffff),
-		"length": put32(8, maxHeader+1), "short length": put32(8, headerFixed), "magic": put32(0, 1),
+		"length": put32(8, MaxHeader+1), "short length": put32(8, headerFixed), "magic": put32(0, 1),
 	} {
 		bad := bytes.Clone(file)
 		change(bad)
@@ -208,11 +208,11 @@ func TestHostileHeaders(t *testing.T) {
 		t.Errorf("version 2: %v", err)
 	}
 	wide := Header{State: h.State, BodyLength: h.BodyLength, ChunkSize: h.ChunkSize, ID: h.ID}
-	b := appendHeader(nil, &wide)
+	b := AppendHeader(nil, &wide)
 	at := headerFixed + 1 // the membership's index, 9: as a byte of its own it means the same
 	b = slices.Concat(b[:at], []byte{0xcc}, b[at:])
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)))
-	if _, err := parseHeader(reseal(b, len(b))); !errors.Is(err, errCanonical) {
+	if _, err := ParseHeader(reseal(b, len(b))); !errors.Is(err, errCanonical) {
 		t.Errorf("a header in another spelling: %v", err)
 	}
 }
@@ -220,7 +220,7 @@ func TestHostileHeaders(t *testing.T) {
 // A header that declares a state of 1 TiB costs its receiver a chunk and not more.
 func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
 	h := Header{State: stateAt(4, 20), BodyLength: MaxBody, ChunkSize: MaxChunk}
-	b := appendHeader(nil, &h)
+	b := AppendHeader(nil, &h)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := Verify(bytes.NewReader(b)); !errors.Is(err, ErrCorrupt) {
@@ -274,8 +274,8 @@ func TestLargestMembership(t *testing.T) {
 	}
 	for _, m := range []wire.Membership{m, both} {
 		file, h := encoded(t, State{Group: 1, Index: wire.MaxNumber, Term: wire.MaxNumber, Membership: m}, MinChunk, nil)
-		if _, err := Verify(bytes.NewReader(file)); err != nil || h.size() > maxHeader {
-			t.Errorf("%d bytes of header, at most %d: %v", h.size(), maxHeader, err)
+		if _, err := Verify(bytes.NewReader(file)); err != nil || h.size() > MaxHeader {
+			t.Errorf("%d bytes of header, at most %d: %v", h.size(), MaxHeader, err)
 		}
 	}
 }
@@ -388,13 +388,13 @@ func FuzzDecoder(f *testing.F) {
 // FuzzHeader: the same for headers whose checksum is right.
 func FuzzHeader(f *testing.F) {
 	_, h := encoded(f, stateAt(4, 20), MinChunk, []byte("state"))
-	b := appendHeader(nil, &h)
+	b := AppendHeader(nil, &h)
 	f.Add(b[:len(b)-4])
 	f.Add(b[:headerFixed])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = reseal(append(bytes.Clone(b), 0, 0, 0, 0), len(b)+4)
-		h, err := parseHeader(b)
-		if err == nil && (!bytes.Equal(appendHeader(nil, &h), b) || h.Validate() != nil) {
+		h, err := ParseHeader(b)
+		if err == nil && (!bytes.Equal(AppendHeader(nil, &h), b) || h.Validate() != nil) {
 			t.Fatalf("header %+v does not survive", h)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 
+	"flotilla/epoch"
 	"flotilla/raft/wire"
 )
 
@@ -19,8 +20,8 @@ const (
 	formatVersion = 1
 	// headerFixed are the bytes before the membership.
 	headerFixed = 72
-	// headerLead is what says how long the header is.
-	headerLead = 12
+	// HeaderLead is what says how long the header is.
+	HeaderLead = 12
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -32,7 +33,7 @@ type ID [16]byte
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
 // Epoch is the cluster's fence token as package epoch has it.
-type Epoch uint64
+type Epoch = epoch.Epoch
 
 // State says of which state of which group something is a snapshot.
 type State struct {
@@ -43,7 +44,7 @@ type State struct {
 	// Membership is the one in effect at Index, all four lists of it (D53, D59).
 	Membership wire.Membership
 	// Epoch is the one that the maker had applied. It says something about the maker, so it is no part of the ID.
-	Epoch Epoch
+	Epoch epoch.Epoch
 }
 
 // Header is what stands in front of a snapshot's body.
@@ -84,25 +85,25 @@ func (h *Header) Snapshot() wire.Snapshot {
 }
 
 // FileSize is that of the snapshot's file in bytes: header, chunks, trailer.
-func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + trailerSize }
+func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + TrailerSize }
 
 // at is where in the file the chunk that begins at offset of the body stands, or the trailer for the body's end.
 func (h *Header) at(offset uint64) int64 {
 	size := uint64(h.ChunkSize)
 	chunks := (offset + size - 1) / size
-	return int64(uint64(h.size()) + chunks*chunkLead + offset)
+	return int64(uint64(h.size()) + chunks*ChunkLead + offset)
 }
 
 // size is that of the encoded header.
-func (h *Header) size() int { return len(appendHeader(nil, h)) }
+func (h *Header) size() int { return len(AppendHeader(nil, h)) }
 
-// chunkAt is the length of the chunk that begins at offset.
-func (h *Header) chunkAt(offset uint64) int {
+// ChunkAt is the length of the chunk that begins at offset.
+func (h *Header) ChunkAt(offset uint64) int {
 	return int(min(uint64(h.ChunkSize), h.BodyLength-offset))
 }
 
-// boundary reports whether a chunk begins at offset, or the body ends there.
-func (h *Header) boundary(offset uint64) bool {
+// Boundary reports whether a chunk begins at offset, or the body ends there.
+func (h *Header) Boundary(offset uint64) bool {
 	return offset <= h.BodyLength && (offset%uint64(h.ChunkSize) == 0 || offset == h.BodyLength)
 }
 
@@ -121,7 +122,7 @@ func (h *Header) idOf(body [sha256.Size]byte) ID {
 
 // equal reports whether two headers are the same in all their fields.
 func (h *Header) equal(o *Header) bool {
-	return bytes.Equal(appendHeader(nil, h), appendHeader(nil, o))
+	return bytes.Equal(AppendHeader(nil, h), AppendHeader(nil, o))
 }
 
 // sameContent reports whether two headers differ in their epochs at most.
@@ -131,8 +132,8 @@ func (h *Header) sameContent(o *Header) bool {
 	return a.equal(&b)
 }
 
-// appendHeader appends h as it stands at the start of a file and in an offer.
-func appendHeader(dst []byte, h *Header) []byte {
+// AppendHeader appends h as it stands at the start of a file and in an offer.
+func AppendHeader(dst []byte, h *Header) []byte {
 	start := len(dst)
 	dst = slices.Grow(dst, 256)
 	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
@@ -151,22 +152,22 @@ func appendHeader(dst []byte, h *Header) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(b, castagnoli))
 }
 
-// headerLength reads from the first headerLead bytes how long the header is. Where it says so, and where the checksum
+// headerLength reads from the first HeaderLead bytes how long the header is. Where it says so, and where the checksum
 // stands, is the same in every version, so that rot and a later version can be told apart.
 func headerLength(lead []byte) (int, error) {
 	if binary.BigEndian.Uint32(lead) != headerMagic {
 		return 0, corrupt("header", 0, errMagic)
 	}
 	n := binary.BigEndian.Uint32(lead[8:])
-	if n < headerLead+4 || n > maxHeader {
+	if n < HeaderLead+4 || n > MaxHeader {
 		return 0, corrupt("header", 8, errLength)
 	}
 	return int(n), nil
 }
 
-// parseHeader reads what appendHeader appends, and nothing else: b is exactly the header.
-func parseHeader(b []byte) (Header, error) {
-	if len(b) < headerLead {
+// ParseHeader reads what AppendHeader appends, and nothing else: b is exactly the header.
+func ParseHeader(b []byte) (Header, error) {
+	if len(b) < HeaderLead {
 		return Header{}, corrupt("header", uint64(len(b)), io.ErrUnexpectedEOF)
 	}
 	n, err := headerLength(b)
@@ -192,7 +193,7 @@ func parseFields(b []byte) (Header, error) {
 		ID: ID(b[12:28]),
 		State: State{
 			Group: wire.GroupID(binary.BigEndian.Uint64(b[28:])), Index: wire.Index(binary.BigEndian.Uint64(b[36:])),
-			Term: wire.Term(binary.BigEndian.Uint64(b[44:])), Epoch: Epoch(binary.BigEndian.Uint64(b[52:])),
+			Term: wire.Term(binary.BigEndian.Uint64(b[44:])), Epoch: epoch.Epoch(binary.BigEndian.Uint64(b[52:])),
 		},
 		BodyLength: binary.BigEndian.Uint64(b[60:]), ChunkSize: binary.BigEndian.Uint32(b[68:]),
 	}
@@ -202,17 +203,17 @@ func parseFields(b []byte) (Header, error) {
 		return Header{}, corrupt("header", headerFixed, err)
 	}
 	if err := h.Validate(); err != nil {
-		return Header{}, corrupt("header", headerLead, err)
+		return Header{}, corrupt("header", HeaderLead, err)
 	}
-	if !bytes.Equal(appendHeader(nil, &h), b) {
+	if !bytes.Equal(AppendHeader(nil, &h), b) {
 		return Header{}, corrupt("header", headerFixed, errCanonical)
 	}
 	return h, nil
 }
 
-// readHeader reads a header from a stream, believing no length beyond maxHeader.
+// readHeader reads a header from a stream, believing no length beyond MaxHeader.
 func readHeader(r io.Reader) (Header, error) {
-	b := make([]byte, headerLead, 256)
+	b := make([]byte, HeaderLead, 256)
 	if err := readFull(r, b, "header", 0); err != nil {
 		return Header{}, err
 	}
@@ -220,11 +221,11 @@ func readHeader(r io.Reader) (Header, error) {
 	if err != nil {
 		return Header{}, err
 	}
-	b = append(b, make([]byte, n-headerLead)...)
-	if err := readFull(r, b[headerLead:], "header", headerLead); err != nil {
+	b = append(b, make([]byte, n-HeaderLead)...)
+	if err := readFull(r, b[HeaderLead:], "header", HeaderLead); err != nil {
 		return Header{}, err
 	}
-	return parseHeader(b)
+	return ParseHeader(b)
 }
 
 // readFull fills b. An end before that is corruption; another failure is the reader's own.

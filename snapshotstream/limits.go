@@ -1,7 +1,5 @@
 package snapshotstream
 
-import "time"
-
 // Every bound of this package, each with its reason.
 const (
 	// MaxBody bounds the state in one snapshot: 1 TiB is far beyond what a group is meant to hold, and far from
@@ -14,9 +12,9 @@ const (
 	// DefaultChunk is some 2 ms of a 1 Gbit/s link: pacing stays fine-grained, framing costs 0.01 %.
 	DefaultChunk = 256 << 10
 
-	// maxHeader bounds an encoded header, of later versions too: the fixed fields, and a membership with 256 ids of nine
+	// MaxHeader bounds an encoded header, of later versions too: the fixed fields, and a membership with 256 ids of nine
 	// bytes that stand in three lists take less than half.
-	maxHeader = 16 << 10
+	MaxHeader = 16 << 10
 
 	// Kept is how many snapshots of a group are kept: the newest, and one to fall back to while the newest is sent or read.
 	Kept = 2
@@ -46,20 +44,4 @@ const (
 	refusalsToChance = 16
 	// maxStruck bounds how many snapshots of a group are remembered for their strikes; the oldest is forgotten.
 	maxStruck = 16
-
-	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
-	maxDetail = 512
-	// defaultPatience is how long either side waits for the next frame to move: longer than any pause of an honest peer,
-	// short enough that a stalled one does not hold a transfer's place for long (D72).
-	defaultPatience = 30 * time.Second
-	// verifyBytesPerSecond is what a receiver is thought to verify at least, while the sender waits for the last answer.
-	verifyBytesPerSecond = 16 << 20
-
-	// paceSteps: a Pacer that is told to slow down goes down to a sixteenth, and comes back in sixteenths. At 32 MiB/s the
-	// floor is 2 MiB/s: a transfer that goes on beside any load, and ends.
-	paceSteps = 16
-	// paceRecovery is how long the way back takes per sixteenth: 4 s from the floor, many commits' time.
-	paceRecovery = 250 * time.Millisecond
-	// paceBurst is how much of a pause may be caught up with: a commit must not find a burst in its way.
-	paceBurst = 50 * time.Millisecond
 )

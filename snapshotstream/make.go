@@ -3,6 +3,7 @@ package snapshotstream
 import (
 	"errors"
 	"fmt"
+	"io"
 
 	"flotilla/internal/assert"
 )
@@ -61,7 +62,7 @@ func (w *Writer) begin() error {
 		return err
 	}
 	w.file, w.life, w.g.making = file, w.g.life, true
-	w.body = newChunker(&writerAt{file: file, at: w.header.at(0)}, w.header.ChunkSize)
+	w.body = newChunker(io.NewOffsetWriter(file, w.header.at(0)), w.header.ChunkSize)
 	return nil
 }
 
@@ -105,7 +106,7 @@ func (w *Writer) complete() error {
 	if _, err := w.file.WriteAt(appendTrailer(nil, w.header.BodyLength, sum), w.header.at(w.header.BodyLength)); err != nil {
 		return err
 	}
-	if _, err := w.file.WriteAt(appendHeader(nil, &w.header), 0); err != nil {
+	if _, err := w.file.WriteAt(AppendHeader(nil, &w.header), 0); err != nil {
 		return err
 	}
 	// The bytes must be durable before the file gets its name.

@@ -2,6 +2,7 @@ package snapshotstream
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -76,7 +77,7 @@ func plan(s *survey, at layout) []Step {
 		steps = append(steps, Step{Kind: StepSetAside, Path: f.path, To: to, Why: "damaged", Group: f.group, Err: f.err})
 	}
 	steps = append(steps, planStaged(s, at, held)...)
-	for _, g := range sortedGroups(held) {
+	for _, g := range slices.Sorted(maps.Keys(held)) {
 		list := held[g]
 		slices.SortFunc(list, func(a, b Header) int { return newerFirst(&a, &b) })
 		for i := Kept; i < len(list); i++ {
@@ -126,15 +127,6 @@ func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 		}
 	}
 	return steps
-}
-
-func sortedGroups(held map[wire.GroupID][]Header) []wire.GroupID {
-	groups := make([]wire.GroupID, 0, len(held))
-	for g := range held {
-		groups = append(groups, g)
-	}
-	slices.Sort(groups)
-	return groups
 }
 
 // execute does steps in their order. What is gone already was done before.

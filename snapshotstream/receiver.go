@@ -56,7 +56,7 @@ func (r *Receiver) Chunk(record []byte) error {
 		if r.written == r.header.BodyLength {
 			return r.strike(corrupt("chunk", r.written, errTrailing))
 		}
-		if len(record) != chunkLead+r.header.chunkAt(r.written) {
+		if len(record) != ChunkLead+r.header.ChunkAt(r.written) {
 			return r.strike(corrupt("chunk", r.written, errLength))
 		}
 		if err := checkChunk(record, r.written); err != nil {
@@ -65,7 +65,7 @@ func (r *Receiver) Chunk(record []byte) error {
 		if _, err := r.part.WriteAt(record, r.header.at(r.written)); err != nil {
 			return err
 		}
-		r.written += uint64(len(record) - chunkLead)
+		r.written += uint64(len(record) - ChunkLead)
 		if r.written-st.mark.offset < r.Window() && r.written < r.header.BodyLength {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
@@ -153,7 +153,7 @@ func (r *Receiver) fail(st *staging, bad error) error {
 		return bad
 	}
 	var at *CorruptError
-	if errors.As(bad, &at) && at.What == "chunk" && r.header.boundary(at.Offset) {
+	if errors.As(bad, &at) && at.What == "chunk" && r.header.Boundary(at.Offset) {
 		r.written = at.Offset
 		return errors.Join(r.strike(bad), r.keep(st))
 	}

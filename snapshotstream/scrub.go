@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"flotilla/raft/wire"
 )
@@ -31,7 +30,7 @@ type Damaged struct {
 // system; what was found before is returned with them.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
-	for _, id := range s.known() {
+	for _, id := range s.Groups() {
 		for _, h := range s.List(id) {
 			err := s.check(ctx, &h, pace, &out)
 			switch {
@@ -47,18 +46,6 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		}
 	}
 	return out, nil
-}
-
-// known returns the groups that have anything here, sorted.
-func (s *Store) known() []wire.GroupID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	ids := make([]wire.GroupID, 0, len(s.groups))
-	for id := range s.groups {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
 }
 
 // check reads the snapshot of h to its end.
@@ -144,10 +131,7 @@ func readThrough(files Files, path string, h *Header) error {
 		return err
 	}
 	defer f.Close()
-	d, err := NewDecoder(io.NewSectionReader(f, 0, h.FileSize()+1))
-	if err == nil {
-		_, err = io.Copy(io.Discard, d)
-	}
+	_, err = Verify(io.NewSectionReader(f, 0, h.FileSize()+1))
 	return err
 }
 
@@ -166,7 +150,7 @@ func (s *stagedFile) verify(files Files) error {
 		if buf, err = chunkIn(buf[:0], f, &s.header, at); err != nil {
 			return err
 		}
-		at += uint64(len(buf) - chunkLead)
+		at += uint64(len(buf) - ChunkLead)
 	}
 	return nil
 }

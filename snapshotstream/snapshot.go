@@ -77,13 +77,13 @@ func (x *Snapshot) Close() error {
 
 // headerIn reads the header of a file.
 func headerIn(f File) (Header, error) {
-	return readHeader(io.NewSectionReader(f, 0, maxHeader))
+	return readHeader(io.NewSectionReader(f, 0, MaxHeader))
 }
 
 // chunkIn appends the chunk of h that begins at offset to dst.
 func chunkIn(dst []byte, f File, h *Header, offset uint64) ([]byte, error) {
-	assert.That(h.boundary(offset) && offset < h.BodyLength, "no chunk of snapshot %s begins at %d", h.ID, offset)
-	n := chunkLead + h.chunkAt(offset)
+	assert.That(h.Boundary(offset) && offset < h.BodyLength, "no chunk of snapshot %s begins at %d", h.ID, offset)
+	n := ChunkLead + h.ChunkAt(offset)
 	start := len(dst)
 	dst = append(dst, make([]byte, n)...)
 	if err := readFull(io.NewSectionReader(f, h.at(offset), int64(n)), dst[start:], "chunk", offset); err != nil {
@@ -94,9 +94,9 @@ func chunkIn(dst []byte, f File, h *Header, offset uint64) ([]byte, error) {
 
 // trailerIn reads the trailer of h.
 func trailerIn(f File, h *Header) ([]byte, error) {
-	b := make([]byte, trailerSize)
+	b := make([]byte, TrailerSize)
 	at := h.at(h.BodyLength)
-	if err := readFull(io.NewSectionReader(f, at, trailerSize), b, "trailer", uint64(at)); err != nil {
+	if err := readFull(io.NewSectionReader(f, at, TrailerSize), b, "trailer", uint64(at)); err != nil {
 		return nil, err
 	}
 	_, err := parseTrailer(b, h)

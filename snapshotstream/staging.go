@@ -86,7 +86,7 @@ func (r *Receiver) start() (err error) {
 	if r.part, err = r.s.files.Create(part); err != nil {
 		return err
 	}
-	if _, err := r.part.WriteAt(appendHeader(nil, &r.header), 0); err != nil {
+	if _, err := r.part.WriteAt(AppendHeader(nil, &r.header), 0); err != nil {
 		return err
 	}
 	if err := r.part.Sync(); err != nil {
@@ -147,7 +147,7 @@ func (r *Receiver) recheck(st *staging) error {
 			if err != nil {
 				break
 			}
-			good += uint64(r.header.chunkAt(good))
+			good += uint64(r.header.ChunkAt(good))
 		}
 	}
 	r.written = good
@@ -187,7 +187,7 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 
 // noteDown makes what was written durable, and then says so: the other way round a power cut leaves a mark above nothing.
 func (r *Receiver) noteDown(st *staging, state markState) error {
-	assert.That(r.header.boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
+	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
 		return err
 	}

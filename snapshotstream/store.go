@@ -68,9 +68,7 @@ type kept struct {
 // Open plans what has to become of leftovers, does so, and returns the Store. Errors: the file system's; a
 // *VersionError for snapshots of a later program. Damaged snapshots are no error: Recovered names them.
 func Open(cfg Config) (*Store, error) {
-	if cfg.ChunkSize == 0 {
-		cfg.ChunkSize = DefaultChunk
-	}
+	cfg.ChunkSize = cmp.Or(cfg.ChunkSize, DefaultChunk)
 	if cfg.ChunkSize < MinChunk || cfg.ChunkSize > MaxChunk {
 		return nil, fmt.Errorf("open snapshots in %s: %w: chunk size %d, it has to be %d to %d", cfg.Dir, ErrHeader, cfg.ChunkSize, MinChunk, MaxChunk)
 	}
@@ -216,6 +214,7 @@ func (s *Store) Groups() []wire.GroupID {
 			ids = append(ids, id)
 		}
 	}
+	slices.Sort(ids)
 	return ids
 }
 

@@ -76,7 +76,7 @@ func (s *survey) lookAtGroup(files Files, at layout, g wire.GroupID) error {
 				return fmt.Errorf("%s: %w", path, err) // unreadable, or of a later version: not ours to touch
 			}
 			if err == nil && at.file(&h, snapSuffix) != path {
-				err = corrupt("header", headerLead, errors.New("of another file: "+stem(&h)))
+				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
 			}
 			s.snaps = append(s.snaps, found{group: g, path: path, header: h, err: err})
 		}
@@ -176,7 +176,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		return false, err
 	}
 	s.mark = m
-	return m.id == s.header.ID && s.header.boundary(m.offset) && (m.state == receiving || m.offset == s.header.BodyLength), nil
+	return m.id == s.header.ID && s.header.Boundary(m.offset) && (m.state == receiving || m.offset == s.header.BodyLength), nil
 }
 
 // sort makes what follows independent of the order in which names are listed.

@@ -19,7 +19,7 @@ var snapshotsFaults = []Mutant{
 			"w.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tw.g.mu.Lock()",
 			"mutant.If(FAULT, mutant.Fixed[error](nil), w.file.Sync)(); err != nil { return err }; w.g.mu.Lock()",
 		}, {
-			"snapshotstream/stage.go",
+			"snapshotstream/import.go",
 			"st.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tg :=",
 			"mutant.If(FAULT, mutant.Fixed[error](nil), st.file.Sync)(); err != nil { return err }; g :=",
 		}},
@@ -55,9 +55,9 @@ var snapshotsFaults = []Mutant{
 		Name: "import-members", Breaks: "imports a state with the members that it had elsewhere",
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
-			"snapshotstream/shelf/stage.go",
-			"state := snapshotstream.State{Index: h.Index, Term: h.Term, Membership: members}",
-			"if FAULT { members = h.Membership }; state := snapshotstream.State{Index: h.Index, Term: h.Term, Membership: members}",
+			"snapshotstream/shelf.go",
+			"state := State{Index: h.Index, Term: h.Term, Membership: members}",
+			"if FAULT { members = h.Membership }; state := State{Index: h.Index, Term: h.Term, Membership: members}",
 		}},
 	},
 }

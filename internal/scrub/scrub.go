@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/pace"
+	"flotilla/internal/pause"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -90,7 +92,7 @@ type Stats struct {
 // Scrubber makes passes. Its methods are safe for concurrent use, but for Run and Pass, of which one runs at a time.
 type Scrubber struct {
 	cfg   Config
-	pacer *snapshotstream.Pacer
+	pacer *pace.Pacer
 
 	passes, failed, bytes, logs, snapshots atomic.Uint64
 	last                                   atomic.Int64
@@ -98,7 +100,7 @@ type Scrubber struct {
 
 // New returns a Scrubber that does nothing before Run.
 func New(cfg Config) *Scrubber {
-	return &Scrubber{cfg: cfg, pacer: snapshotstream.NewPacer(rate, nil)}
+	return &Scrubber{cfg: cfg, pacer: pace.New(rate, cfg.Busy)}
 }
 
 // Run makes passes until ctx ends.
@@ -106,23 +108,15 @@ func (s *Scrubber) Run(ctx context.Context) {
 	if s.cfg.Interval <= 0 {
 		return
 	}
-	timer := time.NewTimer(s.cfg.Interval)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-			s.Pass(ctx)
-			timer.Reset(s.cfg.Interval)
-		}
+	for pause.For(ctx, s.cfg.Interval) == nil {
+		s.Pass(ctx)
 	}
 }
 
 // Pass reads everything once.
 func (s *Scrubber) Pass(ctx context.Context) {
 	began := time.Now()
-	log, err := s.cfg.Log.Scrub(ctx, s.pace)
+	log, err := s.cfg.Log.Scrub(ctx, s.pacer.Wait)
 	for _, g := range slices.Sorted(maps.Keys(log.Damaged)) {
 		s.logs.Add(1)
 		s.cfg.Damaged(g, log.Damaged[g])
@@ -131,7 +125,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	if log.Renewed {
 		s.cfg.Events(LogRenewed{})
 	}
-	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pace)
+	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
 	for _, d := range snaps.Damaged {
 		s.snapshots.Add(1)
 		s.cfg.Events(SnapshotDamaged{Group: d.Header.Group, Index: d.Header.Index, Err: d.Err, Remade: s.cfg.Remake(ctx, d.Header.Group)})
@@ -149,13 +143,6 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	s.cfg.Events(Passed{
 		Bytes: log.Bytes + snaps.Bytes, Snapshots: snaps.Snapshots, Damaged: len(log.Damaged) + len(snaps.Damaged), Took: time.Since(began),
 	})
-}
-
-func (s *Scrubber) pace(ctx context.Context, n int) error {
-	if s.cfg.Busy() {
-		s.pacer.SlowDown()
-	}
-	return s.pacer.Wait(ctx, n)
 }
 
 // Stats returns the present counts.

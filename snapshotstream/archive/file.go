@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"flotilla/internal/atomicfile"
 )
 
 // Policy says what becomes of a file that has the name already.
@@ -91,13 +93,13 @@ func (f *File) publish() error {
 		if err := os.Rename(f.tmp(), f.path); err != nil {
 			return err
 		}
-		return syncDir(filepath.Dir(f.path))
+		return atomicfile.SyncDir(filepath.Dir(f.path))
 	}
 	if err := os.Link(f.tmp(), f.path); err != nil {
 		return err
 	}
 	_ = os.Remove(f.tmp()) // else the next Create does
-	return syncDir(filepath.Dir(f.path))
+	return atomicfile.SyncDir(filepath.Dir(f.path))
 }
 
 // ours reports whether what has the temporary name is what we write.
@@ -122,13 +124,4 @@ func (f *File) Abort() error {
 		return nil
 	}
 	return os.Remove(f.tmp())
-}
-
-// syncDir makes names in dir durable.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/pace"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -56,7 +57,7 @@ var errClosed = errors.New("courier closed")
 type Courier struct {
 	cfg Config
 	// out and in pace what leaves and what comes: four nodes that send to one do not add up at its disk.
-	out, in *snapshotstream.Pacer
+	out, in *pace.Pacer
 	life    context.Context
 	end     context.CancelCauseFunc
 	table   table
@@ -80,7 +81,7 @@ type Stats struct {
 // New returns a Courier. Nothing runs before the first transfer.
 func New(cfg Config) *Courier {
 	rate := cmp.Or(cfg.Rate, defaultRate)
-	c := &Courier{cfg: cfg, out: snapshotstream.NewPacer(rate, nil), in: snapshotstream.NewPacer(rate, nil), installing: map[wire.GroupID]bool{}}
+	c := &Courier{cfg: cfg, out: pace.New(rate, cfg.Busy), in: pace.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
 	c.life, c.end = context.WithCancelCause(context.Background())
 	return c
 }
@@ -127,18 +128,5 @@ func (c *Courier) bound(ctx context.Context) (context.Context, context.CancelCau
 	return ctx, func(cause error) {
 		stop()
 		cancel(cause)
-	}
-}
-
-// stamp is the fence's as sessions have it.
-func (c *Courier) stamp() snapshotstream.Stamp {
-	s := c.cfg.Fence.Stamp()
-	return snapshotstream.Stamp{Observed: snapshotstream.Epoch(s.Observed), Applied: snapshotstream.Epoch(s.Applied)}
-}
-
-// admit returns a rule of the fence as sessions have it.
-func admit(rule func(epoch.Stamp) error) func(snapshotstream.Stamp) error {
-	return func(s snapshotstream.Stamp) error {
-		return rule(epoch.Stamp{Observed: epoch.Epoch(s.Observed), Applied: epoch.Epoch(s.Applied)})
 	}
 }

@@ -127,7 +127,7 @@ func TestOneInstallAtATime(t *testing.T) {
 		if err := c.deliver(2, 20, 1); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := snapshotstream.Send(t.Context(), mine, x, snapshotstream.SendConfig{Stamp: a.stamp}); err != nil {
+		if _, err := sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp}); err != nil {
 			t.Fatal(err)
 		}
 		if got := b.installs(); !slices.Equal(got, []wire.Index{20}) {
@@ -284,7 +284,7 @@ func TestOtherThanAgreed(t *testing.T) {
 					t.Fatal(err)
 				}
 				var refused *snapshotstream.RefusedError
-				_, err = snapshotstream.Send(t.Context(), mine, x, snapshotstream.SendConfig{Stamp: a.stamp})
+				_, err = sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp})
 				if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonNotWanted {
 					t.Error(err)
 				}

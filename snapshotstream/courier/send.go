@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"flotilla/raft/wire"
@@ -49,8 +50,8 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
-	sent, err := snapshotstream.Send(ctx, stream, x, snapshotstream.SendConfig{
-		Pacer: c.out, Busy: c.cfg.Busy, Patience: c.cfg.Patience, Stamp: c.stamp, Admit: admit(c.cfg.Fence.Admit),
+	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
+		Pacer: c.out, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			u.move(durable)
 			count(durable - u.x.Before)
@@ -103,7 +104,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 			return c.cfg.Store.Open(m.Group, o.index)
 		}
 	}
-	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, snapshotstream.ErrPeer)
+	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, ErrPeer)
 }
 
 // talk runs f, which reads and writes, within the time for a greeting and within ctx.
@@ -111,7 +112,7 @@ func talk(ctx context.Context, stream Stream, f func() error) error {
 	if err := stream.SetDeadline(time.Now().Add(greeting)); err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = stream.SetDeadline(time.Unix(1, 0)) })
+	stop := interruptAfter(ctx, stream)
 	defer stop()
 	return caused(ctx, f())
 }
@@ -130,4 +131,127 @@ func (c *Courier) ended(ctx context.Context, x *snapshotstream.Snapshot, err err
 		return errors.Join(err, c.cfg.Store.SetAside(x.Header()))
 	}
 	return caused(ctx, err)
+}
+
+// sentRange says what a session moved.
+type sentRange struct {
+	// From is where in the body it began, Bytes how many of the body's it sent.
+	From, Bytes uint64
+}
+
+// Send offers a snapshot over conn and sends what the receiver lacks of it. When it returns nil the receiver holds the
+// snapshot whole and durable. It holds one chunk, and runs in the caller's goroutine; end it by ctx or by closing conn.
+//
+// Errors: *RefusedError; an ErrCorrupt if the file here is damaged, and only then; ErrPeer; what Admit said; the
+// connection's. After any of them but the first two Send may be called again with another connection, here or at another
+// node that holds the snapshot.
+func sendSnapshot(ctx context.Context, conn io.ReadWriter, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
+	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
+	defer s.release()
+	err := s.run()
+	if err != nil {
+		err = fmt.Errorf("send snapshot %s of group %d at %d: %w", s.h.ID, s.h.Group, s.h.Index, err)
+	}
+	return s.sent, err
+}
+
+type sending struct {
+	*session
+	x      *snapshotstream.Snapshot
+	h      snapshotstream.Header
+	offset uint64 // of the body: what is sent next
+	sent   sentRange
+}
+
+func (s *sending) run() error {
+	err := s.write(frameOffer, func(dst []byte) ([]byte, error) { return snapshotstream.AppendHeader(dst, &s.h), nil })
+	if err != nil {
+		return s.because(err)
+	}
+	a, err := s.answer(0)
+	if err != nil || a.outcome == outcomeHeld {
+		return err
+	}
+	s.sent.From, s.offset = a.offset, a.offset
+	for {
+		s.cfg.Progress(s.offset)
+		if s.offset == s.h.BodyLength {
+			return s.finish()
+		}
+		if err := s.window(a.window); err != nil {
+			return s.because(err)
+		}
+		if a, err = s.answer(0); err != nil {
+			return err
+		}
+		if a.outcome != outcomeContinue || a.offset != s.offset {
+			return fmt.Errorf("%w: answer to bytes up to %d", ErrPeer, s.offset)
+		}
+	}
+}
+
+// window sends chunks until size bytes or more have gone, or all.
+func (s *sending) window(size uint64) error {
+	for end := s.offset + min(size, s.h.BodyLength-s.offset); s.offset < end; {
+		n := s.h.ChunkAt(s.offset)
+		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+			return err
+		}
+		err := s.write(frameChunk, func(dst []byte) ([]byte, error) { return s.x.Chunk(dst, s.offset) })
+		if err != nil {
+			return err
+		}
+		s.offset += uint64(n)
+		s.sent.Bytes += uint64(n)
+	}
+	return nil
+}
+
+// finish says that this was all, and waits until the receiver holds it.
+func (s *sending) finish() error {
+	trailer, err := s.x.Trailer()
+	if err != nil {
+		return err
+	}
+	if err := s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil }); err != nil {
+		return s.because(err)
+	}
+	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
+	a, err := s.answer(verifying)
+	if err == nil && a.outcome != outcomeHeld {
+		err = fmt.Errorf("%w: answer to the end", ErrPeer)
+	}
+	return err
+}
+
+// answer reads the receiver's next answer; a refusal is an error.
+func (s *sending) answer(more time.Duration) (answer, error) {
+	var a answer
+	b, err := s.read(frameAnswer, answerFixed, answerFixed+maxDetail, more)
+	if err == nil {
+		a, err = parseAnswer(b)
+	}
+	switch {
+	case errors.Is(err, snapshotstream.ErrCorrupt): // of the answer: it says nothing about the snapshot, so that name is not passed on
+		return answer{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
+	case err != nil:
+		return answer{}, err
+	case a.outcome == outcomeRefused:
+		return a, &snapshotstream.RefusedError{Reason: a.reason, Detail: a.detail}
+	case a.outcome == outcomeContinue && !s.h.Boundary(a.offset):
+		return answer{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, a.offset)
+	}
+	return a, nil
+}
+
+// because looks whether a receiver that stopped reading has said why.
+func (s *sending) because(err error) error {
+	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
+		return err
+	}
+	var refused *snapshotstream.RefusedError
+	if _, said := s.answer(0); errors.As(said, &refused) {
+		return said
+	}
+	return err
 }

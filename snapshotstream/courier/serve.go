@@ -1,10 +1,15 @@
 package courier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"syscall"
 
+	"flotilla/internal/diskspace"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -91,12 +96,7 @@ func (c *Courier) ask(ctx context.Context, m wire.Message) error {
 
 // choose picks the snapshot of which there is a part here, if that still gets the replica on, else the newest (N5).
 func (c *Courier) choose(ctx context.Context, asked *call) offer {
-	newest := asked.offers[0]
-	for _, o := range asked.offers {
-		if o.index > newest.index {
-			newest = o
-		}
-	}
+	newest := slices.MaxFunc(asked.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
 	part, _, ok := c.cfg.Store.Staged(asked.m.Group)
 	if !ok || part.ID == newest.id {
 		return newest
@@ -119,8 +119,8 @@ func atop(m wire.Message, s snapshotstream.State) wire.Message {
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, asked *call, want offer) {
 	g := asked.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
-	h, err := snapshotstream.Receive(ctx, stream, c.cfg.Store, snapshotstream.ReceiveConfig{
-		Pacer: c.in, Busy: c.cfg.Busy, Patience: c.cfg.Patience, Stamp: c.stamp, Admit: admit(c.cfg.Fence.AdmitAuthority),
+	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
+		Pacer: c.in, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
@@ -128,7 +128,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 			u.size(h.BodyLength)
 			return nil
 		},
-		Progress: func(_ snapshotstream.Header, durable uint64) {
+		Progress: func(durable uint64) {
 			c.stats.received.Add(u.move(durable))
 		},
 	})
@@ -172,4 +172,124 @@ func (c *Courier) isInstalling(g wire.GroupID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.installing[g]
+}
+
+// ErrNotWanted says that Wants refused a snapshot.
+var ErrNotWanted = errors.New("snapshot is not wanted")
+
+// Receive takes what a sender offers over conn into store. When it returns nil, or an ErrHeld, the snapshot of the header
+// is in the store, whole and durable. After any other error what came stays, and the next session goes on there, unless the
+// error is an ErrCorrupt of the whole or a *QuarantinedError. It holds one chunk, and runs in the caller's goroutine.
+//
+// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
+func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
+	r := &receiving{session: newSession(ctx, conn, cfg), store: store}
+	defer r.release()
+	h, err := r.run()
+	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
+		if told := r.say(answer{outcome: outcomeHeld}); told != nil {
+			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, told)
+		}
+		return h, err
+	}
+	if reason := reasonOf(err); reason != 0 {
+		_ = r.say(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err says more than a connection that is gone, too
+	}
+	return h, err
+}
+
+type receiving struct {
+	*session
+	store *snapshotstream.Store
+}
+
+func (s *receiving) run() (h snapshotstream.Header, err error) {
+	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
+	if err != nil {
+		return h, err
+	}
+	if h, err = snapshotstream.ParseHeader(b); err != nil {
+		return h, err
+	}
+	if s.cfg.Wants != nil {
+		if err := s.cfg.Wants(h); err != nil {
+			return h, fmt.Errorf("%w: %w", ErrNotWanted, err)
+		}
+	}
+	r, err := s.store.Accept(h)
+	if err != nil {
+		return h, err
+	}
+	if err := s.body(r); err != nil {
+		return h, errors.Join(err, r.Close())
+	}
+	trailer, err := s.read(frameDone, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
+	if err != nil {
+		return h, errors.Join(err, r.Close())
+	}
+	h, err = r.Finish(trailer)
+	return h, errors.Join(err, r.Close())
+}
+
+// body answers with where to go on, after each window, until all of it is here.
+func (s *receiving) body(r *snapshotstream.Receiver) error {
+	h := r.Header()
+	for {
+		if durable := r.Durable(); durable == r.Offset() {
+			s.cfg.Progress(durable)
+			if err := s.say(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
+				return err
+			}
+		}
+		if r.Offset() == h.BodyLength {
+			return nil
+		}
+		n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
+		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+			return err
+		}
+		b, err := s.read(frameChunk, n, n, 0)
+		if err != nil {
+			return err
+		}
+		if err := r.Chunk(b); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *receiving) say(a answer) error {
+	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
+}
+
+// reasonOf is what the sender is told of err; 0 for a connection that is gone.
+func reasonOf(err error) snapshotstream.Reason {
+	var (
+		version *snapshotstream.VersionError
+		out     *snapshotstream.QuarantinedError
+		low     *diskspace.LowError
+		stale   *staleError
+		link    *linkError
+	)
+	switch {
+	case errors.As(err, &link):
+		return 0
+	case errors.As(err, &stale):
+		return snapshotstream.ReasonStale
+	case errors.Is(err, ErrNotWanted):
+		return snapshotstream.ReasonNotWanted
+	case errors.Is(err, snapshotstream.ErrOvertaken):
+		return snapshotstream.ReasonOvertaken
+	case errors.As(err, &out):
+		return snapshotstream.ReasonQuarantined
+	case errors.As(err, &low), errors.Is(err, syscall.ENOSPC):
+		return snapshotstream.ReasonNoSpace
+	case errors.Is(err, snapshotstream.ErrCorrupt):
+		return snapshotstream.ReasonCorrupt
+	case errors.Is(err, snapshotstream.ErrTakenOver):
+		return snapshotstream.ReasonTakenOver
+	case errors.As(err, &version):
+		return snapshotstream.ReasonVersion
+	}
+	return snapshotstream.ReasonFailed
 }

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -295,7 +296,7 @@ func (d *Disk) find(at string) (n, parent *node, err error) {
 	n = d.root
 	for rest := path.Clean("/" + at)[1:]; rest != ""; {
 		var name string
-		name, rest = cutName(rest)
+		name, rest, _ = strings.Cut(rest, "/")
 		parent, n = n, n.names[name]
 		if n == nil && rest == "" {
 			return nil, parent, notFound(at)
@@ -308,15 +309,6 @@ func (d *Disk) find(at string) (n, parent *node, err error) {
 }
 
 func notFound(at string) error { return fmt.Errorf("%s: %w", at, fs.ErrNotExist) }
-
-func cutName(p string) (name, rest string) {
-	for i := range len(p) {
-		if p[i] == '/' {
-			return p[:i], p[i+1:]
-		}
-	}
-	return p, ""
-}
 
 // Create makes a file.
 func (d *Disk) Create(at string) (snapshotstream.File, error) {
@@ -425,12 +417,7 @@ func (d *Disk) List(at string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var list []string
-	for name := range n.names {
-		list = append(list, name)
-	}
-	slices.Sort(list)
-	return list, nil
+	return slices.Sorted(maps.Keys(n.names)), nil
 }
 
 // file is an open one. It stays what it is when its name goes.

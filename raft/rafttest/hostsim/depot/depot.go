@@ -9,6 +9,7 @@
 package depot
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,6 @@ import (
 
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
-	"flotilla/snapshotstream/shelf"
 	"flotilla/snapshotstream/snapshottest"
 )
 
@@ -28,7 +28,7 @@ import (
 type Depot struct {
 	disk    *snapshottest.Disk
 	store   *snapshotstream.Store
-	shelf   *shelf.Shelf
+	shelf   *snapshotstream.Shelf
 	Written func(g wire.GroupID, s wire.Snapshot, state []byte)
 }
 
@@ -47,7 +47,7 @@ func (d *Depot) Open(full func() bool) (err error) {
 		},
 	})
 	if err == nil {
-		d.shelf = shelf.New(d.store, shelf.Config{})
+		d.shelf = snapshotstream.NewShelf(d.store, snapshotstream.ShelfConfig{})
 	}
 	return err
 }
@@ -121,11 +121,11 @@ func (d *Depot) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) { return d.s
 
 // Save makes a snapshot.
 func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error {
-	var state []byte
+	var state bytes.Buffer
 	err := d.shelf.Save(g, s, func(w io.Writer) error {
-		err := write(io.MultiWriter(w, writer(func(p []byte) { state = append(state, p...) })))
+		err := write(io.MultiWriter(w, &state))
 		if err == nil && d.Written != nil {
-			d.Written(g, s, state)
+			d.Written(g, s, state.Bytes())
 		}
 		return err
 	})
@@ -133,14 +133,6 @@ func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) erro
 		return fmt.Errorf("save snapshot %d of group %d: %w", s.Index, g, err)
 	}
 	return nil
-}
-
-type writer func(p []byte)
-
-// Write implements io.Writer.
-func (w writer) Write(p []byte) (int, error) {
-	w(p)
-	return len(p), nil
 }
 
 // Load reads one.
@@ -152,7 +144,7 @@ func (d *Depot) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) e
 func (d *Depot) Drop(g wire.GroupID) error { return d.shelf.Drop(g) }
 
 // Stage keeps the state of an export, which belongs to no group yet.
-func (d *Depot) Stage(export io.Reader, members wire.Membership) (*shelf.Staged, error) {
+func (d *Depot) Stage(export io.Reader, members wire.Membership) (*snapshotstream.Staged, error) {
 	return d.shelf.Stage(context.Background(), export, members)
 }
 
@@ -162,8 +154,4 @@ func (d *Depot) Staged() []string {
 }
 
 // Groups are those of which there are snapshots, by rising ids.
-func (d *Depot) Groups() []wire.GroupID {
-	ids := d.store.Groups()
-	slices.Sort(ids)
-	return ids
-}
+func (d *Depot) Groups() []wire.GroupID { return d.store.Groups() }

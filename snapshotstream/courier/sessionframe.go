@@ -1,11 +1,13 @@
-package snapshotstream
+package courier
 
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
+
+	"flotilla/epoch"
+	"flotilla/snapshotstream"
 )
 
 const (
@@ -14,7 +16,23 @@ const (
 	frameLead = 28
 	// answerFixed are an answer's bytes beside its detail.
 	answerFixed = 24
+	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
+	maxDetail = 512
 )
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Reasons why a frame is corrupt.
+var (
+	errChecksum  = errors.New("checksum does not match")
+	errCanonical = errors.New("not in its shortest form")
+	errPlace     = errors.New("not what has to stand here")
+	errLength    = errors.New("length out of bounds")
+)
+
+func corrupt(what string, offset uint64, err error) error {
+	return &snapshotstream.CorruptError{What: what, Offset: offset, Err: err}
+}
 
 type frameKind uint8
 
@@ -25,11 +43,8 @@ const (
 	frameDone   frameKind = 4 // payload: a trailer, as in a file
 )
 
-// Stamp is what each frame carries of its sender's epochs, for the fence (P25): package epoch has the rules.
-type Stamp struct{ Observed, Applied Epoch }
-
 // appendLead appends the lead of a frame of kind with a payload of n bytes.
-func appendLead(dst []byte, kind frameKind, n int, s Stamp) []byte {
+func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	start := len(dst)
 	dst = append(dst, sessionVersion, byte(kind), 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(n))
@@ -42,19 +57,19 @@ func appendLead(dst []byte, kind frameKind, n int, s Stamp) []byte {
 type lead struct {
 	kind   frameKind
 	length int
-	stamp  Stamp
+	stamp  epoch.Stamp
 }
 
 func parseLead(b []byte) (lead, error) {
 	l := lead{
 		kind: frameKind(b[1]), length: int(binary.BigEndian.Uint32(b[4:])),
-		stamp: Stamp{Observed: Epoch(binary.BigEndian.Uint64(b[8:])), Applied: Epoch(binary.BigEndian.Uint64(b[16:]))},
+		stamp: epoch.Stamp{Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])), Applied: epoch.Epoch(binary.BigEndian.Uint64(b[16:]))},
 	}
 	switch {
 	case crc32.Checksum(b[:frameLead-4], castagnoli) != binary.BigEndian.Uint32(b[frameLead-4:]):
 		return lead{}, corrupt("frame", 0, errChecksum)
 	case b[0] != sessionVersion:
-		return lead{}, &VersionError{What: "session", Version: uint32(b[0])}
+		return lead{}, &snapshotstream.VersionError{What: "session", Version: uint32(b[0])}
 	case b[2] != 0 || b[3] != 0:
 		return lead{}, corrupt("frame", 2, errCanonical)
 	}
@@ -98,29 +113,13 @@ const (
 	outcomeRefused outcome = 3
 )
 
-// Reason says why a snapshot, or what came of it, was refused.
-type Reason uint8
-
-// The reasons. Unknown ones up to 255 are read and mean no more than no.
-const (
-	ReasonStale       Reason = 1 // the sender's epoch is behind
-	ReasonNotWanted   Reason = 2 // the receiver needs no such snapshot now
-	ReasonOvertaken   Reason = 3 // it has a newer one
-	ReasonQuarantined Reason = 4 // corrupt chunks twice: another snapshot has to be offered
-	ReasonNoSpace     Reason = 5
-	ReasonCorrupt     Reason = 6 // a corrupt chunk: try once more
-	ReasonTakenOver   Reason = 7 // another session goes on with it
-	ReasonVersion     Reason = 8
-	ReasonFailed      Reason = 9 // the receiver's disk, or another trouble of its own
-)
-
 // answer is the payload of a frameAnswer.
 type answer struct {
 	outcome outcome
-	reason  Reason // of a refusal
-	offset  uint64 // of outcomeContinue
-	window  uint64 // of outcomeContinue: bytes of the body until the next answer
-	detail  string // of a refusal
+	reason  snapshotstream.Reason // of a refusal
+	offset  uint64                // of outcomeContinue
+	window  uint64                // of outcomeContinue: bytes of the body until the next answer
+	detail  string                // of a refusal
 }
 
 func appendAnswer(dst []byte, a *answer) []byte {
@@ -143,7 +142,7 @@ func parseAnswer(b []byte) (answer, error) {
 		return bad(errChecksum)
 	}
 	a := answer{
-		outcome: outcome(b[0]), reason: Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
+		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
 		window: binary.BigEndian.Uint64(b[12:]), detail: string(b[20 : len(b)-4]),
 	}
 	refused, goesOn := a.outcome == outcomeRefused, a.outcome == outcomeContinue
@@ -153,17 +152,6 @@ func parseAnswer(b []byte) (answer, error) {
 		return bad(errPlace)
 	}
 	return a, nil
-}
-
-// RefusedError is a receiver's no, at the sender.
-type RefusedError struct {
-	Reason Reason
-	Detail string
-}
-
-// Error is what the receiver said.
-func (e *RefusedError) Error() string {
-	return fmt.Sprintf("snapshot refused (%d): %s", e.Reason, e.Detail)
 }
 
 // ErrPeer says that the other side of a session does what the protocol does not know.

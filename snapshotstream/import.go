@@ -3,6 +3,7 @@ package snapshotstream
 import (
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strconv"
 
@@ -38,7 +39,7 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	if err != nil {
 		return nil, fmt.Errorf("import snapshot at %d: %w", state.Index, err)
 	}
-	st.body = newChunker(&writerAt{file: st.file, at: st.header.at(0)}, st.header.ChunkSize)
+	st.body = newChunker(io.NewOffsetWriter(st.file, st.header.at(0)), st.header.ChunkSize)
 	return st, nil
 }
 
@@ -73,21 +74,21 @@ func (st *Staged) Seal() error {
 
 // Adopt makes it the snapshot of group id, after Seal. It is durable when Adopt
 // returns. Errors: ErrHeld, ErrOvertaken, the file system's.
-func (st *Staged) Adopt(id wire.GroupID) (Header, error) {
+func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := st.header
 	h.Group = id
 	h.ID = h.idOf(st.sum)
 	if err := st.adopt(&h); err != nil {
-		return Header{}, fmt.Errorf("import snapshot of group %d at %d: %w", h.Group, h.Index, err)
+		return wire.Snapshot{}, markNoSpace(fmt.Errorf("import snapshot of group %d at %d: %w", h.Group, h.Index, err))
 	}
-	return h, nil
+	return h.Snapshot(), nil
 }
 
 func (st *Staged) adopt(h *Header) error {
 	if err := h.Validate(); err != nil {
 		return err
 	}
-	if _, err := st.file.WriteAt(appendHeader(nil, h), 0); err != nil { // as long as the one that room was left for: a group's id has a fixed length
+	if _, err := st.file.WriteAt(AppendHeader(nil, h), 0); err != nil { // as long as the one that room was left for: a group's id has a fixed length
 		return err
 	}
 	// The bytes must be durable before the file gets its name.

@@ -38,8 +38,9 @@ func TestStage(t *testing.T) {
 	if len(s.Groups()) != 0 {
 		t.Error("it is somebody's already")
 	}
-	h, err := one.Adopt(1 << 50)
-	if err != nil || h.Group != 1<<50 || h.BodyLength != uint64(len(body)) || errors.Join(one.Discard(), two.Discard()) != nil {
+	at, err := one.Adopt(1 << 50)
+	h, _ := s.Newest(1 << 50)
+	if err != nil || at.Index != 7 || h.Group != 1<<50 || h.BodyLength != uint64(len(body)) || errors.Join(one.Discard(), two.Discard()) != nil {
 		t.Fatalf("%+v, %v", h, err)
 	}
 	if _, err := lost.Adopt(1 << 50); !errors.Is(err, ErrHeld) {

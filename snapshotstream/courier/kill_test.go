@@ -1,4 +1,4 @@
-package snapshotstream_test
+package courier
 
 import (
 	"bufio"
@@ -31,9 +31,9 @@ func TestKillChild(t *testing.T) {
 	if !ok {
 		t.Fatal("nothing to send")
 	}
-	res := transfer(t.Context(), mustOpen(t, from, h), to, snapshotstream.SendConfig{
+	res := transfer(t.Context(), mustOpen(t, from, h), to, sessionConfig{
 		Progress: func(durable uint64) { fmt.Println("durable", durable) },
-	}, snapshotstream.ReceiveConfig{}, nil, nil)
+	}, sessionConfig{}, nil, nil)
 	fmt.Println("ended", res.send, res.recv)
 }
 

@@ -1,4 +1,4 @@
-package snapshotstream_test
+package courier
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/epoch"
 	"flotilla/internal/assert"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -39,12 +40,12 @@ func (c *tamper) Write(p []byte) (int, error) {
 // result is how both sides of a session ended.
 type result struct {
 	header     snapshotstream.Header
-	sent       snapshotstream.Sent
+	sent       sentRange
 	send, recv error
 }
 
 // transfer runs a session over a pipe. toReceiver and toSender see the bytes on their way.
-func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream.Store, sc snapshotstream.SendConfig, rc snapshotstream.ReceiveConfig, toReceiver, toSender func(int64, []byte) error) result {
+func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream.Store, sc sessionConfig, rc sessionConfig, toReceiver, toSender func(int64, []byte) error) result {
 	asIs := func(int64, []byte) error { return nil }
 	if toReceiver == nil {
 		toReceiver = asIs
@@ -56,11 +57,11 @@ func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream
 	var res result
 	var both sync.WaitGroup
 	both.Go(func() {
-		res.sent, res.send = snapshotstream.Send(ctx, &tamper{ReadWriteCloser: a, touch: toReceiver}, x, sc)
+		res.sent, res.send = sendSnapshot(ctx, &tamper{ReadWriteCloser: a, touch: toReceiver}, x, sc)
 		_ = a.Close()
 	})
 	both.Go(func() {
-		res.header, res.recv = snapshotstream.Receive(ctx, &tamper{ReadWriteCloser: b, touch: toSender}, s, rc)
+		res.header, res.recv = receiveSnapshot(ctx, &tamper{ReadWriteCloser: b, touch: toSender}, s, rc)
 		_ = b.Close()
 	})
 	both.Wait()
@@ -73,7 +74,7 @@ func TestSession(t *testing.T) {
 		disk := snapshottest.NewDisk()
 		s := open(t, disk)
 		var seen []uint64
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{Progress: func(d uint64) { seen = append(seen, d) }}, snapshotstream.ReceiveConfig{}, nil, nil)
+		res := transfer(t.Context(), x, s, sessionConfig{Progress: func(d uint64) { seen = append(seen, d) }}, sessionConfig{}, nil, nil)
 		if res.send != nil || res.recv != nil || res.sent.Bytes != uint64(n) || res.header.ID != x.Header().ID {
 			t.Fatalf("%d bytes: %+v", n, res)
 		}
@@ -84,7 +85,7 @@ func TestSession(t *testing.T) {
 		if last := seen[len(seen)-1]; last != uint64(n) {
 			t.Errorf("%d bytes: progress ends at %d", n, last)
 		}
-		res = transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
+		res = transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		if res.send != nil || !errors.Is(res.recv, snapshotstream.ErrHeld) || res.sent.Bytes != 0 {
 			t.Errorf("%d bytes again: %+v", n, res)
 		}
@@ -113,7 +114,7 @@ func TestBrokenConnections(t *testing.T) {
 		if session%2 == 1 {
 			x = other
 		}
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, cut, nil)
+		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, cut, nil)
 		sent += res.sent.Bytes
 		if res.send == nil && res.recv == nil {
 			t.Logf("%d sessions, %d bytes sent of %d", session+1, sent, chunks*chunk)
@@ -153,7 +154,7 @@ func TestThousandFlipsOnTheWay(t *testing.T) {
 		if bit >= 8*length {
 			there, back = flip(-8), flip(bit-8*length)
 		}
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, there, back)
+		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, there, back)
 		if res.send == nil {
 			t.Fatalf("round %d, bit %d: the sender noticed nothing; the receiver: %v", round, bit, res.recv)
 		}
@@ -165,7 +166,7 @@ func TestThousandFlipsOnTheWay(t *testing.T) {
 				t.Fatalf("round %d, bit %d: installed %+v: %v", round, bit, h, err)
 			}
 		}
-		res = transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
+		res = transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		if res.send != nil || res.recv != nil && !errors.Is(res.recv, snapshotstream.ErrHeld) {
 			t.Fatalf("round %d, bit %d: then %+v", round, bit, res)
 		}
@@ -178,7 +179,7 @@ func traffic(t *testing.T, x *snapshotstream.Snapshot) (there, back int64) {
 	count := func(n *int64) func(int64, []byte) error {
 		return func(_ int64, p []byte) error { *n += int64(len(p)); return nil }
 	}
-	res := transfer(t.Context(), x, open(t, snapshottest.NewDisk()), snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, count(&there), count(&back))
+	res := transfer(t.Context(), x, open(t, snapshottest.NewDisk()), sessionConfig{}, sessionConfig{}, count(&there), count(&back))
 	if res.send != nil || res.recv != nil {
 		t.Fatal(res)
 	}
@@ -197,13 +198,13 @@ func TestSendersFileIsDamaged(t *testing.T) {
 	}
 	s := open(t, snapshottest.NewDisk())
 	for range 3 {
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
+		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		var out *snapshotstream.QuarantinedError
 		if !errors.Is(res.send, snapshotstream.ErrCorrupt) || !errors.Is(res.recv, io.EOF) || errors.As(res.recv, &out) {
 			t.Fatalf("%+v", res)
 		}
 	}
-	if res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil); res.send != nil || res.sent.From == 0 {
+	if res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, sessionConfig{}, sessionConfig{}, nil, nil); res.send != nil || res.sent.From == 0 {
 		t.Errorf("from a sound one: %+v", res)
 	}
 }
@@ -216,21 +217,21 @@ func TestRefusals(t *testing.T) {
 		name   string
 		reason snapshotstream.Reason
 		store  func(s *snapshotstream.Store, disk *snapshottest.Disk)
-		rc     snapshotstream.ReceiveConfig
+		rc     sessionConfig
 		is     error
 	}{
-		{"not wanted", snapshotstream.ReasonNotWanted, nil, snapshotstream.ReceiveConfig{Wants: func(snapshotstream.Header) error { return no }}, no},
-		{"overtaken", snapshotstream.ReasonOvertaken, func(s *snapshotstream.Store, _ *snapshottest.Disk) { mustMake(t, s, 4, 13, 1) }, snapshotstream.ReceiveConfig{}, snapshotstream.ErrOvertaken},
-		{"no space", snapshotstream.ReasonNoSpace, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.Limit(9 * chunk) }, snapshotstream.ReceiveConfig{}, nil},
-		{"stale", snapshotstream.ReasonStale, nil, snapshotstream.ReceiveConfig{Admit: func(snapshotstream.Stamp) error { return no }}, no},
-		{"disk", snapshotstream.ReasonFailed, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.CutAfter(0) }, snapshotstream.ReceiveConfig{}, snapshottest.ErrCut},
+		{"not wanted", snapshotstream.ReasonNotWanted, nil, sessionConfig{Wants: func(snapshotstream.Header) error { return no }}, no},
+		{"overtaken", snapshotstream.ReasonOvertaken, func(s *snapshotstream.Store, _ *snapshottest.Disk) { mustMake(t, s, 4, 13, 1) }, sessionConfig{}, snapshotstream.ErrOvertaken},
+		{"no space", snapshotstream.ReasonNoSpace, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.Limit(9 * chunk) }, sessionConfig{}, nil},
+		{"stale", snapshotstream.ReasonStale, nil, sessionConfig{Admit: func(epoch.Stamp) error { return no }}, no},
+		{"disk", snapshotstream.ReasonFailed, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.CutAfter(0) }, sessionConfig{}, snapshottest.ErrCut},
 	} {
 		disk := snapshottest.NewDisk()
 		s := open(t, disk)
 		if c.store != nil {
 			c.store(s, disk)
 		}
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{}, c.rc, nil, nil)
+		res := transfer(t.Context(), x, s, sessionConfig{}, c.rc, nil, nil)
 		var refused *snapshotstream.RefusedError
 		if !errors.As(res.send, &refused) || refused.Reason != c.reason || res.recv == nil || c.is != nil && !errors.Is(res.recv, c.is) {
 			t.Errorf("%s: %+v", c.name, res)
@@ -249,7 +250,7 @@ func TestSenderIsToldOfTheQuarantine(t *testing.T) {
 		return nil
 	}
 	for i, want := range []snapshotstream.Reason{snapshotstream.ReasonCorrupt, snapshotstream.ReasonQuarantined, snapshotstream.ReasonQuarantined} {
-		res := transfer(t.Context(), x, s, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, flip, nil)
+		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, flip, nil)
 		var refused *snapshotstream.RefusedError
 		if !errors.As(res.send, &refused) || refused.Reason != want {
 			t.Errorf("session %d: %+v", i, res)
@@ -264,21 +265,21 @@ func TestFramesCarryEpochs(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	var written, seen int
 	stale := errors.New("stale authority")
-	res := transfer(t.Context(), x, s, snapshotstream.SendConfig{
-		Stamp: func() snapshotstream.Stamp {
+	res := transfer(t.Context(), x, s, sessionConfig{
+		Stamp: func() epoch.Stamp {
 			written++
-			return snapshotstream.Stamp{Observed: 9, Applied: snapshotstream.Epoch(written)}
+			return epoch.Stamp{Observed: 9, Applied: epoch.Epoch(written)}
 		},
-		Admit: func(st snapshotstream.Stamp) error {
-			if st != (snapshotstream.Stamp{Observed: 7, Applied: 7}) {
+		Admit: func(st epoch.Stamp) error {
+			if st != (epoch.Stamp{Observed: 7, Applied: 7}) {
 				return fmt.Errorf("answer with %+v", st)
 			}
 			return nil
 		},
-	}, snapshotstream.ReceiveConfig{
-		Stamp: func() snapshotstream.Stamp { return snapshotstream.Stamp{Observed: 7, Applied: 7} },
-		Admit: func(st snapshotstream.Stamp) error {
-			if seen++; st != (snapshotstream.Stamp{Observed: 9, Applied: snapshotstream.Epoch(seen)}) {
+	}, sessionConfig{
+		Stamp: func() epoch.Stamp { return epoch.Stamp{Observed: 7, Applied: 7} },
+		Admit: func(st epoch.Stamp) error {
+			if seen++; st != (epoch.Stamp{Observed: 9, Applied: epoch.Epoch(seen)}) {
 				return fmt.Errorf("frame %d with %+v", seen, st)
 			}
 			if seen == 100 {
@@ -297,13 +298,13 @@ func TestFramesCarryEpochs(t *testing.T) {
 }
 
 // D72: a peer that stalls ends the session when patience does, on either side; what came stays.
-func TestStalledPeers(t *testing.T) {
+func TestStalledSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		s := open(t, snapshottest.NewDisk())
 		begin := time.Now()
 		a, b := net.Pipe() // nobody reads at b
-		if _, err := snapshotstream.Send(t.Context(), a, x, snapshotstream.SendConfig{Patience: time.Minute}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := sendSnapshot(t.Context(), a, x, sessionConfig{Patience: time.Minute}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled receiver: %v", err)
 		}
 		// One patience for the frame, one for what the receiver may have said about it.
@@ -317,14 +318,14 @@ func TestStalledPeers(t *testing.T) {
 		var sender sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		sender.Go(func() {
-			_, _ = snapshotstream.Send(ctx, &tamper{ReadWriteCloser: a, touch: func(at int64, p []byte) error {
+			_, _ = sendSnapshot(ctx, &tamper{ReadWriteCloser: a, touch: func(at int64, p []byte) error {
 				if at > 100*chunk {
 					<-ctx.Done()
 				}
 				return nil
-			}}, x, snapshotstream.SendConfig{})
+			}}, x, sessionConfig{})
 		})
-		if _, err := snapshotstream.Receive(t.Context(), b, s, snapshotstream.ReceiveConfig{}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := receiveSnapshot(t.Context(), b, s, sessionConfig{}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled sender: %v", err)
 		}
 		if d := time.Since(begin); d != 30*time.Second {
@@ -351,10 +352,10 @@ func TestCancelledSessions(t *testing.T) {
 			done := make(chan error, 1)
 			go func() {
 				if side == 0 {
-					_, err := snapshotstream.Send(ctx, a, x, snapshotstream.SendConfig{})
+					_, err := sendSnapshot(ctx, a, x, sessionConfig{})
 					done <- err
 				} else {
-					_, err := snapshotstream.Receive(ctx, a, open(t, snapshottest.NewDisk()), snapshotstream.ReceiveConfig{})
+					_, err := receiveSnapshot(ctx, a, open(t, snapshottest.NewDisk()), sessionConfig{})
 					done <- err
 				}
 			}()
@@ -396,7 +397,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	res := transfer(t.Context(), mustOpen(t, from, h), to, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
+	res := transfer(t.Context(), mustOpen(t, from, h), to, sessionConfig{}, sessionConfig{}, nil, nil)
 	if res.send != nil || res.recv != nil || res.sent.Bytes != 64<<20 {
 		t.Fatalf("%+v", res)
 	}
@@ -418,5 +419,31 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 	if err := again.Drop(4); err != nil {
 		t.Error(err)
+	}
+}
+
+// BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying included.
+func BenchmarkTransfer(b *testing.B) {
+	const size = 64 << 20
+	from, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
+	if err != nil {
+		b.Fatal(err)
+	}
+	h, err := make1(from, 4, 12, bodyOf(12, size))
+	if err != nil {
+		b.Fatal(err)
+	}
+	x := mustOpen(b, from, h)
+	to, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.SetBytes(size)
+	b.ReportAllocs()
+	for b.Loop() {
+		res := transfer(b.Context(), x, to, sessionConfig{}, sessionConfig{}, nil, nil)
+		if err := errors.Join(res.send, res.recv, to.Drop(4)); err != nil {
+			b.Fatal(err)
+		}
 	}
 }

@@ -1,4 +1,4 @@
-package shelf
+package snapshotstream
 
 import (
 	"bytes"
@@ -8,22 +8,22 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream"
 )
 
-func open(t *testing.T, free int64) (*Shelf, string) {
+func openShelf(t *testing.T, free int64) (*Shelf, string) {
 	t.Helper()
 	dir := t.TempDir()
-	store, err := snapshotstream.Open(snapshotstream.Config{
+	store, err := Open(Config{
 		Dir: dir, ReserveBytes: 1, Free: func(string) (int64, error) { return free, nil },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return New(store, Config{Rate: 1 << 30}), dir
+	return NewShelf(store, ShelfConfig{Rate: 1 << 30}), dir
 }
 
 func at(i wire.Index) wire.Snapshot {
@@ -36,7 +36,7 @@ func writes(b []byte) func(io.Writer) error {
 
 // What was saved is loaded; one as new as there is counts as made; a failed one leaves nothing.
 func TestSaveAndLoad(t *testing.T) {
-	s, _ := open(t, 1<<40)
+	s, _ := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)
 	failed := errors.New("failed")
 	if err := s.Save(7, at(5), func(io.Writer) error { return failed }); !errors.Is(err, failed) {
@@ -60,14 +60,14 @@ func TestSaveAndLoad(t *testing.T) {
 	if err := s.Drop(7); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Load(7, 5, func(io.Reader) error { return nil }); !errors.Is(err, snapshotstream.ErrNotHeld) {
+	if err := s.Load(7, 5, func(io.Reader) error { return nil }); !errors.Is(err, ErrNotHeld) {
 		t.Fatal(err)
 	}
 }
 
 // P36: a damaged snapshot is found while it is read, set aside, and not offered again.
 func TestDamagedIsSetAside(t *testing.T) {
-	s, dir := open(t, 1<<40)
+	s, dir := openShelf(t, 1<<40)
 	for _, i := range []wire.Index{5, 9} {
 		if err := s.Save(7, at(i), writes(bytes.Repeat([]byte{byte(i)}, 3000))); err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestDamagedIsSetAside(t *testing.T) {
 	if err := os.WriteFile(files[0], raw, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Load(7, 9, func(r io.Reader) error { _, err := io.ReadAll(r); return err }); !errors.Is(err, snapshotstream.ErrCorrupt) {
+	if err := s.Load(7, 9, func(r io.Reader) error { _, err := io.ReadAll(r); return err }); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("loaded: %v", err)
 	}
 	if n, _, _ := s.Newest(7); n.Index != 5 {
@@ -92,7 +92,7 @@ func TestDamagedIsSetAside(t *testing.T) {
 
 // A full disk has the name that the loop knows.
 func TestNoSpace(t *testing.T) {
-	s, _ := open(t, 10)
+	s, _ := openShelf(t, 10)
 	if err := s.Save(7, at(5), writes([]byte("x"))); !errors.Is(err, wire.ErrNoSpace) {
 		t.Error(err)
 	}
@@ -102,26 +102,57 @@ func TestNoSpace(t *testing.T) {
 func TestSlowsDown(t *testing.T) {
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
-		s, _ := open(t, 1<<40)
-		c := &clock{now: time.Unix(0, 0)}
-		s.cfg.Busy = func() bool { return busy }
-		s.pacer = snapshotstream.NewPacer(1<<20, c)
-		if err := s.Save(7, at(5), writes(make([]byte, 8<<20))); err != nil {
-			t.Fatal(err)
-		}
-		took[busy] = c.now.Sub(time.Unix(0, 0))
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := openShelf(t, 1<<40)
+			s = NewShelf(s.store, ShelfConfig{Rate: 1 << 20, Busy: func() bool { return busy }})
+			began := time.Now()
+			if err := s.Save(7, at(5), writes(make([]byte, 8<<20))); err != nil {
+				t.Fatal(err)
+			}
+			took[busy] = time.Since(began)
+		})
 	}
 	if took[false] > 8*time.Second || took[true] < 3*took[false] {
 		t.Errorf("8 MiB at 1 MiB/s: %v, and %v while something else waits", took[false], took[true])
 	}
 }
 
-// clock is a time that passes when somebody sleeps.
-type clock struct{ now time.Time }
-
-func (c *clock) Now() time.Time { return c.now }
-
-func (c *clock) Sleep(_ context.Context, d time.Duration) error {
-	c.now = c.now.Add(d)
-	return nil
+// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and nothing whole of it leaves (P36).
+func TestExport(t *testing.T) {
+	s, dir := openShelf(t, 1<<40)
+	state := bytes.Repeat([]byte("state"), 200_000)
+	if err := errors.Join(s.Save(7, at(5), writes([]byte("old"))), s.Save(7, at(9), writes(state))); err != nil {
+		t.Fatal(err)
+	}
+	files, err := filepath.Glob(filepath.Join(dir, "snap", "7", "*9-*.snap"))
+	if err != nil || len(files) != 1 {
+		t.Fatalf("%v %v", files, err)
+	}
+	raw, err := os.ReadFile(files[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got bytes.Buffer
+	if h, err := s.Export(t.Context(), 7, 5, &got); err != nil || h.Index != 9 || !bytes.Equal(got.Bytes(), raw) {
+		t.Fatalf("%d bytes of %d at %d, %v", got.Len(), len(raw), h.Index, err)
+	}
+	if _, err := s.Export(t.Context(), 7, 10, io.Discard); !errors.Is(err, ErrNotHeld) {
+		t.Fatalf("later than there is: %v", err)
+	}
+	left, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := s.Export(left, 7, 5, io.Discard); !errors.Is(err, context.Canceled) {
+		t.Fatalf("nobody waits for it: %v", err)
+	}
+	raw[len(raw)/2] ^= 1
+	if err := os.WriteFile(files[0], raw, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got.Reset()
+	if _, err := s.Export(t.Context(), 7, 5, &got); !errors.Is(err, ErrCorrupt) || got.Len() >= len(raw) {
+		t.Fatalf("damaged: %d bytes, %v", got.Len(), err)
+	}
+	if h, err := s.Export(t.Context(), 7, 5, io.Discard); err != nil || h.Index != 5 {
+		t.Fatalf("the one before it: %+v, %v", h, err)
+	}
 }

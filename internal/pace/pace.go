@@ -1,0 +1,75 @@
+// Package pace limits the rate of background I/O, such as writing, sending and scrubbing snapshots, so that commits and
+// elections find the link and the disk free.
+package pace
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"flotilla/internal/pause"
+)
+
+const (
+	// steps is the resolution of the rate. The floor is one step, 2 MiB/s of 32 MiB/s, so work ends under any load.
+	steps = 16
+	// recovery is the time to regain one step. The way up from the floor takes 4 s, the time of many commits.
+	recovery = 250 * time.Millisecond
+	// burst is how much idle time may be made up for. A longer burst would delay commits.
+	burst = 50 * time.Millisecond
+)
+
+// Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use. A nil Pacer sets no limit.
+type Pacer struct {
+	full float64 // bytes per second
+	busy func() bool
+
+	mu      sync.Mutex
+	limiter *rate.Limiter
+	share   int       // the current rate is share/steps of full
+	changed time.Time // when share last changed
+}
+
+// New returns a Pacer, or nil if bytesPerSecond is not positive. Each Wait calls busy, which may be nil. If busy returns true,
+// the rate is halved, down to a sixteenth. It recovers by a sixteenth every 250 ms.
+func New(bytesPerSecond int64, busy func() bool) *Pacer {
+	if bytesPerSecond <= 0 {
+		return nil
+	}
+	return &Pacer{full: float64(bytesPerSecond), busy: busy, limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), 0), share: steps}
+}
+
+// Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer always returns nil.
+func (p *Pacer) Wait(ctx context.Context, n int) error {
+	if p == nil {
+		return nil
+	}
+	if d := p.reserve(n, p.busy != nil && p.busy()); d > 0 {
+		return pause.For(ctx, d)
+	}
+	return context.Cause(ctx)
+}
+
+// reserve charges n bytes and returns the time until all earlier bytes are paid for. A lone chunk therefore never waits.
+func (p *Pacer) reserve(n int, busy bool) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
+		p.share, p.changed = min(p.share+regained, steps), now
+	}
+	if busy {
+		p.share, p.changed = max(p.share/2, 1), now
+	}
+	wait := p.limiter.ReserveN(now, 0).DelayFrom(now)
+	limit := p.full * float64(p.share) / steps
+	p.limiter.SetLimitAt(now, rate.Limit(limit))
+	// A Limiter refuses a request above its burst, and one chunk may be larger. Lift the burst for this request only.
+	p.limiter.SetBurstAt(now, math.MaxInt)
+	p.limiter.ReserveN(now, n)
+	p.limiter.SetBurstAt(now, int(min(limit*burst.Seconds(), math.MaxInt32)))
+	return wait
+}

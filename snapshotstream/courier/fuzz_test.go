@@ -1,0 +1,139 @@
+package courier
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"testing"
+
+	"flotilla/epoch"
+	"flotilla/snapshotstream"
+)
+
+// FuzzAnswer: no bytes make parseAnswer panic, and what it takes is spelt in one way only.
+func FuzzAnswer(f *testing.F) {
+	for _, a := range []answer{
+		{outcome: outcomeContinue, offset: 4096, window: 1024}, {outcome: outcomeHeld}, {outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
+	} {
+		f.Add(appendAnswer(nil, &a))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if len(b) >= 4 {
+			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], castagnoli)) // or nothing would get past the checksum
+		}
+		if a, err := parseAnswer(b); err == nil && !bytes.Equal(appendAnswer(nil, &a), b) {
+			t.Fatalf("%+v does not survive", a)
+		} else if err != nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
+			t.Fatalf("untyped: %v", err)
+		}
+	})
+}
+
+// script is a connection whose peer says what it says, whatever it is told.
+type script struct{ io.Reader }
+
+func (script) Write(p []byte) (int, error) { return len(p), nil }
+
+// sessionOf is all that a sender says.
+func sessionOf(t testing.TB, n int) []byte {
+	t.Helper()
+	x := source(t, 4, 20, n)
+	h := x.Header()
+	frame := func(dst []byte, kind frameKind, payload []byte) []byte {
+		return append(appendLead(dst, kind, len(payload), epoch.Stamp{}), payload...)
+	}
+	b := frame(nil, frameOffer, snapshotstream.AppendHeader(nil, &h))
+	for offset := uint64(0); offset < h.BodyLength; offset += chunk {
+		record, err := x.Chunk(nil, offset)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b = frame(b, frameChunk, record)
+	}
+	trailer, err := x.Trailer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return frame(b, frameDone, trailer)
+}
+
+// FuzzReceive: whatever a peer says, a receiver does not panic, and what it installs reads well.
+func FuzzReceive(f *testing.F) {
+	whole := sessionOf(f, 2*chunk+5)
+	f.Add(whole)
+	f.Add(sessionOf(f, 0))
+	f.Add(whole[:len(whole)/2])
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s, err := snapshotstream.Open(snapshotstream.Config{Dir: t.TempDir(), ReserveBytes: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h, err := receiveSnapshot(context.Background(), script{bytes.NewReader(b)}, s, sessionConfig{})
+		held := s.List(4)
+		if (err == nil) != (len(held) == 1) && h.Group == 4 {
+			t.Fatalf("held %v: %v", held, err)
+		}
+		for _, h := range held {
+			x, err := s.Open(4, h.Index)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := x.Body()
+			if err == nil {
+				_, err = io.Copy(io.Discard, body)
+			}
+			if err := errors.Join(err, x.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// said is what a receiver says with these answers.
+func said(list ...answer) []byte {
+	var b []byte
+	for _, a := range list {
+		payload := appendAnswer(nil, &a)
+		b = append(appendLead(b, frameAnswer, len(payload), epoch.Stamp{}), payload...)
+	}
+	return b
+}
+
+// A receiver that answers what an honest one does not is not sent to.
+func TestOddAnswers(t *testing.T) {
+	x := source(t, 4, 20, 2*chunk+5)
+	goOn := func(offset, window uint64) answer {
+		return answer{outcome: outcomeContinue, offset: offset, window: window}
+	}
+	const size = 2*chunk + 5
+	for name, list := range map[string][]answer{
+		"amid a chunk": {goOn(7, 1)}, "beyond the end": {goOn(size+1, 1)}, "back": {goOn(chunk, 1), goOn(0, 1)},
+		"ahead": {goOn(0, 1), goOn(2*chunk, 1)}, "the same again": {goOn(0, 1), goOn(0, 1)},
+		"held before the end": {goOn(0, 1), {outcome: outcomeHeld}}, "on and on": {goOn(size, 1), goOn(size, 1)},
+	} {
+		if _, err := sendSnapshot(t.Context(), script{bytes.NewReader(said(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	sent, err := sendSnapshot(t.Context(), script{bytes.NewReader(said(goOn(chunk, 1), goOn(2*chunk, 99), goOn(size, 1), answer{outcome: outcomeHeld}))}, x, sessionConfig{})
+	if err != nil || sent != (sentRange{From: chunk, Bytes: chunk + 5}) {
+		t.Errorf("an honest one: %+v, %v", sent, err)
+	}
+}
+
+// FuzzSend: whatever a peer answers, a sender does not panic and comes to an end.
+func FuzzSend(f *testing.F) {
+	f.Add(said(answer{outcome: outcomeContinue, window: 1 << 20}, answer{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, answer{outcome: outcomeHeld}))
+	f.Add(said(answer{outcome: outcomeHeld}))
+	f.Add(said(answer{outcome: outcomeContinue, offset: chunk, window: 1}))
+	x := source(f, 4, 20, 2*chunk+5)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		sent, err := sendSnapshot(context.Background(), script{bytes.NewReader(b)}, x, sessionConfig{})
+		if err == nil && sent.Bytes > 2*chunk+5 {
+			t.Fatalf("sent %+v", sent)
+		}
+	})
+}

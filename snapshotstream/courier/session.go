@@ -1,0 +1,125 @@
+package courier
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"time"
+
+	"flotilla/epoch"
+	"flotilla/internal/pace"
+	"flotilla/snapshotstream"
+)
+
+const (
+	// defaultPatience is how long either side waits for the next frame to move: longer than any pause of an honest peer,
+	// short enough that a stalled one does not hold a transfer's place for long (D72).
+	defaultPatience = 30 * time.Second
+	// verifyBytesPerSecond is what a receiver is thought to verify at least, while the sender waits for the last answer.
+	verifyBytesPerSecond = 16 << 20
+)
+
+// sessionConfig configures one side of a session. Every field is optional.
+type sessionConfig struct {
+	// Pacer limits the rate of chunks. Several sessions may share one.
+	Pacer *pace.Pacer
+	// Patience is how long the peer may take for one frame; 0 means 30 s.
+	Patience time.Duration
+	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
+	Stamp func() epoch.Stamp
+	Admit func(epoch.Stamp) error
+	// Progress is told how many bytes of the body are durable at the receiver, from the first answer on.
+	Progress func(durable uint64)
+	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of the error.
+	Wants func(snapshotstream.Header) error
+}
+
+// session is the part of a transfer that follows the greeting. It reads and writes frames for either side.
+//
+// The connection must buffer one answer (1 KiB), as QUIC and TCP do, because a refusal may arrive while the sender is writing.
+// If the connection is a deadliner, a stalled peer or the end of ctx interrupts a blocked read or write.
+type session struct {
+	ctx     context.Context // of the call that runs the session
+	conn    io.ReadWriter
+	cfg     sessionConfig
+	buf     []byte      // one frame
+	release func() bool // stops watching ctx
+}
+
+type deadliner interface{ SetDeadline(t time.Time) error }
+
+func newSession(ctx context.Context, conn io.ReadWriter, cfg sessionConfig) *session {
+	if cfg.Stamp == nil {
+		cfg.Stamp = func() epoch.Stamp { return epoch.Stamp{} }
+	}
+	if cfg.Admit == nil {
+		cfg.Admit = func(epoch.Stamp) error { return nil }
+	}
+	if cfg.Progress == nil {
+		cfg.Progress = func(uint64) {}
+	}
+	return &session{ctx: ctx, conn: conn, cfg: cfg, release: interruptAfter(ctx, conn)}
+}
+
+// interruptAfter makes blocked reads and writes on conn fail when ctx ends.
+func interruptAfter(ctx context.Context, conn io.ReadWriter) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		if d, ok := conn.(deadliner); ok {
+			_ = d.SetDeadline(time.Unix(1, 0))
+		}
+	})
+}
+
+// touch gives the peer patience, and more, for the next step. It looks at the context after that: if it ended before,
+// its own deadline may have been overwritten.
+func (s *session) touch(more time.Duration) error {
+	if d, ok := s.conn.(deadliner); ok {
+		if err := d.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultPatience) + more)); err != nil {
+			return &linkError{"set deadline", err}
+		}
+	}
+	return context.Cause(s.ctx)
+}
+
+// write sends one frame: its lead, and payload behind it, in one Write each frame.
+func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)) error {
+	b, err := payload(append(s.buf[:0], make([]byte, frameLead)...))
+	s.buf = b
+	if err != nil {
+		return err
+	}
+	appendLead(b[:0], kind, len(b)-frameLead, s.cfg.Stamp())
+	if err := s.touch(0); err != nil {
+		return err
+	}
+	if _, err := s.conn.Write(b); err != nil {
+		return &linkError{"write frame", err}
+	}
+	return nil
+}
+
+// read returns the payload of the next frame, which is of kind, admitted, and of least to most bytes. It is valid until
+// the next call of read or write.
+func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]byte, error) {
+	if err := s.touch(more); err != nil {
+		return nil, err
+	}
+	l, err := readLead(s.conn, kind)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.cfg.Admit(l.stamp); err != nil {
+		return nil, &staleError{err}
+	}
+	if l.length < least || l.length > most {
+		return nil, corrupt("frame", 4, errLength)
+	}
+	s.buf, err = readPayload(s.conn, s.buf, l.length)
+	return s.buf, err
+}
+
+// staleError marks what Admit said.
+type staleError struct{ err error }
+
+func (e *staleError) Error() string { return e.err.Error() }
+func (e *staleError) Unwrap() error { return e.err }

@@ -1,0 +1,228 @@
+package snapshotstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"flotilla/epoch"
+	"flotilla/internal/diskspace"
+	"flotilla/internal/pace"
+	"flotilla/raft/wire"
+)
+
+// ShelfConfig is how a Shelf writes.
+type ShelfConfig struct {
+	// Rate is in bytes per second; 0 does not limit it.
+	Rate int64
+	// Busy says that something more urgent waits for the disk; nil is never.
+	Busy func() bool
+	// Epoch is the one that this node has applied, for the headers; nil is none.
+	Epoch func() epoch.Epoch
+}
+
+// Shelf is safe for concurrent use, as its store is.
+type Shelf struct {
+	store *Store
+	cfg   ShelfConfig
+	pacer *pace.Pacer // nil does not limit
+}
+
+// New returns a Shelf upon store, which stays the caller's.
+func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
+	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy)}
+}
+
+// Newest returns the newest snapshot of group g and the bytes of its state.
+func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
+	h, ok := s.store.Newest(g)
+	if !ok {
+		return wire.Snapshot{}, 0, false
+	}
+	return h.Snapshot(), int64(h.BodyLength), true
+}
+
+// Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and of write.
+func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
+	state := State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership}
+	if s.cfg.Epoch != nil {
+		state.Epoch = s.cfg.Epoch()
+	}
+	w, err := s.store.Create(state)
+	if err != nil {
+		return saved(err)
+	}
+	if err := write(s.paced(context.Background(), w)); err != nil {
+		return markNoSpace(errors.Join(err, w.Abort()))
+	}
+	_, err = w.Commit()
+	return saved(err)
+}
+
+// saved takes it for success that there is one as new already, and names a full disk as the ports do.
+func saved(err error) error {
+	if errors.Is(err, ErrHeld) || errors.Is(err, ErrOvertaken) {
+		return nil
+	}
+	return markNoSpace(err)
+}
+
+func markNoSpace(err error) error {
+	var low *diskspace.LowError
+	if errors.As(err, &low) {
+		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
+	}
+	return err
+}
+
+// Load has read read a state to its end. A damaged snapshot is set aside; the error says so.
+func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
+	x, err := s.store.Open(g, i)
+	if err != nil {
+		return err
+	}
+	defer x.Close()
+	state, err := x.Body()
+	if err == nil {
+		err = read(state)
+	}
+	if errors.Is(err, ErrCorrupt) {
+		return errors.Join(err, s.store.SetAside(x.Header()))
+	}
+	return err
+}
+
+// Drop removes everything of group g.
+func (s *Shelf) Drop(g wire.GroupID) error { return s.store.Drop(g) }
+
+// paced returns w, written to no faster than the Shelf may, and by nobody any more once ctx has ended.
+func (s *Shelf) paced(ctx context.Context, w io.Writer) io.Writer {
+	if s.pacer == nil {
+		return w
+	}
+	return &paced{ctx: ctx, s: s, w: w}
+}
+
+type paced struct {
+	ctx context.Context // of the one call that writes
+	s   *Shelf
+	w   io.Writer
+}
+
+// pieceBytes is how much is written between two looks at what is more urgent.
+const pieceBytes = 256 << 10
+
+// Write implements io.Writer.
+func (p *paced) Write(b []byte) (n int, err error) {
+	for len(b) > 0 && err == nil {
+		piece := b[:min(len(b), pieceBytes)]
+		if err = p.s.pacer.Wait(p.ctx, len(piece)); err != nil {
+			break
+		}
+		var written int
+		written, err = p.w.Write(piece)
+		n, b = n+written, b[written:]
+	}
+	return n, err
+}
+
+// Export writes a snapshot of group g at index least or later to w, as it stands in its file, no faster than the Shelf may. Errors: those
+// of w; wire.ErrNoSpace never. A damaged snapshot is set aside, and the error says so: what was written of it ends in the middle.
+func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w io.Writer) (Header, error) {
+	x, err := s.open(g, least)
+	if err != nil {
+		return Header{}, err
+	}
+	defer x.Close()
+	h := x.Header()
+	err = copyOut(x, s.paced(ctx, w))
+	if errors.Is(err, ErrCorrupt) {
+		err = errors.Join(err, s.store.SetAside(h))
+	}
+	if err != nil {
+		return h, fmt.Errorf("export snapshot %s of group %d at %d: %w", h.ID, g, h.Index, err)
+	}
+	return h, nil
+}
+
+// openTries is how often a snapshot may be overtaken by others between being named and being opened.
+const openTries = 8
+
+// open opens the newest snapshot of g, of index least at least.
+func (s *Shelf) open(g wire.GroupID, least wire.Index) (*Snapshot, error) {
+	err := fmt.Errorf("snapshot of group %d at %d or later: %w", g, least, ErrNotHeld)
+	for range openTries {
+		h, ok := s.store.Newest(g)
+		if !ok || h.Index < least {
+			return nil, err
+		}
+		x, failed := s.store.Open(g, h.Index)
+		if failed == nil {
+			return x, nil
+		}
+		if err = failed; !errors.Is(err, ErrNotHeld) {
+			return nil, err
+		}
+	}
+	return nil, err
+}
+
+// copyOut writes x to w, read anew and checked to its end. The trailer goes out when all in front of it was good.
+func copyOut(x *Snapshot, w io.Writer) error {
+	body, err := x.Body()
+	if err != nil {
+		return err
+	}
+	enc, err := NewEncoder(w, x.Header())
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(enc, body); err != nil {
+		return err
+	}
+	return enc.Close()
+}
+
+// Stage reads an export from r to its end and keeps its state, with members in place of those it had, no faster than the Shelf may. Errors: those
+// of r, wire.ErrNoSpace, ErrCorrupt, *VersionError, why ctx ended; *wire.Error for one of group 0. Nothing is left
+// after them.
+func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
+	d, err := NewDecoder(r)
+	if err != nil {
+		return nil, err
+	}
+	h := d.Header()
+	if h.Group == wire.MetadataGroup {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "it is an export of group 0, which holds the cluster: flotilla.Restore makes a cluster of an archive"}
+	}
+	state := State{Index: h.Index, Term: h.Term, Membership: members}
+	if s.cfg.Epoch != nil {
+		state.Epoch = s.cfg.Epoch()
+	}
+	st, err := s.store.Stage(state, h.BodyLength)
+	if err != nil {
+		return nil, markNoSpace(err)
+	}
+	if _, err = io.Copy(s.paced(ctx, st), &contextReader{ctx: ctx, r: d}); err == nil {
+		err = st.Seal()
+	}
+	if err != nil {
+		return nil, markNoSpace(errors.Join(err, st.Discard()))
+	}
+	return st, nil
+}
+
+// until is r until ctx ends.
+type contextReader struct {
+	ctx context.Context // of the one call that reads
+	r   io.Reader
+}
+
+// Read implements io.Reader.
+func (u *contextReader) Read(p []byte) (int, error) {
+	if u.ctx.Err() != nil {
+		return 0, context.Cause(u.ctx)
+	}
+	return u.r.Read(p)
+}

@@ -21,7 +21,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
-	"flotilla/snapshotstream/shelf"
 )
 
 // errClosed is why what a host has under way ends when it is closed.
@@ -43,7 +42,7 @@ type Host struct {
 	store     *logstore.Store
 	snapshots *snapshotstream.Store
 	courier   *courier.Courier
-	shelf     *shelf.Shelf // snapshots as the engine and exports use them
+	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
 	verdict   birth.Verdict // of the peers on this node
 	engine    *multiraft.Engine

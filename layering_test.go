@@ -19,6 +19,7 @@ import (
 var storeys = map[string]int{
 	"internal/gobuild":    -1,
 	"internal/crashpoint": -1,
+	"internal/pause":      -1,
 
 	"internal/assert":     0,
 	"internal/atomicfile": 0,
@@ -27,7 +28,7 @@ var storeys = map[string]int{
 	"internal/fanout":     0,
 	"internal/histogram":  0,
 	"internal/leak":       0,
-	"internal/pause":      0,
+	"internal/pace":       0,
 	"internal/progress":   0,
 	"internal/typo":       0,
 	"epoch":               0,
@@ -55,7 +56,6 @@ var storeys = map[string]int{
 
 	"snapshotstream/archive":      2,
 	"snapshotstream/courier":      3,
-	"snapshotstream/shelf":        2,
 	"snapshotstream/snapshottest": 2,
 
 	"internal/autopsy":           3,

@@ -7,7 +7,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
-	"flotilla/snapshotstream/shelf"
 )
 
 // openSnapshots finishes or removes what the last life left half done (P37).
@@ -23,9 +22,9 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 		}
 		h.log.Log(context.Background(), level, "snapshots: "+s.String())
 	}
-	h.shelf = shelf.New(h.snapshots, shelf.Config{
+	h.shelf = snapshotstream.NewShelf(h.snapshots, snapshotstream.ShelfConfig{
 		Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
-		Epoch: func() snapshotstream.Epoch { return snapshotstream.Epoch(h.fence.Applied()) },
+		Epoch: func() snapshotstream.Epoch { return h.fence.Applied() },
 	})
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
-	"flotilla/snapshotstream/shelf"
 )
 
 // importPause is how long an import waits before it tries again, as catalog/steward's does.
@@ -26,7 +25,7 @@ type importing struct {
 	life   int
 	token  uint64 // its place in Sim.imports, from 1
 	export *export
-	staged *shelf.Staged
+	staged *snapshotstream.Staged
 	caller *int
 	id     wire.GroupID // 0 before this process knows it
 	at     wire.Snapshot

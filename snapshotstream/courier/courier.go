@@ -45,6 +45,8 @@ type Config struct {
 	Events func(Event)
 	// Patience is how long a peer may take for a step; 0 is 30 s (D72).
 	Patience time.Duration
+	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts its scheduler here.
+	Go func(f func())
 }
 
 // defaultRate: bulk at this rate does not slow the control lane down (performance, known costs).
@@ -80,6 +82,9 @@ type Stats struct {
 
 // New returns a Courier. Nothing runs before the first transfer.
 func New(cfg Config) *Courier {
+	if cfg.Go == nil {
+		cfg.Go = func(f func()) { go f() }
+	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
 	c := &Courier{cfg: cfg, out: pace.New(rate, cfg.Busy), in: pace.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
 	c.life, c.end = context.WithCancelCause(context.Background())

@@ -21,13 +21,13 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 		done(errClosed)
 		return
 	}
-	go func() {
+	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.bound(ctx)
 		err := c.send(ctx, m, least, moved)
 		cancel(nil)
 		done(err)
-	}()
+	})
 }
 
 func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {

@@ -158,7 +158,9 @@ func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 		return
 	}
 	c.installing[h.Group] = true
-	c.running.Go(func() {
+	c.running.Add(1)
+	c.cfg.Go(func() {
+		defer c.running.Done()
 		if err := c.cfg.Install(c.life, h.Group, h.Snapshot()); err != nil && c.life.Err() == nil {
 			c.emit(NotInstalled{Group: h.Group, Peer: from, Index: h.Index, Err: err})
 		}

@@ -7,16 +7,17 @@ import (
 )
 
 const (
-	// ChunkLead are the bytes in front of a chunk's data: offset, length, checksum.
+	// ChunkLead is the size of the fields before a chunk's data: offset, length and checksum.
 	ChunkLead = 16
-	// chunkCovered are those of them that the checksum covers, beside the data.
+	// chunkCovered is how many bytes of the lead the checksum covers, in addition to the data.
 	chunkCovered = 12
 
 	trailerMagic = 0x464c5445 // "FLTE"
-	TrailerSize  = 4 + 8 + sha256.Size + 4
+	// TrailerSize is the size of the record after the last chunk.
+	TrailerSize = 4 + 8 + sha256.Size + 4
 )
 
-// sealChunk fills the lead of record, whose data stands behind it already.
+// sealChunk fills in the lead of record. The data must be in place.
 func sealChunk(record []byte, offset uint64) {
 	binary.BigEndian.PutUint64(record, offset)
 	binary.BigEndian.PutUint32(record[8:], uint32(len(record)-ChunkLead))
@@ -27,8 +28,8 @@ func chunkSum(record []byte) uint32 {
 	return crc32.Update(crc32.Checksum(record[:chunkCovered], castagnoli), castagnoli, record[ChunkLead:])
 }
 
-// checkLead says whether a chunk of length bytes begins here, at offset. It is asked before the data is read, so that
-// no declared length is believed.
+// checkLead checks that lead announces length bytes at offset. It runs before the data is read, so a declared length is never
+// trusted.
 func checkLead(lead []byte, offset uint64, length int) error {
 	if binary.BigEndian.Uint64(lead) != offset || binary.BigEndian.Uint32(lead[8:]) != uint32(length) {
 		return corrupt("chunk", offset, errPlace)
@@ -36,7 +37,7 @@ func checkLead(lead []byte, offset uint64, length int) error {
 	return nil
 }
 
-// checkChunk says whether record is the chunk of its length that begins at offset, as it was written.
+// checkChunk checks the offset, length and checksum of record.
 func checkChunk(record []byte, offset uint64) error {
 	if err := checkLead(record, offset, len(record)-ChunkLead); err != nil {
 		return err
@@ -47,7 +48,7 @@ func checkChunk(record []byte, offset uint64) error {
 	return nil
 }
 
-// appendTrailer appends what stands behind the last chunk.
+// appendTrailer appends the record that follows the last chunk.
 func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, trailerMagic)
@@ -56,7 +57,7 @@ func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// parseTrailer reads what appendTrailer appends and returns the checksum of the whole body, if it is the trailer of h.
+// parseTrailer checks that b is the trailer of h, and returns the checksum of the body.
 func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
 	at := uint64(h.at(h.BodyLength))
 	var sum [sha256.Size]byte

@@ -12,7 +12,7 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// D5: everything that can be done to one group's snapshots is done at once, and to another's beside it: whatever can be
+// Everything that can be done to one group's snapshots is done at once, and to another's beside it: whatever can be
 // read is whole, nothing else than what the documentation names is refused, and in the end the directory is in order.
 func TestAllAtOnce(t *testing.T) {
 	disk := snapshottest.NewDisk()

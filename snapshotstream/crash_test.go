@@ -118,7 +118,7 @@ func vouched(t *testing.T, step string, disk *snapshottest.Disk) {
 	}
 }
 
-// P37, D8, D14: whenever the power goes while a snapshot is made, the old ones are there, or the new one and the newest
+// Whenever the power goes while a snapshot is made, the old ones are there, or the new one and the newest
 // of the old.
 func TestPowerCutWhileMaking(t *testing.T) {
 	seen := steps(t, func(s *snapshotstream.Store) {
@@ -145,7 +145,7 @@ func TestPowerCutWhileMaking(t *testing.T) {
 	}
 }
 
-// P37, N5, D8, D14: whenever the power goes while a snapshot is received and installed, the old ones are there, or the
+// Whenever the power goes while a snapshot is received and installed, the old ones are there, or the
 // new one too; what was noted as durable is; the transfer goes on there and ends in the same bytes.
 func TestPowerCutWhileReceiving(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
@@ -203,7 +203,7 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 	}
 }
 
-// P37: the same for the first snapshot of a group, whose directory there is none yet, and which may have been verified when the power
+// The same for the first snapshot of a group, whose directory there is none yet, and which may have been verified when the power
 // went in front of making that. A start that does not get over it would keep the whole node from starting.
 func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
@@ -233,7 +233,7 @@ func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	}
 }
 
-// P37, D18: the same snapshot comes once more after its group had left the node and come back. The mark of the first time, which says that
+// The same snapshot comes once more after its group had left the node and come back. The mark of the first time, which says that
 // everything was verified, must not stand beside the second time's part.
 func TestPowerCutWhileReceivingAgain(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
@@ -416,7 +416,7 @@ func TestLaterVersionStopsTheStart(t *testing.T) {
 	}
 }
 
-// D6, D7: whatever bytes stand in what was written last, the mark or the part, cut at any byte or with any bit of it
+// Whatever bytes stand in what was written last, the mark or the part, cut at any byte or with any bit of it
 // flipped: the start goes on where chunks are good, or begins anew, and the end is the snapshot.
 func TestGarbledLeftovers(t *testing.T) {
 	x := source(t, 4, 12, 5*chunk)

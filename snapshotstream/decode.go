@@ -6,16 +6,16 @@ import (
 	"io"
 )
 
-// Decoder reads a snapshot from an io.Reader, strictly: whatever is not exactly what an Encoder writes is an error. It
-// holds one chunk at most. It is for one goroutine.
+// Decoder reads a snapshot and rejects anything that an Encoder would not have written. It buffers one chunk and is not safe for
+// concurrent use.
 //
-// The body's bytes are handed out chunk by chunk, each after its own checksum; the checksum of the whole comes last. So
-// what was read is a state only once Read has returned io.EOF. Any other error means to throw it away.
+// Each chunk is verified before Read returns its bytes, but the checksum of the whole body comes last. Trust the data only after
+// Read has returned io.EOF. After any other error, discard it.
 type Decoder struct {
 	r      io.Reader
 	header Header
 	record []byte // the present chunk with its lead
-	unread []byte // what of its data was not handed out
+	unread []byte // the part of its data that Read has not returned yet
 	offset uint64 // of the body: where the next chunk begins
 	sum    hash.Hash
 	err    error
@@ -30,10 +30,10 @@ func NewDecoder(r io.Reader) (*Decoder, error) {
 	return &Decoder{r: r, header: h, sum: sha256.New()}, nil
 }
 
-// Header returns what stands in front of the body.
+// Header returns the snapshot's header.
 func (d *Decoder) Header() Header { return d.header }
 
-// Read hands out the body. io.EOF comes once all of it, the whole checksum and the end of the input have been checked.
+// Read reads the body. It returns io.EOF only after it has verified the body's checksum and the end of the input.
 func (d *Decoder) Read(p []byte) (int, error) {
 	if len(d.unread) == 0 && d.err == nil {
 		d.err = d.next()
@@ -46,7 +46,7 @@ func (d *Decoder) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads the next chunk, or what comes after the last one and then returns io.EOF.
+// next reads the next chunk. After the last one it checks the trailer and returns io.EOF.
 func (d *Decoder) next() error {
 	if d.offset == d.header.BodyLength {
 		return d.end()
@@ -73,7 +73,7 @@ func (d *Decoder) next() error {
 	return nil
 }
 
-// end reads the trailer and looks for what must not follow it.
+// end verifies the trailer, and that no bytes follow it.
 func (d *Decoder) end() error {
 	b := make([]byte, TrailerSize)
 	at := uint64(d.header.at(d.header.BodyLength))

@@ -1,14 +1,12 @@
-// Package snapshotstream moves a group's state between machines and keeps it on disk: a framed and checksummed format,
-// a session that resumes where it broke, and a directory in which a snapshot is there whole or not at all. It knows
-// neither raft nor QUIC: states are bytes under a Header, connections are io.Reader and io.Writer.
+// Package snapshotstream defines the checksummed format of a group's snapshot and keeps snapshots on disk. Store owns the files,
+// and Shelf adapts it to the engine. Package courier moves snapshots between nodes.
 //
-// What it guarantees: memory for one chunk on either side, whatever the state's size; every changed bit is found, in a
-// file and on the way, before the snapshot is installed; what was confirmed as received is durable, and a transfer of
-// the same snapshot, from whichever node, goes on there after a crash of either side; after a crash at any step the
-// directory holds the snapshots it held before, or those and the new one.
+// Reading or writing takes one chunk of memory, whatever the size of the state. Any changed bit is detected before a snapshot is
+// installed. Bytes confirmed as received are durable, and a transfer resumes after them. After a crash at any step, a new
+// snapshot is either complete or absent.
 //
-// A snapshot's ID is made from what is in it, so two nodes whose machines write equal bytes for equal states hold the
-// same snapshot, and one can continue what the other began. DESIGN.md has the steps, docs/format.md the bytes.
+// A snapshot's ID is derived from its content. If two nodes write equal bytes for equal states, they hold the same snapshot, and
+// one can resume a transfer that the other began. DESIGN.md has the steps, docs/format.md the bytes.
 //
 //	enc, err := snapshotstream.NewEncoder(w, header) // the header of a finished snapshot
 //	_, err = io.Copy(enc, body)

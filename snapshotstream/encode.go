@@ -22,10 +22,10 @@ func newChunker(w io.Writer, size uint32) *chunker {
 	return &chunker{w: w, record: make([]byte, ChunkLead, ChunkLead+int(size)), sum: sha256.New()}
 }
 
-// length is that of the body up to here.
+// length returns the bytes of the body written so far.
 func (c *chunker) length() uint64 { return c.offset + uint64(len(c.record)-ChunkLead) }
 
-// Write takes p in; full chunks go out.
+// Write buffers p and writes out each chunk that becomes full.
 func (c *chunker) Write(p []byte) (int, error) {
 	written := 0
 	for len(p) > 0 && c.err == nil {
@@ -61,8 +61,8 @@ func (c *chunker) finish() ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(c.sum.Sum(nil)), c.err
 }
 
-// Encoder writes a snapshot whose header is known beforehand to an io.Writer. It holds one chunk at most and does not
-// hand out a complete snapshot unless the body is the one announced. It is for one goroutine.
+// Encoder writes a snapshot whose header is known in advance. It writes the trailer only if the body matches the header. It
+// buffers one chunk and is not safe for concurrent use.
 type Encoder struct {
 	header Header
 	body   *chunker
@@ -80,7 +80,7 @@ func NewEncoder(w io.Writer, h Header) (*Encoder, error) {
 	return &Encoder{header: h, body: newChunker(w, h.ChunkSize)}, nil
 }
 
-// Write takes the next bytes of the body. More than were announced are refused with ErrMismatch, none of them written.
+// Write appends to the body. If p would exceed the header's BodyLength, Write writes none of it and returns ErrMismatch.
 func (e *Encoder) Write(p []byte) (int, error) {
 	assert.That(!e.closed, "body of snapshot %s goes on after its end", e.header.ID)
 	if uint64(len(p)) > e.header.BodyLength-e.body.length() {
@@ -90,8 +90,8 @@ func (e *Encoder) Write(p []byte) (int, error) {
 	return e.body.Write(p)
 }
 
-// Close writes what is left of the body and the trailer. It does not close the writer. ErrMismatch: the body was
-// another one than announced, and there is no trailer.
+// Close writes the last chunk and the trailer. It does not close the underlying writer. If the body does not match the header,
+// Close omits the trailer and returns ErrMismatch.
 func (e *Encoder) Close() error {
 	if e.closed {
 		return e.body.err
@@ -113,8 +113,8 @@ func (e *Encoder) Close() error {
 	return e.body.err
 }
 
-// HeaderOf reads body once and returns the header under which it is a snapshot of s. For who cannot go back and put a
-// header in front; Store.Create can.
+// HeaderOf reads body and returns the header of a snapshot of s with that body, for use with NewEncoder. Store.Create needs no
+// such first pass, because it writes the header last.
 func HeaderOf(s State, body io.Reader, chunkSize uint32) (Header, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, body)

@@ -7,15 +7,15 @@ import (
 
 // Sentinels of the format.
 var (
-	// ErrCorrupt says that bytes are not those that were written, or never were a snapshot. A *CorruptError says which.
+	// ErrCorrupt means that the bytes are damaged or never were a snapshot. A *CorruptError has the details.
 	ErrCorrupt = errors.New("snapshot corrupt")
-	// ErrMismatch says that a body is not the one that its header announced. Nothing complete was written.
+	// ErrMismatch means that a body does not match its header. The output is incomplete.
 	ErrMismatch = errors.New("body is not what the header says")
-	// ErrHeader says that a header is outside of what the format can express.
+	// ErrHeader means that a field of a header is out of range.
 	ErrHeader = errors.New("snapshot header invalid")
 )
 
-// CorruptError says where a snapshot is not what it must be. It is an ErrCorrupt.
+// CorruptError locates damage in a snapshot. It matches ErrCorrupt.
 type CorruptError struct {
 	// What was being read: "header", "chunk", "trailer", "end", "frame", ...
 	What string
@@ -30,7 +30,7 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("snapshot corrupt: %s at byte %d: %v", e.What, e.Offset, e.Err)
 }
 
-// Unwrap makes it an ErrCorrupt and keeps the reason.
+// Unwrap returns ErrCorrupt and the reason.
 func (e *CorruptError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
 // Reasons of a CorruptError.
@@ -49,9 +49,9 @@ func corrupt(what string, offset uint64, err error) error {
 	return &CorruptError{What: what, Offset: offset, Err: err}
 }
 
-// VersionError says that something is intact as far as can be seen, but of a version that this program does not read.
+// VersionError reports data that looks intact but has a version that this program cannot read.
 type VersionError struct {
-	// What has the version: "snapshot" or "session".
+	// What is "snapshot", "session" or "archive".
 	What    string
 	Version uint32
 }
@@ -63,22 +63,22 @@ func (e *VersionError) Error() string {
 
 // Sentinels of a Store.
 var (
-	// ErrHeld says that this snapshot, or another one of the same state, is here already.
+	// ErrHeld means that the store already has a snapshot with this index and term.
 	ErrHeld = errors.New("snapshot is here already")
-	// ErrOvertaken says that a newer one is here, or was asked for meanwhile.
+	// ErrOvertaken means that the store has a newer snapshot.
 	ErrOvertaken = errors.New("a newer snapshot is here")
 	// ErrNotHeld says that there is no such snapshot here.
 	ErrNotHeld = errors.New("no such snapshot")
 	// ErrBusy says that a snapshot of the group is being made already.
 	ErrBusy = errors.New("a snapshot of the group is being made")
-	// ErrTakenOver says that another session goes on with this transfer, or that the group left this node.
+	// ErrTakenOver means that another session has taken over the transfer, or that the group has left this node.
 	ErrTakenOver = errors.New("transfer was taken over")
-	// ErrIncomplete says that a transfer was to be finished with chunks missing.
+	// ErrIncomplete means that Finish was called before all chunks had arrived.
 	ErrIncomplete = errors.New("chunks are missing")
 )
 
-// QuarantinedError says that a snapshot came with corrupt chunks twice in a row and is not taken any more (P36). The
-// sender has to offer another one; a restart of the receiver, or a number of offers, gives this one another chance.
+// QuarantinedError refuses a snapshot that arrived corrupt twice in a row. The sender should offer a different one. The snapshot
+// gets another chance after 16 refusals or a restart of the receiver.
 type QuarantinedError struct {
 	Header Header
 	// Err is the last corruption.
@@ -94,21 +94,22 @@ func (e *QuarantinedError) Error() string {
 // Unwrap returns the last corruption.
 func (e *QuarantinedError) Unwrap() error { return e.Err }
 
-// RefusedError is a receiver's no, at the sender.
+// RefusedError tells a sender that the receiver refused the snapshot. It is declared here, not in package courier, so that the
+// engine can inspect it without depending on the transport.
 type RefusedError struct {
 	Reason Reason
 	Detail string
 }
 
-// Error is what the receiver said.
+// Error returns the receiver's explanation.
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("snapshot refused (%d): %s", e.Reason, e.Detail)
 }
 
-// Reason says why a snapshot, or what came of it, was refused.
+// Reason says why a receiver refused a snapshot.
 type Reason uint8
 
-// The reasons. Unknown ones up to 255 are read and mean no more than no.
+// The reasons, as sent on the wire. An unknown value is a plain refusal.
 const (
 	ReasonStale       Reason = 1 // the sender's epoch is behind
 	ReasonNotWanted   Reason = 2 // the receiver needs no such snapshot now

@@ -9,11 +9,11 @@ import (
 	"flotilla/internal/atomicfile"
 )
 
-// Files is what a Store asks of a file system; nil in a Config is the operating system's. Package snapshottest has one
-// in memory that can lose its power at every step. All methods may be called from several goroutines.
+// Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest has one in memory that
+// simulates power cuts.
 type Files interface {
-	// Create makes a file for reading and writing, mode 0600. It fails with fs.ErrExist rather than to open one that
-	// somebody may be reading (D24).
+	// Create creates a file for reading and writing, mode 0600. If the file exists, it fails with fs.ErrExist, because that file
+	// may have readers.
 	Create(path string) (File, error)
 	// Open opens a file for reading and writing.
 	Open(path string) (File, error)
@@ -22,7 +22,7 @@ type Files interface {
 	Remove(path string) error
 	// Mkdir makes a directory, mode 0700; one that is there is no error.
 	Mkdir(dir string) error
-	// SyncDir makes a directory's entries durable: a rename without it may not survive a power cut (D8).
+	// SyncDir makes a directory's entries durable: a rename without it may not survive a power cut.
 	SyncDir(dir string) error
 	// List returns the names in dir, in any order.
 	List(dir string) ([]string, error)
@@ -37,7 +37,7 @@ type File interface {
 	Size() (int64, error)
 }
 
-// osFiles is the operating system's.
+// osFiles is the real file system.
 type osFiles struct{}
 
 type osFile struct{ *os.File }
@@ -82,7 +82,7 @@ func (osFiles) List(dir string) ([]string, error) {
 	return names, err
 }
 
-// readOnly is the operating system's, of which nothing is asked that changes anything. A directory that is missing is empty.
+// readOnly is the real file system for inspection. It opens files read-only and treats a missing directory as empty.
 type readOnly struct{ osFiles }
 
 func (readOnly) Open(path string) (File, error) { return opened(os.Open(path)) }

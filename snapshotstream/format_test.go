@@ -88,7 +88,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// The bytes of version 1 never change: whoever makes this test red has to make version 2.
+// The bytes of version 1 never change: a change that fails this test needs version 2.
 func TestFormatIsFixed(t *testing.T) {
 	file, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(1, 2*MinChunk+5))
 	sum := sha256.Sum256(file)
@@ -100,7 +100,7 @@ func TestFormatIsFixed(t *testing.T) {
 	}
 }
 
-// A flip of any bit of a file is found, wherever it is (N5).
+// A flip of any bit of a file is found, wherever it is.
 func TestEveryBitCounts(t *testing.T) {
 	file, _ := encoded(t, stateAt(4, 20), MinChunk, bytesOf(2, MinChunk+40))
 	for bit := range 8 * len(file) {
@@ -232,7 +232,7 @@ func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
 	}
 }
 
-// A snapshot has its membership whole, joint or not: voters, learners, outgoing and demoted (D53, D59).
+// A snapshot has its membership whole, joint or not: voters, learners, outgoing and demoted.
 func TestMembershipsSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 9))
 	pick := func(from []wire.NodeID) []wire.NodeID {

@@ -16,11 +16,11 @@ import (
 
 const (
 	headerMagic = 0x464c5453 // "FLTS"
-	// formatVersion is that of files and of what is inside a transfer.
+	// formatVersion is the version of the format, in files and in transfers.
 	formatVersion = 1
-	// headerFixed are the bytes before the membership.
+	// headerFixed is the size of the fields before the membership.
 	headerFixed = 72
-	// HeaderLead is what says how long the header is.
+	// HeaderLead is the size of a header's first fields: magic, version and length.
 	HeaderLead = 12
 )
 
@@ -32,32 +32,32 @@ type ID [16]byte
 // String returns 32 lower-case hex digits.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
-// Epoch is the cluster's fence token as package epoch has it.
+// Epoch is an alias of epoch.Epoch, for programs that use this name.
 type Epoch = epoch.Epoch
 
-// State says of which state of which group something is a snapshot.
+// State identifies the group and the position in its log that a snapshot captures.
 type State struct {
 	Group wire.GroupID
-	// Index is the last entry applied to it, Term that entry's.
+	// Index is the last applied entry, and Term is that entry's term.
 	Index wire.Index
 	Term  wire.Term
-	// Membership is the one in effect at Index, all four lists of it (D53, D59).
+	// Membership is the complete configuration in effect at Index, joint or not.
 	Membership wire.Membership
-	// Epoch is the one that the maker had applied. It says something about the maker, so it is no part of the ID.
+	// Epoch is the applied epoch of the node that made the snapshot. It varies between nodes, so the ID excludes it.
 	Epoch epoch.Epoch
 }
 
-// Header is what stands in front of a snapshot's body.
+// Header describes a snapshot and precedes its body.
 type Header struct {
 	ID ID
 	State
-	// BodyLength is that of the machine's bytes.
+	// BodyLength is the number of bytes that the state machine wrote.
 	BodyLength uint64
 	// ChunkSize is the length in bytes of every chunk but the last.
 	ChunkSize uint32
 }
 
-// Validate returns nil, or an ErrHeader with what the format cannot express.
+// Validate returns an ErrHeader that names the first invalid field, or nil.
 func (h *Header) Validate() error {
 	bad := func(what string) error { return fmt.Errorf("%w: %s", ErrHeader, what) }
 	switch {
@@ -79,22 +79,22 @@ func (h *Header) Validate() error {
 	return nil
 }
 
-// Snapshot names the state as the core does.
+// Snapshot returns the Raft core's description of the snapshot.
 func (h *Header) Snapshot() wire.Snapshot {
 	return wire.Snapshot{Index: h.Index, Term: h.Term, Membership: h.Membership}
 }
 
-// FileSize is that of the snapshot's file in bytes: header, chunks, trailer.
+// FileSize returns the size of the snapshot's file in bytes: header, chunks and trailer.
 func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + TrailerSize }
 
-// at is where in the file the chunk that begins at offset of the body stands, or the trailer for the body's end.
+// at converts the body offset of a chunk to its position in the file. For the end of the body it returns the trailer's position.
 func (h *Header) at(offset uint64) int64 {
 	size := uint64(h.ChunkSize)
 	chunks := (offset + size - 1) / size
 	return int64(uint64(h.size()) + chunks*ChunkLead + offset)
 }
 
-// size is that of the encoded header.
+// size returns the length of the encoded header.
 func (h *Header) size() int { return len(AppendHeader(nil, h)) }
 
 // ChunkAt is the length of the chunk that begins at offset.
@@ -107,7 +107,7 @@ func (h *Header) Boundary(offset uint64) bool {
 	return offset <= h.BodyLength && (offset%uint64(h.ChunkSize) == 0 || offset == h.BodyLength)
 }
 
-// idOf makes the ID that h has with a body of that checksum.
+// idOf computes the ID from h and the checksum of the body.
 func (h *Header) idOf(body [sha256.Size]byte) ID {
 	b := append(make([]byte, 0, 256), "flotilla snapshot 1\x00"...)
 	b = binary.BigEndian.AppendUint64(b, uint64(h.Group))
@@ -132,7 +132,7 @@ func (h *Header) sameContent(o *Header) bool {
 	return a.equal(&b)
 }
 
-// AppendHeader appends h as it stands at the start of a file and in an offer.
+// AppendHeader appends the encoding of h, which starts a file and is also the payload of an offer.
 func AppendHeader(dst []byte, h *Header) []byte {
 	start := len(dst)
 	dst = slices.Grow(dst, 256)
@@ -152,8 +152,8 @@ func AppendHeader(dst []byte, h *Header) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(b, castagnoli))
 }
 
-// headerLength reads from the first HeaderLead bytes how long the header is. Where it says so, and where the checksum
-// stands, is the same in every version, so that rot and a later version can be told apart.
+// headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are in the same place in every
+// version, so damage can be told from a later version.
 func headerLength(lead []byte) (int, error) {
 	if binary.BigEndian.Uint32(lead) != headerMagic {
 		return 0, corrupt("header", 0, errMagic)
@@ -165,7 +165,7 @@ func headerLength(lead []byte) (int, error) {
 	return int(n), nil
 }
 
-// ParseHeader reads what AppendHeader appends, and nothing else: b is exactly the header.
+// ParseHeader decodes a header. b must be exactly what AppendHeader wrote. Errors: *CorruptError, *VersionError.
 func ParseHeader(b []byte) (Header, error) {
 	if len(b) < HeaderLead {
 		return Header{}, corrupt("header", uint64(len(b)), io.ErrUnexpectedEOF)
@@ -211,7 +211,7 @@ func parseFields(b []byte) (Header, error) {
 	return h, nil
 }
 
-// readHeader reads a header from a stream, believing no length beyond MaxHeader.
+// readHeader reads a header of at most MaxHeader bytes from a stream.
 func readHeader(r io.Reader) (Header, error) {
 	b := make([]byte, HeaderLead, 256)
 	if err := readFull(r, b, "header", 0); err != nil {
@@ -228,7 +228,7 @@ func readHeader(r io.Reader) (Header, error) {
 	return ParseHeader(b)
 }
 
-// readFull fills b. An end before that is corruption; another failure is the reader's own.
+// readFull fills b. An early end of input counts as corruption. Other errors of r are only wrapped.
 func readFull(r io.Reader, b []byte, what string, offset uint64) error {
 	n, err := io.ReadFull(r, b)
 	switch {

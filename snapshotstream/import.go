@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Staged is a snapshot of a group that does not have its id yet. It is an io.Writer for the body, holds one chunk, and is for one
-// goroutine. Until Adopt there is nothing to see of it but a file that the next start removes.
+// Staged is an imported snapshot whose group has no id yet. Until Adopt, it is a temporary file that the next start removes. It
+// buffers one chunk and is not safe for concurrent use.
 type Staged struct {
 	s      *Store
 	header Header
@@ -43,7 +43,7 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	return st, nil
 }
 
-// Write takes the next bytes of the body. Errors stay.
+// Write appends to the body. After an error all further writes fail.
 func (st *Staged) Write(p []byte) (int, error) {
 	if st.body.err == nil && st.body.length()+uint64(len(p)) > st.header.BodyLength {
 		st.body.err = fmt.Errorf("%w: body length", ErrHeader)
@@ -72,8 +72,7 @@ func (st *Staged) Seal() error {
 	return st.file.Sync()
 }
 
-// Adopt makes it the snapshot of group id, after Seal. It is durable when Adopt
-// returns. Errors: ErrHeld, ErrOvertaken, the file system's.
+// Adopt durably publishes the sealed snapshot as that of group id. Errors: ErrHeld, ErrOvertaken, file system errors.
 func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := st.header
 	h.Group = id
@@ -88,7 +87,7 @@ func (st *Staged) adopt(h *Header) error {
 	if err := h.Validate(); err != nil {
 		return err
 	}
-	if _, err := st.file.WriteAt(AppendHeader(nil, h), 0); err != nil { // as long as the one that room was left for: a group's id has a fixed length
+	if _, err := st.file.WriteAt(AppendHeader(nil, h), 0); err != nil { // fits the gap: a group id has a fixed size
 		return err
 	}
 	// The bytes must be durable before the file gets its name.

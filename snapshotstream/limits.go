@@ -7,40 +7,40 @@ const (
 	MaxBody = 1 << 40
 	// MinChunk keeps framing below 5 % of what is sent.
 	MinChunk = 1 << 10
-	// MaxChunk is what either side of a transfer holds in memory, and what a hostile header can make it hold.
+	// MaxChunk bounds the memory that either side of a transfer needs, even with a hostile header.
 	MaxChunk = 4 << 20
 	// DefaultChunk is some 2 ms of a 1 Gbit/s link: pacing stays fine-grained, framing costs 0.01 %.
 	DefaultChunk = 256 << 10
 
-	// MaxHeader bounds an encoded header, of later versions too: the fixed fields, and a membership with 256 ids of nine
-	// bytes that stand in three lists take less than half.
+	// MaxHeader bounds an encoded header, in later versions too. The largest one today, with 256 nine-byte ids in three lists,
+	// takes less than half.
 	MaxHeader = 16 << 10
 
 	// Kept is how many snapshots of a group are kept: the newest, and one to fall back to while the newest is sent or read.
 	Kept = 2
 
-	// defaultReserveBytes of free space are left alone: what the log needs to go on goes before a copy of a state.
+	// defaultReserveBytes of free space are never used for snapshots, because the log needs them more.
 	defaultReserveBytes = 128 << 20
-	// spaceEveryBytes of a snapshot being made, the free space is asked for again: its length is not known beforehand.
+	// spaceEveryBytes is how often free space is checked while a snapshot of unknown length is written.
 	spaceEveryBytes = 16 << 20
 
-	// syncEveryBytes of a snapshot being made are synced together: a large file synced all at once makes every commit on
-	// the same disk wait for it.
+	// syncEveryBytes is how often a new snapshot is synced. Syncing a large file at once would stall every commit on that disk.
 	syncEveryBytes = 4 << 20
 
-	// maxWindow is how much is received between two marks at most: what a kill costs at worst, beside what scanning finds
-	// again. At 80 MB/s it makes 20 marks a second of two fsyncs each.
+	// maxWindow bounds the bytes received between two marks, and so the progress that a crash can lose. At 80 MB/s it gives 20
+	// marks a second, of two fsyncs each.
 	maxWindow = 4 << 20
-	// windowsPerBody keeps that a small part of a small snapshot: twenty broken connections cost less than a fifth of it (N5), wherever they break.
+	// windowsPerBody shrinks the window for small snapshots, so that twenty broken connections resend less than a fifth of the
+	// body.
 	windowsPerBody = 128
 
-	// recheckBytes up to the mark are read again before a transfer goes on after a restart. The whole is verified in the end.
+	// recheckBytes before the mark are read again when a transfer resumes after a restart. Finish verifies the whole file.
 	recheckBytes = 16 << 20
 
-	// strikesAllowed are transfers with a corrupt chunk that a snapshot may have in a row; with the next it is out (P36).
+	// strikesAllowed is how many corrupt transfers in a row a snapshot may have. The next one quarantines it.
 	strikesAllowed = 1
-	// refusalsToChance is how often one that is out has to be offered until it is taken once more: offers are an election timeout apart, so
-	// a snapshot that never comes well costs a transfer every half a minute, and a link that was mended is made use of.
+	// refusalsToChance is how often a quarantined snapshot is refused before it gets another try. Offers are an election timeout
+	// apart, so a hopeless snapshot costs one transfer in half a minute, and a repaired link is used again.
 	refusalsToChance = 16
 	// maxStruck bounds how many snapshots of a group are remembered for their strikes; the oldest is forgotten.
 	maxStruck = 16

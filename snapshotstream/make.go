@@ -8,9 +8,8 @@ import (
 	"flotilla/internal/assert"
 )
 
-// Writer makes a snapshot of which nothing is known beforehand but the state. It is an io.Writer for the machine's
-// bytes, holds one chunk, and is for one goroutine. Until Commit there is nothing to see of it but a file that the next
-// start removes.
+// Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot is a temporary file that the
+// next start removes. A Writer buffers one chunk and is not safe for concurrent use.
 type Writer struct {
 	s      *Store
 	g      *group
@@ -24,8 +23,8 @@ type Writer struct {
 	ended  bool
 }
 
-// Create begins a snapshot of state. Errors: ErrBusy, one of the group is being made; ErrHeld and ErrOvertaken, there
-// is no need for it; ErrHeader; *diskspace.LowError; the file system's.
+// Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or ErrOvertaken if the snapshot
+// is not needed; ErrHeader; *diskspace.LowError; file system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{s: s, g: s.group(state.Group), header: h, path: s.at.file(&h, tmpSuffix)}
@@ -66,7 +65,7 @@ func (w *Writer) begin() error {
 	return nil
 }
 
-// Write takes the next bytes of the body. Errors stay; Abort then.
+// Write appends to the body. After an error all further writes fail, and the caller must call Abort.
 func (w *Writer) Write(p []byte) (int, error) {
 	assert.That(!w.ended, "snapshot of group %d goes on after its end", w.header.Group)
 	if length := w.body.length() + uint64(len(p)); w.body.err == nil {
@@ -85,9 +84,9 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Commit ends the body and gives the snapshot its name; it is durable when Commit returns. Errors: ErrOvertaken when a
-// newer one was received meanwhile; ErrTakenOver after Drop; those of Write; the file system's. The snapshot
-// is not there then, but where its name was not synced: the next start may find it, whole.
+// Commit ends the body and publishes the snapshot durably. Errors: ErrOvertaken if a newer one arrived meanwhile; ErrTakenOver
+// after Drop; those of Write; file system errors. After an error the store does not list the snapshot. If only the sync of the
+// directory failed, the next start may find it, complete.
 func (w *Writer) Commit() (Header, error) {
 	assert.That(!w.ended, "snapshot of group %d ends twice", w.header.Group)
 	if err := w.complete(); err != nil {
@@ -138,12 +137,12 @@ func (w *Writer) Abort() error {
 	}
 	w.end()
 	if w.life != w.g.life {
-		return nil // removed already, and the name may be another one's by now
+		return nil // Drop removed the file, and another Writer may use the name by now
 	}
 	return absent(w.s.files, w.path)
 }
 
-// end closes the file. What Close says of it does not matter: it is synced, or thrown away.
+// end closes the file. The error does not matter, because the file is either synced or discarded.
 func (w *Writer) end() {
 	w.ended = true
 	if w.life == w.g.life {

@@ -18,12 +18,12 @@ type markState uint32
 
 const (
 	receiving markState = 1
-	// sealed: all of it is here, durable and verified. All that is left to do is to give it its name.
+	// sealed means that the part is complete, durable and verified. Only the rename remains.
 	sealed markState = 2
 )
 
-// mark says up to where the body of a staged snapshot is durable. There are two slots, written in turn, so that one of
-// them is always whole. An older mark than the last is true as well, only less.
+// mark records how much of a partly received body is durable. Its file has two slots that are written in turn, so one is always
+// intact. Falling back to the older slot is safe: it only claims less.
 type mark struct {
 	id     ID
 	seq    uint64
@@ -65,7 +65,7 @@ func writeMark(f File, m *mark) error {
 	return nil
 }
 
-// readMark returns the later of the slots that are whole.
+// readMark returns the newest intact slot.
 func readMark(f File) (mark, bool, error) {
 	var latest mark
 	found := false

@@ -10,13 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The data directory's part that is ours:
+// The files of this package in the data directory:
 //
 //	snap/GROUP/INDEX-TERM.snap      whole snapshots; zeros in front make names sort as numbers do
 //	snap/GROUP/INDEX-TERM.snap.tmp  one being made
-//	snap/GROUP/INDEX-TERM.naming.snap.tmp  says that a name is being given, which may not be durable
+//	snap/GROUP/INDEX-TERM.naming.snap.tmp  marks a rename that may not be durable yet
 //	snap/GROUP/INDEX-TERM.snap.bad  one that was found damaged, the latest of the group
-//	recv/GROUP-ID.part              one being received: its bytes are where the finished file has them
+//	recv/GROUP-ID.part              one being received, laid out like the finished file
 //	recv/GROUP-ID.mark              how far it is durable
 //	recv/NUMBER.import              one of a group that has no id yet
 const (

@@ -17,24 +17,24 @@ type StepKind uint8
 const (
 	// StepRemove removes a file.
 	StepRemove StepKind = iota + 1
-	// StepAdopt gives a snapshot that had been received, verified and made durable its name.
+	// StepAdopt renames a snapshot that was received, verified and synced to its final name.
 	StepAdopt
-	// StepSetAside takes a damaged snapshot out of use and keeps it to be looked at.
+	// StepSetAside takes a damaged snapshot out of use and keeps the file for inspection.
 	StepSetAside
 )
 
-// Step is one thing that a start does, and why. Each may be done twice.
+// Step is one action of the recovery in Open. Repeating it is safe.
 type Step struct {
 	Kind StepKind
 	Path string
 	To   string // where it goes, unless it is removed
 	Why  string
-	// Group and Err are those of what is set aside: without the snapshot, the group may lack a beginning for its log.
+	// Group and Err describe a snapshot that is set aside. Without it, the group may lack the state that its log starts from.
 	Group wire.GroupID
 	Err   error
 }
 
-// String says it as an operator would.
+// String describes the step for an operator.
 func (s Step) String() string {
 	switch s.Kind {
 	case StepRemove:
@@ -46,9 +46,8 @@ func (s Step) String() string {
 	}
 }
 
-// plan says what has to be done so that the directory holds whole snapshots, the newest two of each group, and of each
-// group at most one that is being received and is newer than they are. It is a function of the survey alone: a start
-// that is interrupted plans anew.
+// plan returns the steps that leave each group with its newest two complete snapshots and at most one newer partial one. It
+// depends only on the survey, so an interrupted start simply plans again.
 func plan(s *survey, at layout) []Step {
 	var steps []Step
 	remove := func(path, why string) { steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why}) }
@@ -87,7 +86,7 @@ func plan(s *survey, at layout) []Step {
 	return steps
 }
 
-// planStaged finishes what is sealed, which counts as held from then on, and lets go of what is overtaken.
+// planStaged adopts sealed parts, adds them to held, and removes parts that a newer snapshot has made obsolete.
 func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
@@ -129,10 +128,10 @@ func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 	return steps
 }
 
-// execute does steps in their order. What is gone already was done before.
+// execute runs the steps in order. Removing a file that is already gone succeeds.
 func execute(files Files, steps []Step) error {
 	var dirs []string
-	for _, s := range steps { // a name that was being given is durable before what says so goes
+	for _, s := range steps { // make each rename durable before its marker file is removed
 		if strings.HasSuffix(s.Path, namingSuffix) {
 			if err := files.SyncDir(filepath.Dir(s.Path)); err != nil {
 				return fmt.Errorf("sync %s: %w", filepath.Dir(s.Path), err)

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Receiver is one session of receiving a snapshot into a Store. It is for one goroutine, but Accept of another session
-// may take the transfer over at any time.
+// Receiver writes an incoming snapshot into a Store, for one session. It is not safe for concurrent use, but another call of
+// Accept may take the transfer over at any time.
 //
 //	r, err := store.Accept(header)
 //	for r.Offset() < header.BodyLength { err = r.Chunk(record) } // from r.Offset() on
@@ -38,7 +38,7 @@ func (r *Receiver) Window() uint64 {
 	return max(n-n%size, size)
 }
 
-// Durable is up to where the body is durable and noted: a transfer goes on there at worst, whatever happens.
+// Durable returns the body offset in the mark. After a crash the transfer resumes there or later.
 func (r *Receiver) Durable() uint64 {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -48,9 +48,9 @@ func (r *Receiver) Durable() uint64 {
 	return 0
 }
 
-// Chunk takes the next chunk as it came, checks it and writes it; every Window it makes durable what came and notes it.
-// Errors: *CorruptError, a strike against the snapshot, or *QuarantinedError, the second one; ErrTakenOver;
-// *diskspace.LowError; the file system's. Close then; what came before stays.
+// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the mark. Errors: *CorruptError for
+// the first strike against the snapshot, *QuarantinedError for the second; ErrTakenOver; *diskspace.LowError; file system
+// errors. Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
@@ -77,8 +77,8 @@ func (r *Receiver) Chunk(record []byte) error {
 	})
 }
 
-// advance notes what was written. If the disk does not take it, nothing is known of the file any more, not even of what
-// was noted before: a failed sync may have thrown bytes away that reading shows as if they were there. It goes.
+// advance moves the mark to the end of what was written. If that fails, it deletes the part: a failed sync may drop bytes that
+// reads still return from the cache, so even earlier marks cannot be trusted.
 func (r *Receiver) advance(st *staging) error {
 	if err := r.noteDown(st, receiving); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
@@ -87,12 +87,11 @@ func (r *Receiver) advance(st *staging) error {
 	return nil
 }
 
-// Finish takes the trailer, verifies the whole file as it can be read, makes it durable, and gives it its name. When it
-// returns nil the Store holds the snapshot, for good. Errors: ErrIncomplete; those of Chunk; ErrHeld and ErrOvertaken.
+// Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store holds the snapshot durably.
+// Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
 //
-// The steps, each of which may be the last before a crash: trailer written; verified; synced; noted as sealed; renamed;
-// directory synced; mark removed; older ones removed. Up to "sealed" the transfer goes on where its mark is; from there
-// the next start finishes it.
+// After a crash before the mark is sealed, the transfer resumes at the mark. After a later crash, the next start completes the
+// remaining steps. DESIGN.md lists them.
 func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	var part File
 	err := r.do("end", func(*staging) error {
@@ -140,14 +139,14 @@ func (r *Receiver) install(st *staging) error {
 	crashpoint.Here(crashpoint.ReceiveHeld)
 	r.g.staged = nil
 	r.closeFiles()
-	_ = absent(r.s.files, r.s.at.staged(&r.header, markSuffix)) // without its part it is a stray; the next start knows
+	_ = absent(r.s.files, r.s.at.staged(&r.header, markSuffix)) // if this fails, the next start removes the stray mark
 	r.g.clears(&r.header)
 	r.s.adopt(r.g, r.header)
 	return nil
 }
 
-// fail decides what is left of a file that does not verify. A chunk that was good when it came and is not any more is
-// the disk's fault: the transfer goes on before it. Otherwise nobody knows which part is wrong, and all of it goes.
+// fail handles a part that does not verify. A bad chunk was good on arrival, so the disk damaged it, and the transfer resumes at
+// that chunk. Other damage cannot be located, so the part is deleted.
 func (r *Receiver) fail(st *staging, bad error) error {
 	if !errors.Is(bad, ErrCorrupt) {
 		return bad
@@ -160,7 +159,7 @@ func (r *Receiver) fail(st *staging, bad error) error {
 	return errors.Join(r.strike(bad), r.s.unstage(r.g))
 }
 
-// keep notes a mark that went back, unless a strike has taken the files away.
+// keep writes a mark that has moved back, unless a quarantine has deleted the files.
 func (r *Receiver) keep(st *staging) error {
 	if r.g.staged != st {
 		return nil
@@ -168,7 +167,7 @@ func (r *Receiver) keep(st *staging) error {
 	return r.advance(st)
 }
 
-// strike counts a corruption against the snapshot, and lets go of it with the second one.
+// strike counts a corruption against the snapshot. The second strike deletes the part.
 func (r *Receiver) strike(cause error) error {
 	err := r.g.strikes(&r.header, cause)
 	var out *QuarantinedError
@@ -178,7 +177,7 @@ func (r *Receiver) strike(cause error) error {
 	return err
 }
 
-// Close ends the session: what came is made durable and noted, and can be gone on with. It may be called again.
+// Close ends the session. It makes the received chunks durable, so that a later session can resume. Close is idempotent.
 func (r *Receiver) Close() error {
 	if r.closed {
 		return nil
@@ -202,7 +201,7 @@ func (r *Receiver) Close() error {
 	return err
 }
 
-// do runs f with the group's lock, as long as this session has the transfer.
+// do runs f under the group's lock. If this session no longer owns the transfer, it returns ErrTakenOver instead.
 func (r *Receiver) do(what string, f func(*staging) error) error {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -217,8 +216,7 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 	return nil
 }
 
-// closeFiles lets go of the files. What Close says of them does not matter: what counts is synced. With the group's
-// lock held.
+// closeFiles closes both files. It ignores errors, because only synced bytes count. The caller holds the group's lock.
 func (r *Receiver) closeFiles() {
 	for _, f := range []File{r.part, r.note} {
 		if f != nil {
@@ -228,7 +226,7 @@ func (r *Receiver) closeFiles() {
 	r.part, r.note = nil, nil
 }
 
-// Staged says what of a group's snapshot is here in part, and up to where it is durable.
+// Staged returns the header of the group's partly received snapshot, and how many bytes of its body are durable.
 func (s *Store) Staged(id wire.GroupID) (h Header, durable uint64, ok bool) {
 	g := s.group(id)
 	g.mu.Lock()

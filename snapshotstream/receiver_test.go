@@ -15,7 +15,7 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// N5: a transfer goes on at every boundary, after a broken connection and after a restart, and from another node.
+// A transfer goes on at every boundary, after a broken connection and after a restart, and from another node.
 func TestResumeAtEveryBoundary(t *testing.T) {
 	const chunks = 70 // more than there are windows
 	one, other := source(t, 4, 12, chunks*chunk-5), source(t, 4, 12, chunks*chunk-5)
@@ -132,7 +132,7 @@ func TestOvertakenAtTheEnd(t *testing.T) {
 	}
 }
 
-// Under the id of what is here in part, but with another header: the part is not gone on with. Else whoever guesses an id
+// Under the id of what is here in part, but with another header: the part is not gone on with. Else a peer that guesses an id
 // could spoil the snapshot of an honest sender.
 func TestSameIDOtherHeader(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
@@ -165,7 +165,7 @@ func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 	return record
 }
 
-// P36: two strikes for the same snapshot quarantine it, with a name; what is said of one says nothing of another.
+// Two strikes for the same snapshot quarantine it, with a name; what is said of one says nothing of another.
 func TestTwoStrikes(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -202,7 +202,7 @@ func TestTwoStrikes(t *testing.T) {
 	}
 }
 
-// P36: who has no other one to offer is not refused for ever: the group may wait for this very node, and only a restart helped.
+// A leader with no other snapshot to offer is not refused for ever: the group may wait for this very node, and only a restart helped.
 func TestQuarantineIsNotForEver(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
@@ -234,7 +234,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 	t.Error("a snapshot that comes well at last is never taken")
 }
 
-// P36: one success clears the strike: what comes again later begins with none.
+// One success clears the strike: what comes again later begins with none.
 func TestSuccessClearsTheStrike(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)

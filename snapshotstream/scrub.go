@@ -9,12 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Scrubbed is what one Scrub came to.
+// Scrubbed is the result of a Scrub.
 type Scrubbed struct {
 	// Snapshots and Bytes were read.
 	Snapshots int
 	Bytes     int64
-	// Damaged were set aside. Whoever needs one of them makes or gets another.
+	// Damaged lists the snapshots that were set aside. The caller must replace those it needs.
 	Damaged []Damaged
 }
 
@@ -24,10 +24,9 @@ type Damaged struct {
 	Err    error
 }
 
-// Scrub reads the whole snapshots of all groups, chunk by chunk and against the checksum of the whole, and sets aside those that
-// are not what was written. pace is told of the bytes of each piece that is read, and may take its time; nothing is held up
-// meanwhile, and a snapshot that is being read is not removed. Errors: pace's, most likely ctx's end, and those of the file
-// system; what was found before is returned with them.
+// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the size of each piece read. pace
+// may block: no lock is held, and the snapshot is not pruned meanwhile. On an error of pace or the file system, Scrub also
+// returns what it has found so far.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	for _, id := range s.Groups() {
@@ -65,7 +64,7 @@ func (s *Store) check(ctx context.Context, h *Header, pace func(context.Context,
 	return err
 }
 
-// writer is a function that is written to.
+// writer adapts a function to io.Writer.
 type writer func([]byte) (int, error)
 
 func (w writer) Write(p []byte) (int, error) { return w(p) }
@@ -75,7 +74,7 @@ type Finding struct {
 	Group wire.GroupID
 	Path  string
 	Err   error
-	// Harmless says that nobody misses anything: the next start sees to it, or another attempt.
+	// Harmless means that no data is lost: the next start or another transfer repairs the fault.
 	Harmless bool
 }
 
@@ -88,9 +87,9 @@ func (f Finding) String() string {
 	return text
 }
 
-// VerifyDir reads every snapshot in the data directory dir, whole ones and what was received in part, and reports what is wrong, without
-// changing anything; snapshots that were set aside as damaged are told as harmless. Nobody else may work in the directory. Other
-// errors than what is said of the bytes are those of the file system. A directory without snapshots is fine.
+// VerifyDir reads all complete and partial snapshots in the data directory dir and passes each fault to report. Snapshots
+// already set aside count as harmless. It changes nothing, and the directory must not be in use. Damage and a directory without
+// snapshots are not errors; a file that cannot be read is.
 func VerifyDir(dir string, report func(Finding)) error {
 	return verifyDir(readOnly{}, layout{dir}, report)
 }
@@ -135,7 +134,7 @@ func readThrough(files Files, path string, h *Header) error {
 	return err
 }
 
-// verify reads what the mark says is here.
+// verify checks the part up to its mark.
 func (s *stagedFile) verify(files Files) error {
 	if s.mark.state == sealed {
 		return readThrough(files, s.part, &s.header)

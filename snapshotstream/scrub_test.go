@@ -20,7 +20,7 @@ import (
 
 func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 
-// 1,000 flips of chance in snapshots that lie there: each is found by the next pass, which takes that one out of use and no other (D12, N5).
+// 1,000 flips of chance in snapshots that lie there: each is found by the next pass, which takes that one out of use and no other.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 12))
 	disk := snapshottest.NewDisk()

@@ -12,24 +12,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ShelfConfig is how a Shelf writes.
+// ShelfConfig configures a Shelf.
 type ShelfConfig struct {
 	// Rate is in bytes per second; 0 does not limit it.
 	Rate int64
 	// Busy says that something more urgent waits for the disk; nil is never.
 	Busy func() bool
-	// Epoch is the one that this node has applied, for the headers; nil is none.
+	// Epoch returns the node's applied epoch, for new headers. It may be nil.
 	Epoch func() epoch.Epoch
 }
 
-// Shelf is safe for concurrent use, as its store is.
+// Shelf adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets damaged snapshots aside
+// and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
 	store *Store
 	cfg   ShelfConfig
 	pacer *pace.Pacer // nil does not limit
 }
 
-// New returns a Shelf upon store, which stays the caller's.
+// NewShelf returns a Shelf on store. The caller may keep using the store.
 func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy)}
 }
@@ -60,7 +61,7 @@ func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) err
 	return saved(err)
 }
 
-// saved takes it for success that there is one as new already, and names a full disk as the ports do.
+// saved maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
 func saved(err error) error {
 	if errors.Is(err, ErrHeld) || errors.Is(err, ErrOvertaken) {
 		return nil
@@ -76,7 +77,8 @@ func markNoSpace(err error) error {
 	return err
 }
 
-// Load has read read a state to its end. A damaged snapshot is set aside; the error says so.
+// Load calls read with the body of a snapshot; read must consume all of it. A damaged snapshot is set aside, and Load returns an
+// ErrCorrupt.
 func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
 	x, err := s.store.Open(g, i)
 	if err != nil {
@@ -96,7 +98,7 @@ func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) e
 // Drop removes everything of group g.
 func (s *Shelf) Drop(g wire.GroupID) error { return s.store.Drop(g) }
 
-// paced returns w, written to no faster than the Shelf may, and by nobody any more once ctx has ended.
+// paced limits writes to w to the Shelf's rate. If there is a limit, writes fail once ctx has ended.
 func (s *Shelf) paced(ctx context.Context, w io.Writer) io.Writer {
 	if s.pacer == nil {
 		return w
@@ -110,7 +112,7 @@ type paced struct {
 	w   io.Writer
 }
 
-// pieceBytes is how much is written between two looks at what is more urgent.
+// pieceBytes is how much is written between two calls of the pacer.
 const pieceBytes = 256 << 10
 
 // Write implements io.Writer.
@@ -127,8 +129,8 @@ func (p *paced) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// Export writes a snapshot of group g at index least or later to w, as it stands in its file, no faster than the Shelf may. Errors: those
-// of w; wire.ErrNoSpace never. A damaged snapshot is set aside, and the error says so: what was written of it ends in the middle.
+// Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than least, Export
+// returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w io.Writer) (Header, error) {
 	x, err := s.open(g, least)
 	if err != nil {
@@ -146,10 +148,10 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w 
 	return h, nil
 }
 
-// openTries is how often a snapshot may be overtaken by others between being named and being opened.
+// openTries bounds the retries when a snapshot is pruned between Newest and Open.
 const openTries = 8
 
-// open opens the newest snapshot of g, of index least at least.
+// open opens the newest snapshot of g, if its index is least or higher.
 func (s *Shelf) open(g wire.GroupID, least wire.Index) (*Snapshot, error) {
 	err := fmt.Errorf("snapshot of group %d at %d or later: %w", g, least, ErrNotHeld)
 	for range openTries {
@@ -168,7 +170,7 @@ func (s *Shelf) open(g wire.GroupID, least wire.Index) (*Snapshot, error) {
 	return nil, err
 }
 
-// copyOut writes x to w, read anew and checked to its end. The trailer goes out when all in front of it was good.
+// copyOut copies x to w. It writes the trailer only if the whole body has verified.
 func copyOut(x *Snapshot, w io.Writer) error {
 	body, err := x.Body()
 	if err != nil {
@@ -184,9 +186,9 @@ func copyOut(x *Snapshot, w io.Writer) error {
 	return enc.Close()
 }
 
-// Stage reads an export from r to its end and keeps its state, with members in place of those it had, no faster than the Shelf may. Errors: those
-// of r, wire.ErrNoSpace, ErrCorrupt, *VersionError, why ctx ended; *wire.Error for one of group 0. Nothing is left
-// after them.
+// Stage reads and verifies an export, at the Shelf's rate, and stores its state with members as the new membership. The result
+// is sealed. Errors: those of r; wire.ErrNoSpace; ErrCorrupt; *VersionError; the cause of ctx; *wire.Error for an export of
+// group 0. An error leaves no file behind.
 func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
 	d, err := NewDecoder(r)
 	if err != nil {
@@ -213,7 +215,7 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 	return st, nil
 }
 
-// until is r until ctx ends.
+// contextReader reads from r until ctx ends.
 type contextReader struct {
 	ctx context.Context // of the one call that reads
 	r   io.Reader

@@ -65,7 +65,7 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 }
 
-// P36: a damaged snapshot is found while it is read, set aside, and not offered again.
+// A damaged snapshot is found while it is read, set aside, and not offered again.
 func TestDamagedIsSetAside(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	for _, i := range []wire.Index{5, 9} {
@@ -98,7 +98,7 @@ func TestNoSpace(t *testing.T) {
 	}
 }
 
-// N6: what is more urgent finds the disk free: the rate falls while somebody says so.
+// What is more urgent finds the disk free: the rate falls while somebody says so.
 func TestSlowsDown(t *testing.T) {
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
@@ -117,7 +117,7 @@ func TestSlowsDown(t *testing.T) {
 	}
 }
 
-// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and nothing whole of it leaves (P36).
+// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and nothing whole of it leaves.
 func TestExport(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshot is a whole snapshot, open for reading. While it is open its file stays, whatever comes after it; nobody ever
-// writes into it (D24). Its methods may be called from several goroutines.
+// Snapshot is a complete snapshot, open for reading. Its file is never modified, and is not pruned while it is open. It is safe
+// for concurrent use.
 type Snapshot struct {
 	s      *Store
 	g      *group
@@ -37,11 +37,10 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return &Snapshot{s: s, g: g, kept: k, file: file}, nil
 }
 
-// Header returns what stands in front of the body.
+// Header returns the snapshot's header.
 func (x *Snapshot) Header() Header { return x.kept.header }
 
-// Body returns a reader of the whole body, checked as a Decoder does: what it handed out is a state once it returned
-// io.EOF, and not before. Call SetAside if it returns an ErrCorrupt.
+// Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call Store.SetAside.
 func (x *Snapshot) Body() (*Decoder, error) {
 	d, err := NewDecoder(io.NewSectionReader(x.file, 0, x.kept.header.FileSize()+1)) // one more: nothing must follow
 	if err != nil {
@@ -53,15 +52,15 @@ func (x *Snapshot) Body() (*Decoder, error) {
 	return d, nil
 }
 
-// Chunk reads the chunk that begins at offset as it stands in the file, checked, and appends it to dst.
+// Chunk appends the chunk at the body offset to dst, with its lead, and verifies it.
 func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	return chunkIn(dst, x.file, &x.kept.header, offset)
 }
 
-// Trailer reads what stands behind the last chunk.
+// Trailer returns the verified trailer.
 func (x *Snapshot) Trailer() ([]byte, error) { return trailerIn(x.file, &x.kept.header) }
 
-// Close lets go of the file. It may be called again.
+// Close releases the file. It is idempotent.
 func (x *Snapshot) Close() error {
 	var err error
 	x.closer.Do(func() {

@@ -11,19 +11,19 @@ import (
 	"flotilla/internal/crashpoint"
 )
 
-// staging is a snapshot of which a part is here, of a group that has it. It outlives sessions and processes.
+// staging is a group's partly received snapshot. It outlives sessions and restarts.
 type staging struct {
 	header Header
 	mark   mark
-	// recheck: what the mark says was written in an earlier life of the process, and is to be read again.
+	// recheck is set if an earlier process wrote the mark. The chunks near it must be read again.
 	recheck bool
-	// owner is the session that goes on with it, nil when there is none. An earlier one finds itself taken over.
+	// owner is the session that is receiving, or nil. Any earlier session gets ErrTakenOver.
 	owner *Receiver
 }
 
-// Accept opens a session to receive the snapshot of h, going on where an earlier one has got to, whoever sent it. An
-// earlier session of the group that has not ended is taken over: its connection is most likely dead and nobody knows yet.
-// Another snapshot of the group that had been received in part is let go of.
+// Accept opens a session to receive the snapshot of h. If a part of it is here, from any sender, the session resumes there. A
+// part of a different snapshot of the group is deleted. An open session of the group is taken over, because its connection is
+// most likely dead.
 //
 // Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *diskspace.LowError, ErrHeader, or the file system's.
 func (s *Store) Accept(h Header) (*Receiver, error) {
@@ -64,7 +64,7 @@ func (r *Receiver) open() error {
 	return err
 }
 
-// start makes the two files. Until their names are durable a crash leaves nothing, or strays.
+// start creates the part and the mark. A crash before their names are durable leaves at most strays, which Open removes.
 func (r *Receiver) start() (err error) {
 	if err := r.s.room(r.header.FileSize() + markStride + markSize); err != nil {
 		return err
@@ -73,7 +73,8 @@ func (r *Receiver) start() (err error) {
 	if err := errors.Join(absent(r.s.files, note), absent(r.s.files, part)); err != nil {
 		return err
 	}
-	// An earlier mark of this very snapshot, which may have been removed long ago, must not come back beside the new part: it may be sealed.
+	// Make the removal of any earlier mark of this snapshot durable. After a power cut, a sealed mark could otherwise reappear
+	// and vouch for the new, incomplete part.
 	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
 		return err
 	}
@@ -106,7 +107,7 @@ func (r *Receiver) start() (err error) {
 	return nil
 }
 
-// resume opens the two files, and after a restart looks again at what is in them.
+// resume opens the part and the mark. After a restart or a takeover it rechecks the chunks.
 func (r *Receiver) resume(st *staging) (err error) {
 	if err := r.s.room(r.header.FileSize() - r.header.at(st.mark.offset)); err != nil {
 		return err
@@ -132,8 +133,8 @@ func (r *Receiver) resume(st *staging) (err error) {
 	return nil
 }
 
-// recheck moves the mark to where the chunks really are good: back, should the disk have lost what it said to have;
-// forward, over what a killed process had written and not noted.
+// recheck moves the mark to the end of the intact chunks. It moves back if the disk has lost synced data, and forward over
+// chunks that a killed process wrote after its last mark.
 func (r *Receiver) recheck(st *staging) error {
 	good, err := r.goodUpTo(st.mark.offset)
 	if err != nil {
@@ -157,8 +158,8 @@ func (r *Receiver) recheck(st *staging) error {
 	return r.noteDown(st, receiving)
 }
 
-// goodUpTo returns how far the chunks below offset are good, looking at the last recheckBytes of them; if the first of
-// these is bad, at those before, too.
+// goodUpTo returns where the intact chunks below offset end. It reads the last recheckBytes. If the first of those chunks is
+// bad, it searches further back.
 func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	size := uint64(r.header.ChunkSize)
 	for end := offset; end > 0; {
@@ -185,7 +186,7 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	return 0, nil
 }
 
-// noteDown makes what was written durable, and then says so: the other way round a power cut leaves a mark above nothing.
+// noteDown syncs the part, then writes the mark. In the other order, a power cut could leave a mark that covers lost bytes.
 func (r *Receiver) noteDown(st *staging, state markState) error {
 	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
@@ -199,7 +200,7 @@ func (r *Receiver) noteDown(st *staging, state markState) error {
 	return nil
 }
 
-// unstage lets go of what was received of a group's snapshot. With the group's lock held.
+// unstage deletes the group's partial snapshot. The caller holds the group's lock.
 func (s *Store) unstage(g *group) error {
 	st := g.staged
 	if st == nil {
@@ -212,16 +213,16 @@ func (s *Store) unstage(g *group) error {
 	return errors.Join(absent(s.files, s.at.staged(&st.header, markSuffix)), absent(s.files, s.at.staged(&st.header, partSuffix)))
 }
 
-// strike is what is held against a snapshot.
+// strike records the corrupt transfers of one snapshot.
 type strike struct {
 	id    ID
 	count int
-	// refused counts how often it was offered since it is out.
+	// refused counts the offers since the quarantine began.
 	refused int
 	err     error
 }
 
-// strikes adds one against h and returns the error to go on with: cause, or that h is out. P36: two in a row.
+// strikes counts a strike against h. It returns cause, or a *QuarantinedError from the second strike on.
 func (g *group) strikes(h *Header, cause error) error {
 	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
 	if i < 0 {
@@ -248,8 +249,8 @@ func (g *group) quarantined(h *Header) error {
 	return nil
 }
 
-// refuses is quarantined for one that is offered. Who cannot make another one offers it for ever: its group may commit nothing until this
-// very node has caught up. So it is given another chance now and then, with one strike less to go.
+// refuses returns a *QuarantinedError if an offer of h must be refused. After refusalsToChance refusals it allows one more try.
+// The leader may have no other snapshot to offer: its group may be unable to commit until this node has caught up.
 func (g *group) refuses(h *Header) error {
 	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
 	if err := g.quarantined(h); err == nil || g.struck[i].refused < refusalsToChance {
@@ -262,7 +263,7 @@ func (g *group) refuses(h *Header) error {
 	return nil
 }
 
-// clears forgets what was held against h.
+// clears forgets the strikes against h.
 func (g *group) clears(h *Header) {
 	g.struck = slices.DeleteFunc(g.struck, func(s strike) bool { return s.id == h.ID })
 }

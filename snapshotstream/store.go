@@ -19,7 +19,7 @@ import (
 
 // Config is where and how a Store keeps snapshots.
 type Config struct {
-	// Dir is the node's data directory; it exists, and nobody else works in its snap/ and recv/.
+	// Dir is the node's data directory, which must exist. The Store owns snap/ and recv/ in it.
 	Dir string
 	// Files is the file system; nil is the operating system's.
 	Files Files
@@ -27,13 +27,12 @@ type Config struct {
 	Free func(dir string) (int64, error)
 	// ReserveBytes of free space are left alone; 0 is 128 MiB.
 	ReserveBytes int64
-	// ChunkSize is that of snapshots made here, in bytes; 0 is DefaultChunk.
+	// ChunkSize is the chunk size of new snapshots in bytes; 0 means DefaultChunk.
 	ChunkSize uint32
 }
 
-// Store keeps the snapshots of a node's groups in a directory: the newest two of each group, whole or not there. All
-// methods may be called from several goroutines; those of one group wait for each other's disk, those of different
-// groups do not.
+// Store keeps the newest two snapshots of each of a node's groups in a directory. It is safe for concurrent use. Calls for one
+// group wait for each other's disk I/O; calls for different groups do not.
 type Store struct {
 	cfg       Config
 	files     Files
@@ -48,14 +47,14 @@ type Store struct {
 // group is what is known of one group's snapshots.
 type group struct {
 	id wire.GroupID
-	// newest is the first of held, for who must not wait for a lock that is kept over the disk; nil for none.
+	// newest is the header of held[0], or nil. It can be read without mu, which is held during disk I/O.
 	newest atomic.Pointer[Header]
 
-	mu     sync.Mutex // over everything below and the group's files
+	mu     sync.Mutex // guards everything below and the group's files
 	held   []*kept    // newest first
 	staged *staging
 	making bool
-	life   uint64   // counts the replicas that left: what began in an earlier life ends without a trace
+	life   uint64   // raised by Drop, which invalidates an earlier Writer
 	struck []strike // oldest first
 }
 
@@ -65,8 +64,8 @@ type kept struct {
 	readers int
 }
 
-// Open plans what has to become of leftovers, does so, and returns the Store. Errors: the file system's; a
-// *VersionError for snapshots of a later program. Damaged snapshots are no error: Recovered names them.
+// Open cleans up after the previous process and returns the Store. Errors: file system errors; *VersionError for snapshots of a
+// later version. Damaged snapshots are not an error: Recovered lists them.
 func Open(cfg Config) (*Store, error) {
 	cfg.ChunkSize = cmp.Or(cfg.ChunkSize, DefaultChunk)
 	if cfg.ChunkSize < MinChunk || cfg.ChunkSize > MaxChunk {
@@ -91,7 +90,7 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// recover makes the directories, carries out the plan, and takes in what the directory holds then.
+// recover creates the directories, executes the plan, and loads what remains.
 func (s *Store) recover() error {
 	for _, dir := range []string{s.at.snaps(), s.at.received()} {
 		if err := s.files.Mkdir(dir); err != nil {
@@ -134,7 +133,7 @@ func (s *Store) recover() error {
 // Recovered returns what Open did about leftovers: removed, finished, or set aside as damaged.
 func (s *Store) Recovered() []Step { return slices.Clone(s.recovered) }
 
-// group returns the one called id, making it when it is new.
+// group returns the record of a group, and creates it on first use.
 func (s *Store) group(id wire.GroupID) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,8 +157,8 @@ func (s *Store) List(id wire.GroupID) []Header {
 	return list
 }
 
-// Newest returns the newest snapshot of a group, if there is one, and never waits for the disk. Whether the group's log and machine have got there
-// is for the host to compare: that a snapshot is here says nothing of that (D18).
+// Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not be installed yet: the host
+// must compare it with the group's log and state machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	if h := s.group(id).newest.Load(); h != nil {
 		return *h, true
@@ -167,8 +166,8 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	return Header{}, false
 }
 
-// Drop removes everything of a group, as its replica leaves this node. What is being made or received of it fails with
-// ErrTakenOver; readers keep what they read.
+// Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
+// snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
 	g := s.group(id)
 	g.mu.Lock()
@@ -204,7 +203,7 @@ func (s *Store) drop(g *group) error {
 	return s.files.SyncDir(s.at.snaps())
 }
 
-// Groups returns the groups of which there are snapshots, in no order.
+// Groups returns the groups that have a snapshot, sorted by id.
 func (s *Store) Groups() []wire.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,8 +217,8 @@ func (s *Store) Groups() []wire.GroupID {
 	return ids
 }
 
-// SetAside takes a snapshot that was found damaged out of use: it is kept under another name to be looked at, in the
-// place of one that was set aside before.
+// SetAside takes a damaged snapshot out of use. The file is renamed and kept for inspection, and replaces any that the group had
+// set aside before.
 func (s *Store) SetAside(h Header) error {
 	g := s.group(h.Group)
 	g.mu.Lock()
@@ -243,7 +242,7 @@ func (s *Store) SetAside(h Header) error {
 	return nil
 }
 
-// show tells which one is the newest. With the group's lock held.
+// show updates g.newest. The caller holds the group's lock.
 func (g *group) show() {
 	if len(g.held) == 0 {
 		g.newest.Store(nil)
@@ -272,7 +271,7 @@ func (g *group) sort() {
 	slices.SortFunc(g.held, func(a, b *kept) int { return newerFirst(&a.header, &b.header) })
 }
 
-// newer says what stands against a snapshot at h's index, nil if nothing does.
+// newer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
 func (g *group) newer(h *State) error {
 	if len(g.held) == 0 || g.held[0].header.Index < h.Index {
 		return nil
@@ -283,8 +282,7 @@ func (g *group) newer(h *State) error {
 	return ErrOvertaken
 }
 
-// adopt takes in that a snapshot is there, under its name, and lets go of those beyond the newest ones, unless somebody
-// reads them: who sends one wants to find it again after a broken connection. With the group's lock held.
+// adopt records a published snapshot and prunes old ones. The caller holds the group's lock.
 func (s *Store) adopt(g *group, h Header) {
 	g.held = append(g.held, &kept{header: h})
 	g.sort()
@@ -292,7 +290,8 @@ func (s *Store) adopt(g *group, h Header) {
 	s.prune(g)
 }
 
-// prune removes what is beyond the newest ones. A file that cannot be removed is tried again the next time.
+// prune removes all but the newest snapshots. An open one stays, so that a broken transfer can find it again. A removal that
+// fails is retried by the next call.
 func (s *Store) prune(g *group) {
 	for i := len(g.held) - 1; i >= Kept; i-- {
 		if g.held[i].readers == 0 && absent(s.files, s.at.file(&g.held[i].header, snapSuffix)) == nil {
@@ -313,15 +312,14 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// room asks for space for need bytes beside the reserve. Errors: *diskspace.LowError.
+// room checks that need bytes are free in addition to the reserve. Errors: *diskspace.LowError.
 func (s *Store) room(need int64) error {
 	_, err := diskspace.Check(s.cfg.Free, s.cfg.Dir, need+s.cfg.ReserveBytes)
 	return err
 }
 
-// publish gives a snapshot whose bytes are durable its name: at once, and for good when it returns. The directory it
-// comes to is synced before the one it comes from: the other way round a power cut could take both names (D8, D14). As long as the name is
-// not durable another file says so, for a process that finds it after a kill: it syncs the directory before it believes the name.
+// publish renames a synced snapshot to its final name, durably. A marker file exists until the rename is durable. If the process
+// is killed meanwhile, the next one sees the marker and syncs the directory before it relies on the snapshot.
 func publish(files Files, from, to string) error {
 	naming := strings.TrimSuffix(to, snapSuffix) + namingSuffix
 	if f, err := files.Create(naming); err == nil {
@@ -339,7 +337,7 @@ func publish(files Files, from, to string) error {
 	return nil
 }
 
-// syncNames makes durable that a file has moved.
+// syncNames makes a rename durable. It syncs the target directory first; in the other order a power cut could lose both names.
 func syncNames(files Files, from, to string) error {
 	if filepath.Ext(from) == partSuffix {
 		crashpoint.Here(crashpoint.ReceiveRenamed)

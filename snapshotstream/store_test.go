@@ -251,7 +251,7 @@ func TestEqualStatesAreOneSnapshot(t *testing.T) {
 	}
 }
 
-// D28: a second snapshot comes, is made and is removed while the first is being read into a machine.
+// A second snapshot comes, is made and is removed while the first is being read into a machine.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -288,7 +288,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	}
 }
 
-// D24: a reader keeps what it reads though the file is removed, and though one of the same name takes its place.
+// A reader keeps what it reads though the file is removed, and though one of the same name takes its place.
 func TestReaderWhileTheFileIsReplaced(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := mustOpen(t, s, mustMake(t, s, 4, 10, 20*chunk))

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// found is a whole snapshot's file, or what is called so.
+// found is a file that has the name of a complete snapshot.
 type found struct {
 	group  wire.GroupID
 	path   string
@@ -31,10 +31,10 @@ type stagedFile struct {
 // survey is what a directory holds at start.
 type survey struct {
 	snaps  []found
-	temps  []string // being made when the lights went out
+	temps  []string // unfinished when the process ended
 	aside  []found  // set aside earlier, group and path alone
 	staged []stagedFile
-	strays []string // in recv/, and nothing can be made of them
+	strays []string // unusable files in recv/
 }
 
 // look reads names, headers, trailers and marks. It changes nothing. Files that are not ours are not mentioned.
@@ -105,7 +105,7 @@ func peek(files Files, path string) (Header, error) {
 	return h, err
 }
 
-// unreadable reports whether err is neither nil nor something said of the bytes.
+// unreadable reports whether err is an I/O error, as opposed to corruption or an unknown version.
 func unreadable(err error) bool {
 	var version *VersionError
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, &version)
@@ -179,7 +179,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	return m.id == s.header.ID && s.header.Boundary(m.offset) && (m.state == receiving || m.offset == s.header.BodyLength), nil
 }
 
-// sort makes what follows independent of the order in which names are listed.
+// sort makes the plan independent of the order of directory listings.
 func (s *survey) sort() {
 	slices.Sort(s.temps)
 	slices.Sort(s.strays)

@@ -1,7 +1,7 @@
-// Package scrub reads a node's files again, now and then and slowly, to find what has rotted before somebody needs it.
+// Package scrub periodically rereads a node's log and snapshots, to find damage before the data is needed.
 //
-// It hides when a pass is due, how fast it goes and what its findings are for. A pass gives way to commits. What was found is damaged
-// for certain: checksums do not match. Whoever runs it takes the replicas concerned out of service.
+// A pass is slow and yields to commits. Every finding is a checksum mismatch, so the damage is certain. The caller takes the
+// affected replicas out of service.
 //
 //	s := scrub.New(scrub.Config{Interval: time.Hour, Log: store, Snapshots: snapshots, Damaged: quarantine, Remake: remake})
 //	s.Run(ctx)
@@ -25,9 +25,9 @@ import (
 // rate is in bytes per second: some percent of a slow disk, and 100 GiB in four hours.
 const rate = 8 << 20
 
-// Config is what a Scrubber reads, and whom it tells.
+// Config names the stores to read and the callbacks for findings.
 type Config struct {
-	// Interval is how long after a pass, and after the start, the next one begins; 0 or less is never.
+	// Interval is the pause before each pass. Zero or less turns scrubbing off.
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
@@ -35,9 +35,9 @@ type Config struct {
 	Busy func() bool
 	// Damaged takes a replica out of service whose log has lost something.
 	Damaged func(wire.GroupID, error)
-	// Remake has another snapshot made in place of one that was set aside as damaged.
+	// Remake replaces a snapshot that was set aside as damaged.
 	Remake func(context.Context, wire.GroupID) error
-	// Events is told; it must not block.
+	// Events receives each Event. It must not block.
 	Events func(Event)
 }
 
@@ -59,10 +59,10 @@ type LogDamaged struct {
 	Err   error
 }
 
-// LogRenewed says that the log file which commits go to has rotted in parts that memory knows: another one is begun.
+// LogRenewed reports damage in the active log file, in parts that are also in memory. The store starts a new file.
 type LogRenewed struct{}
 
-// SnapshotDamaged says that a snapshot was set aside, and another one made, or why not.
+// SnapshotDamaged reports a snapshot that was set aside. Remade is the result of Config.Remake.
 type SnapshotDamaged struct {
 	Group  wire.GroupID
 	Index  wire.Index
@@ -89,7 +89,7 @@ type Stats struct {
 	Last time.Time
 }
 
-// Scrubber makes passes. Its methods are safe for concurrent use, but for Run and Pass, of which one runs at a time.
+// Scrubber runs passes. Only one Run or Pass may be active at a time; Stats may be called concurrently.
 type Scrubber struct {
 	cfg   Config
 	pacer *pace.Pacer

@@ -1,10 +1,9 @@
-// Package archive is a whole cluster in one file: who it was, and one snapshot of each of its groups. It hides the framing around
-// the snapshots and how a file comes to its name; states are bytes, as in snapshotstream, but for group 0's, whose catalog says
-// which groups there are.
+// Package archive reads and writes the backup of a cluster: one file with a manifest and one snapshot of each group. States are
+// opaque bytes, except that of group 0, whose catalog lists the groups.
 //
-// What it guarantees: memory for one chunk and one catalog, whatever is in it; every changed, missing or added bit is found, with
-// *snapshotstream.CorruptError, at the latest when Next returns anything but a group; and a file under its name is whole and durable.
-// What it does not: groups are saved one after the other, so each is consistent by itself, at the index that its header says.
+// An archive of any size needs memory for one chunk and one catalog. Any changed, missing or added bit gives a
+// *snapshotstream.CorruptError before Reader.Next returns io.EOF. A file that has its final name is complete and durable. Groups
+// are saved one after another: each is consistent at its own index, not at a common instant.
 //
 //	f, err := archive.Create(path, archive.Manifest{...}, archive.Fresh)
 //	for id, more := f.Next(); more && err == nil; id, more = f.Next() {

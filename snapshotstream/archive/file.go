@@ -11,7 +11,7 @@ import (
 	"flotilla/internal/atomicfile"
 )
 
-// Policy says what becomes of a file that has the name already.
+// Policy says what to do if the target file exists.
 type Policy uint8
 
 // The policies.
@@ -22,7 +22,7 @@ const (
 	Replace
 )
 
-// File is an archive on its way into a file. Until Commit there is nothing to see of it but PATH.tmp, which the next Create removes.
+// File writes an archive to a file. Until Commit, the data is in PATH.tmp, which the next Create removes.
 type File struct {
 	*Writer
 	path   string
@@ -55,14 +55,14 @@ func Create(path string, m Manifest, policy Policy) (*File, error) {
 	return f, nil
 }
 
-// replaceable reports whether a rename may put a file in the place of what has mode m: no device, pipe or socket would be that any
-// more, and no directory gives way.
+// replaceable reports whether a file of mode m may be replaced. A rename would destroy a device, pipe or socket, and fails on a
+// directory.
 func replaceable(m fs.FileMode) bool { return m.IsRegular() || m.Type() == fs.ModeSymlink }
 
 func (f *File) tmp() string { return f.path + ".tmp" }
 
-// Commit ends the archive and gives the file its name; it is durable when Commit returns. On an error it is not there,
-// but where its name was not synced: then it may be, whole.
+// Commit ends the archive and durably gives the file its final name. After an error the new archive is either absent or, if only
+// the last steps failed, complete but perhaps not durable.
 func (f *File) Commit() error {
 	err := f.Close()
 	if err == nil {
@@ -84,7 +84,7 @@ func (f *File) Commit() error {
 	return nil
 }
 
-// publish gives the file its name. A link fails where a rename would replace what somebody else put there meanwhile.
+// publish gives the file its final name. Fresh uses a link, because a rename would overwrite a file created meanwhile.
 func (f *File) publish() error {
 	if !f.ours() {
 		return fmt.Errorf("somebody else saves to the same file, too: %s is not ours any more", f.tmp())
@@ -102,7 +102,7 @@ func (f *File) publish() error {
 	return atomicfile.SyncDir(filepath.Dir(f.path))
 }
 
-// ours reports whether what has the temporary name is what we write.
+// ours reports whether the temporary name still refers to the open file.
 func (f *File) ours() bool {
 	mine, err := f.file.Stat()
 	if err != nil {
@@ -119,7 +119,7 @@ func (f *File) Abort() error {
 	}
 	f.ended = true
 	ours := f.ours()
-	_ = f.file.Close() // what it says does not matter any more
+	_ = f.file.Close() // the data is discarded anyway
 	if !ours {
 		return nil
 	}

@@ -1,10 +1,10 @@
 package archive
 
-// Every bound of this package, each with its reason. What bounds a snapshot is in snapshotstream, what a catalog in catalog.
+// The limits of an archive. Packages snapshotstream and catalog limit its contents.
 const (
 	// maxLead bounds an encoded lead, of later versions too: today's has some 700 bytes at most.
 	maxLead = 16 << 10
-	// maxName bounds the cluster's name, maxProgram the version of the program that saved it: as the catalog does.
+	// maxName and maxProgram bound the cluster's name and the program's version, as in the catalog.
 	maxName    = 512
 	maxProgram = 64
 	// bufferBytes is read and written at a time.

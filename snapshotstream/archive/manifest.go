@@ -18,7 +18,7 @@ import (
 const (
 	leadMagic     = 0x464c5441 // "FLTA"
 	formatVersion = 1
-	// leadFixed is what says how long the lead is.
+	// leadFixed is the size of the lead's first fields: magic, version and length.
 	leadFixed = 12
 
 	groupMagic = 0x464c5447 // "FLTG"
@@ -41,7 +41,7 @@ var (
 	errLength    = errors.New("length out of bounds")
 )
 
-// ErrManifest says that a manifest is outside of what the format can express.
+// ErrManifest means that a field of a manifest is missing or out of range.
 var ErrManifest = errors.New("manifest of an archive invalid")
 
 func corrupt(what string, offset uint64, err error) error {
@@ -52,15 +52,15 @@ func corrupt(what string, offset uint64, err error) error {
 type Manifest struct {
 	ClusterID wire.ClusterID
 	Cluster   string
-	// Epoch is the one that the node which was asked had applied.
+	// Epoch is the applied epoch of the node that served the backup.
 	Epoch epoch.Epoch
-	// Saved is when the saving began, by the clock of whoever saved; whole seconds, UTC.
+	// Saved is when the backup began, by the clock of the saving program, in whole seconds and UTC.
 	Saved time.Time
 	// Program is the version of the program that saved it.
 	Program string
 }
 
-// Validate returns nil, or an ErrManifest with what the format cannot express.
+// Validate returns an ErrManifest that names the first invalid field, or nil.
 func (m *Manifest) Validate() error {
 	bad := func(what string) error { return fmt.Errorf("%w: %s", ErrManifest, what) }
 	switch {
@@ -91,7 +91,7 @@ func appendLead(dst []byte, m *Manifest) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(b, castagnoli))
 }
 
-// readLead reads what appendLead appends, and nothing else, believing no length beyond maxLead.
+// readLead reads a lead of at most maxLead bytes. It accepts only the encoding that appendLead writes.
 func readLead(r io.Reader) (Manifest, error) {
 	b := make([]byte, leadFixed, 256)
 	if err := readFull(r, b, "lead", 0); err != nil {
@@ -139,7 +139,7 @@ func parseManifest(b []byte) (Manifest, error) {
 	return m, m.Validate()
 }
 
-// appendGroup appends what stands in front of a snapshot of length bytes.
+// appendGroup appends the record that precedes a snapshot of length bytes.
 func appendGroup(dst []byte, length uint64) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, groupMagic)
@@ -160,7 +160,7 @@ func parseGroup(b []byte, at uint64) (length uint64, err error) {
 	return length, nil
 }
 
-// appendTrailer appends the end of an archive whose length bytes before it have the checksum sum.
+// appendTrailer appends the archive's last record. length and sum cover all bytes before it.
 func appendTrailer(dst []byte, groups int, length uint64, sum [32]byte) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, trailerMagic)
@@ -169,7 +169,7 @@ func appendTrailer(dst []byte, groups int, length uint64, sum [32]byte) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// readFull fills b. An end before that is corruption; another failure is the reader's own.
+// readFull fills b. An early end of input counts as corruption. Other errors of r are only wrapped.
 func readFull(r io.Reader, b []byte, what string, offset uint64) error {
 	n, err := io.ReadFull(r, b)
 	switch {

@@ -14,8 +14,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Reader reads an archive from front to end, strictly: whatever is not exactly what a Writer writes is an error, which stays. Nothing
-// read from it may be relied on before Next has returned io.EOF. It is for one goroutine.
+// Reader reads an archive sequentially and rejects anything that a Writer would not have written. Errors are permanent. Trust
+// the data only after Next has returned io.EOF. A Reader is not safe for concurrent use.
 type Reader struct {
 	in       *counted
 	manifest Manifest
@@ -43,10 +43,10 @@ func (c *counted) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Group is one group's snapshot. It is an io.Reader of the state, which is one once Read has returned io.EOF.
+// Group is one group's snapshot. Read returns its state, which is verified once Read has returned io.EOF.
 type Group struct {
 	snapshotstream.Header
-	// Kind is that of its state machine.
+	// Kind names the group's state machine.
 	Kind    string
 	body    *snapshotstream.Decoder
 	limited *io.LimitedReader
@@ -83,20 +83,20 @@ func NewReader(r io.Reader) (*Reader, error) {
 // Manifest says what was saved.
 func (x *Reader) Manifest() Manifest { return x.manifest }
 
-// Meta is the header of group 0's snapshot, Catalog the state in it.
+// Meta returns the header of group 0's snapshot.
 func (x *Reader) Meta() snapshotstream.Header { return x.meta }
 
 // Catalog is group 0's state: settings, topology, groups, routing.
 func (x *Reader) Catalog() *catalog.Snapshot { return x.catalog }
 
-// Bytes is how much was read up to here.
+// Bytes returns the number of bytes read so far.
 func (x *Reader) Bytes() uint64 { return x.in.n }
 
 // Sum is the checksum of the whole, which tells archives apart; known once Next has returned io.EOF.
 func (x *Reader) Sum() [32]byte { return x.sum }
 
-// Next returns the next data group, having read what is left of the one before. io.EOF says that there is none left and that
-// everything up to the end of the input was right.
+// Next skips the rest of the current group and returns the next data group. It returns io.EOF once the whole archive is
+// verified.
 func (x *Reader) Next() (*Group, error) {
 	if x.err == nil {
 		x.err = x.finish()
@@ -153,7 +153,7 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 	return g, nil
 }
 
-// end reads the trailer and looks for what must not follow it; nil never, io.EOF for a good end.
+// end verifies the trailer, and that no bytes follow it. It returns io.EOF on success, never nil.
 func (x *Reader) end() error {
 	at, sum := x.in.n, [32]byte(x.in.sum.Sum(nil))
 	b := make([]byte, trailerSize)

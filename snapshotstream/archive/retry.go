@@ -11,8 +11,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Add is Writer.Add for a snapshot that may break off: when r's part in it fails, what was written of the group is taken back, and Add may be
-// called again with another snapshot of it. A failure of the file stays.
+// Add is like Writer.Add, but can be retried. If r fails or holds a bad snapshot, Add removes what it wrote of the group, and
+// may be called again for that group. An error of the file is permanent.
 func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	if f.err != nil {
 		return snapshotstream.Header{}, f.err
@@ -31,7 +31,7 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	return h, err
 }
 
-// point is a place in the file between two groups, with the sum of what is in front of it.
+// point is a position between two groups, with the state of the checksum there.
 type point struct {
 	at   int64
 	sum  []byte
@@ -39,7 +39,7 @@ type point struct {
 	left []wire.GroupID
 }
 
-// sums is what sha256's hashes are, by their documentation.
+// sums saves and restores a hash. Package sha256 documents that its hashes implement it.
 type sums interface {
 	encoding.BinaryMarshaler
 	encoding.BinaryUnmarshaler
@@ -66,7 +66,7 @@ func (f *File) point() (point, error) {
 	return p, f.err
 }
 
-// back takes back what was written since p.
+// back rolls the file back to p.
 func (f *File) back(p point) error {
 	f.buffer.Reset(f.file)
 	if err := f.file.Truncate(p.at); err != nil {

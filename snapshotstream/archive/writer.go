@@ -14,11 +14,11 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrGroup says that a snapshot is not of the group whose turn it is, or group 0's state is no catalog that goes with it.
+// ErrGroup means that a snapshot is not of the expected group, or that group 0's state is not a valid catalog.
 var ErrGroup = errors.New("snapshot does not belong here")
 
-// Writer writes an archive. Group 0's snapshot comes first, then one of each group that its state knows, by rising ids. An
-// error stays, and there is no whole archive then. It is for one goroutine.
+// Writer writes an archive: first group 0's snapshot, then one for each group in its catalog, in order of id. An error is
+// permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
 type Writer struct {
 	out     *summed
 	catalog *catalog.Snapshot // nil before group 0
@@ -71,14 +71,14 @@ func (x *Writer) Next() (wire.GroupID, bool) {
 // Catalog is group 0's state once its snapshot is in, nil before.
 func (x *Writer) Catalog() *catalog.Snapshot { return x.catalog }
 
-// Bytes is how long the archive is up to here.
+// Bytes returns the number of bytes written so far.
 func (x *Writer) Bytes() uint64 { return x.out.n }
 
-// Sum is the checksum of the whole, as a Reader says it; known after Close.
+// Sum returns the archive's checksum, the same as Reader.Sum. It is valid after Close.
 func (x *Writer) Sum() [32]byte { return x.sum }
 
-// Add copies the snapshot of the group that is wanted next from r, which ends behind it, and checks it on the way. Errors: ErrGroup;
-// those of a snapshotstream.Decoder; the reader's and the writer's.
+// Add verifies and copies the snapshot of the group that Next names. r must hold exactly that snapshot. Errors: ErrGroup; those
+// of a snapshotstream.Decoder; I/O errors.
 func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 	assert.That(len(x.left) > 0 && !x.closed, "an archive has all its groups already")
 	if x.err != nil {
@@ -122,7 +122,7 @@ func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	return h, err
 }
 
-// copying hands out what it reads once that was written.
+// copying is like io.TeeReader, but its writer can be replaced.
 type copying struct {
 	r  io.Reader
 	to io.Writer
@@ -139,7 +139,7 @@ func (c *copying) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// catalogOf reads group 0's state. ErrGroup says that it is none.
+// catalogOf decodes group 0's state. It returns an ErrGroup if the state is not a catalog.
 func catalogOf(d *snapshotstream.Decoder) (*catalog.Snapshot, error) {
 	h := d.Header()
 	if h.BodyLength > catalog.MaxState {
@@ -156,7 +156,7 @@ func catalogOf(d *snapshotstream.Decoder) (*catalog.Snapshot, error) {
 	return s, err
 }
 
-// others are the groups that a catalog knows beside group 0.
+// others returns the ids of the live data groups.
 func others(s *catalog.Snapshot) (ids []wire.GroupID) {
 	for g := range s.Live() {
 		if g.ID != wire.MetadataGroup {

@@ -66,7 +66,7 @@ func TestHeldIsInstalled(t *testing.T) {
 	})
 }
 
-// F27: who lacks nothing says so before it gets any data, and the sender's engine learns it with its code.
+// A receiver that lacks nothing says so before it gets any data, and the sender's engine learns it with its code.
 func TestNotWanted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
 		a.make(20, 50*chunk)
@@ -91,7 +91,7 @@ func TestNotWanted(t *testing.T) {
 	})
 }
 
-// N5: the line breaks at 20 places, senders take turns, the receiver is killed now and then; all sessions together send little more
+// The line breaks at 20 places, senders take turns, the receiver is killed now and then; all sessions together send little more
 // than the snapshot.
 func TestBrokenLines(t *testing.T) {
 	const size = 2000 * chunk
@@ -127,7 +127,7 @@ func TestBrokenLines(t *testing.T) {
 	})
 }
 
-// N5: the snapshot of which a part is here is continued though there is a newer one, by whoever holds it, as long as the log goes on from it
+// The snapshot that is here in part is continued though there is a newer one, by any node that holds it, as long as the log goes on from it
 // and it is still lacking.
 func TestContinuesWhatIsHereInPart(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -171,7 +171,7 @@ func TestContinuesWhatIsHereInPart(t *testing.T) {
 	}
 }
 
-// P25: announcements and chunks act with authority. A sender that has not applied the epoch is refused, before the data and amid it, and has
+// Announcements and chunks act with authority. A sender that has not applied the epoch is refused, before the data and amid it, and has
 // observed the epoch then.
 func TestSenderBehindIsRefused(t *testing.T) {
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *world, a, b *node) {
@@ -198,7 +198,7 @@ func TestSenderBehindIsRefused(t *testing.T) {
 	})
 }
 
-// P24: answers of a peer whose epoch is over are not believed.
+// Answers of a peer whose epoch is over are not believed.
 func TestStaleAnswers(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
 		a.make(20, 5*chunk)
@@ -210,7 +210,7 @@ func TestStaleAnswers(t *testing.T) {
 	})
 }
 
-// N6: all transfers together keep to one rate, and to less of it while something more urgent waits.
+// All transfers together keep to one rate, and to less of it while something more urgent waits.
 func TestRate(t *testing.T) {
 	const size = 4 << 20
 	took := map[bool]time.Duration{}
@@ -232,7 +232,7 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// N6: so does what comes, from however many senders, each of which may be faster.
+// Incoming transfers also share one rate, from however many senders, each of which may be faster.
 func TestRateOfReceivers(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *world, a, _ *node) {
 		c := w.node(3, nil)
@@ -280,7 +280,7 @@ func TestTransfersAreShown(t *testing.T) {
 	})
 }
 
-// P7, D72: Close ends what is under way on either side at once, the peer learns why, and nothing begins after it.
+// Close ends what is under way on either side at once, the peer learns why, and nothing begins after it.
 func TestClose(t *testing.T) {
 	for _, receiver := range []bool{false, true} {
 		bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *world, a, b *node) {
@@ -319,7 +319,7 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// D72: a peer that does not move costs its patience, whatever it was to say next, and no shutdown waits for it.
+// A peer that does not move costs its patience, whatever it was to say next, and no shutdown waits for it.
 func TestStalledPeers(t *testing.T) {
 	patient := func(t *testing.T, a *node, want time.Duration) {
 		t.Helper()

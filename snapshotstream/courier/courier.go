@@ -16,49 +16,51 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Stream is a connection of its own to another node: a *quictransport.Stream.
+// Stream is a dedicated stream to another node, such as a *quictransport.Stream.
 type Stream interface {
-	// Close ends both halves: what was written still arrives.
+	// Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait
+	// for them. Close is idempotent.
 	io.ReadWriteCloser
 	SetDeadline(t time.Time) error
-	// Reset gives both halves up, and has the peer hear why.
+	// Reset aborts both directions and tells the peer why.
 	Reset(why quictransport.Reason)
 }
 
-// Config is what a Courier is made of.
+// Config configures a Courier.
 type Config struct {
 	Store *snapshotstream.Store
 	// Open opens a stream to a node; ctx bounds the opening.
 	Open func(ctx context.Context, to wire.NodeID) (Stream, error)
-	// Fence is the node's.
+	// Fence holds the node's epochs.
 	Fence *epoch.Holder
-	// Rate is in bytes per second, over all transfers from here, and as much again over all to here; 0 is 32 MiB/s.
+	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per second. 0 means 32 MiB/s; a
+	// negative rate means no limit.
 	Rate int64
-	// Busy says that something more urgent waits here, which halves the rate for a while (N6); nil is never.
+	// Busy reports whether more urgent work waits, which halves the rate for a while. It may be nil.
 	Busy func() bool
-	// Offer says whether a snapshot that m announces is to be taken in, Install that one is here, whole and durable. They are
-	// multiraft.Engine's OfferSnapshot and InstallSnapshot, and end soon after ctx.
+	// Offer returns nil if the snapshot that m announces is wanted. Install hands over a snapshot that is complete and durable.
+	// They are multiraft.Engine's OfferSnapshot and InstallSnapshot, and must return soon after ctx ends.
 	Offer   func(ctx context.Context, m wire.Message) error
 	Install func(ctx context.Context, g wire.GroupID, s wire.Snapshot) error
-	// Events is told what happens, by many goroutines; it must not block. Nil is not told. What a peer may bring about as often
-	// as it likes, before both sides have agreed on a snapshot, is counted only.
+	// Events is called from many goroutines and must not block. It may be nil. Failures before both sides have agreed on a
+	// snapshot are only counted, because a peer could flood the log with them.
 	Events func(Event)
-	// Patience is how long a peer may take for a step; 0 is 30 s (D72).
+	// Patience is how long a peer may take for a step; 0 is 30 s.
 	Patience time.Duration
 	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts its scheduler here.
 	Go func(f func())
 }
 
-// defaultRate: bulk at this rate does not slow the control lane down (performance, known costs).
+// defaultRate is low enough not to delay the control lane.
 const defaultRate = 32 << 20
 
-// errClosed is why everything under way ends.
+// errClosed cancels all transfers when the Courier closes.
 var errClosed = errors.New("courier closed")
 
-// Courier is safe for concurrent use.
+// Courier sends and receives the snapshots of one node. It is safe for concurrent use.
 type Courier struct {
 	cfg Config
-	// out and in pace what leaves and what comes: four nodes that send to one do not add up at its disk.
+	// out and in pace the two directions. Without in, the rates of several senders would add up at this node's disk.
 	out, in *pace.Pacer
 	life    context.Context
 	end     context.CancelCauseFunc
@@ -74,9 +76,9 @@ type Courier struct {
 
 // Stats counts since New.
 type Stats struct {
-	// SentBytes and ReceivedBytes are those of states.
+	// SentBytes and ReceivedBytes count snapshot bodies, without framing.
 	SentBytes, ReceivedBytes uint64
-	// Resumed counts transfers that went on where an earlier one had got to, Refused those that the receiver did not begin to take.
+	// Resumed counts transfers that continued an earlier one. Refused counts those refused in the greeting.
 	Resumed, Refused uint64
 }
 
@@ -91,8 +93,8 @@ func New(cfg Config) *Courier {
 	return c
 }
 
-// Close ends all transfers and returns when nothing of them runs any more; peers hear that the node stops (P7), and none is waited
-// for (D72). It may be called again.
+// Close ends all transfers and returns when nothing of them runs any more; peers hear that the node stops, and none is waited
+// for. It may be called again.
 func (c *Courier) Close() {
 	c.end(errClosed)
 	c.mu.Lock()
@@ -107,10 +109,10 @@ func (c *Courier) finish(s Stream) {
 		s.Reset(quictransport.ReasonShutdown)
 		return
 	}
-	_ = s.Close() // what could not be delivered the peer lacks, and knows it
+	_ = s.Close() // the peer notices by itself if bytes are missing
 }
 
-// begin counts one more goroutine, or says that there is to be none.
+// begin registers work that Close must wait for. It returns false if the Courier is closed.
 func (c *Courier) begin() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,7 +128,7 @@ func (c *Courier) Stats() Stats {
 	return Stats{SentBytes: s.sent.Load(), ReceivedBytes: s.received.Load(), Resumed: s.resumed.Load(), Refused: s.refused.Load()}
 }
 
-// bound returns ctx that ends with the Courier, too.
+// bound derives a context that also ends when the Courier closes.
 func (c *Courier) bound(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.life, func() { cancel(errClosed) })

@@ -168,7 +168,7 @@ func (h *host) wait(index wire.Index) {
 	h.t.Fatalf("snapshot %d was not installed: %v, failed %v", index, h.installed, h.failed)
 }
 
-// P15: a snapshot gets there whole, behind its announcement, and is installed once it is durable.
+// A snapshot gets there whole, behind its announcement, and is installed once it is durable.
 func TestSend(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(300_000))
@@ -194,7 +194,7 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// P25: a sender that has not applied the receiver's epoch is refused before anything is looked at, and hears of the epoch.
+// A sender that has not applied the receiver's epoch is refused before anything is looked at, and hears of the epoch.
 func TestStaleSenderIsRefused(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1000))
@@ -238,7 +238,7 @@ func (c *cutting) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// N5, F27: connections that break at random points, restarts of the receiver, and other senders of the same snapshot cost what was in
+// Connections that break at random points, restarts of the receiver, and other senders of the same snapshot cost what was in
 // flight: all in all less than a fifth more than the snapshot is sent.
 func TestTransferGoesOn(t *testing.T) {
 	const size = 2 << 20
@@ -285,7 +285,7 @@ func TestTransferGoesOn(t *testing.T) {
 	}
 }
 
-// N5: the receiver has a part of an older one than the newest, which serves: it goes on with that.
+// The receiver has a part of an older one than the newest, which serves: it goes on with that.
 func TestPartOfAnOlderOne(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1<<20))
@@ -305,7 +305,7 @@ func TestPartOfAnOlderOne(t *testing.T) {
 	hosts[2].wait(20)
 }
 
-// P7, D72: Close ends what is under way, on either side, with a peer that does not move.
+// Close ends what is under way, on either side, with a peer that does not move.
 func TestCloseEndsTransfers(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1<<20))
@@ -345,7 +345,7 @@ func (c *stalling) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// D58, P25: what a sender says is checked before anything is done.
+// What a sender says is checked before anything is done.
 func TestHostileCalls(t *testing.T) {
 	good := call{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3}, offers: []offer{{index: 10}}}
 	for name, b := range map[string][]byte{

@@ -1,9 +1,9 @@
-// Package courier carries snapshots between the nodes of a cluster: it puts quictransport's streams, snapshotstream's sessions and
-// the fence together, and is what raft/multiraft calls a Courier. It hides streams, pacing and resuming.
+// Package courier carries snapshots between nodes. It implements multiraft.Courier. A transfer is one conversation on one
+// stream: a greeting that agrees on a snapshot (frame.go), then a session that moves it (sessionframe.go). The sender's side is
+// in send.go and the receiver's in serve.go. ../DESIGN.md shows the exchange.
 //
-// It guarantees that a snapshot is taken in only from a sender that has applied the current epoch (P25) and whose announcement the
-// group's core has accepted; that both sides agree on one that the receiver has a part of, if there is one (N5); and that nothing
-// is under way after Close (P7).
+// A snapshot is accepted only if its sender has applied the current epoch and the group's core has accepted the announcement. A
+// snapshot that the receiver has in part is preferred. Nothing runs after Close.
 //
 //	c := courier.New(courier.Config{Store: store, Open: open, Fence: fence, Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot})
 //	engine's Config.Courier = c; the transport's Config.Snapshot calls c.Serve

@@ -12,7 +12,7 @@ import (
 // Event is something that happened to a snapshot on its way, one of the types below.
 type Event any
 
-// TransferStarted says that a snapshot of Group, on which both sides have agreed, is on its way. One TransferEnded follows.
+// TransferStarted reports that both sides have agreed on a snapshot. Exactly one TransferEnded follows.
 type TransferStarted struct {
 	Group     wire.GroupID
 	Peer      wire.NodeID
@@ -22,7 +22,7 @@ type TransferStarted struct {
 	BytesBefore, BytesTotal uint64
 }
 
-// TransferEnded says how that ended.
+// TransferEnded reports the outcome of a transfer.
 type TransferEnded struct {
 	Group     wire.GroupID
 	Peer      wire.NodeID
@@ -31,12 +31,12 @@ type TransferEnded struct {
 	// BytesDone of BytesTotal are durable at the receiver, BytesBefore were when it began.
 	BytesBefore, BytesDone, BytesTotal uint64
 	Took                               time.Duration
-	// Err is nil when the receiver holds the snapshot whole and durable; else what came stays for the next try.
+	// Err is nil if the receiver holds the complete snapshot durably.
 	Err error
 }
 
-// Trouble reports whether operators should look at it: not when all has come, when there is a newer snapshot already, another transfer goes on
-// with this one, or the peer wants no more of it.
+// Trouble reports whether an operator should look at the outcome. It is false if all bytes arrived, a newer snapshot exists,
+// another transfer took over, or the peer cancelled.
 func (e TransferEnded) Trouble() bool {
 	refused, isRefused := errors.AsType[*snapshotstream.RefusedError](e.Err)
 	reset, isReset := errors.AsType[*quictransport.ResetError](e.Err)
@@ -51,7 +51,7 @@ func (e TransferEnded) Trouble() bool {
 	return true
 }
 
-// NotInstalled says that the replica of Group here did not take over the snapshot that Peer has sent.
+// NotInstalled reports that the local replica of Group failed to install the snapshot from Peer.
 type NotInstalled struct {
 	Group wire.GroupID
 	Peer  wire.NodeID

@@ -98,7 +98,7 @@ func TestOffersAreNotTold(t *testing.T) {
 	})
 }
 
-// P7: Close tells of the end of what it ends, in time.
+// Close tells of the end of what it ends, in time.
 func TestCloseIsTold(t *testing.T) {
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *world, a, b *node) {
 		a.make(20, 4<<20)

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// version of the exchange in front of a session. A later one is refused.
+	// version is the version of the greeting. Any other is refused.
 	version = 1
-	// maxFrame bounds what is said before a session: a message without entries and a few names of snapshots, or an error.
+	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or an error.
 	maxFrame = 4 << 10
 	// maxOffers bounds the snapshots that are offered at once: a Store keeps two, and those that are being read.
 	maxOffers = 8
@@ -25,10 +25,10 @@ const (
 	replyFields = 5
 )
 
-// errFrame says that a peer's frame is none of this protocol.
+// errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// call is how a sender begins: who it is, what it announces, and what it could send. Layout in docs/format.md.
+// call is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/format.md has the layout.
 type call struct {
 	stamp  epoch.Stamp
 	m      wire.Message
@@ -41,10 +41,10 @@ type offer struct {
 	id    snapshotstream.ID
 }
 
-// reply is how a receiver begins: which one it would like, or why none.
+// reply is the receiver's greeting: the snapshot it wants, or a refusal.
 type reply struct {
 	stamp epoch.Stamp
-	index wire.Index // 0 with no
+	index wire.Index // 0 in a refusal
 	no    *wire.Error
 }
 
@@ -56,7 +56,7 @@ func readStamp(r *wire.Reader) epoch.Stamp {
 	return epoch.Stamp{Observed: epoch.Epoch(r.Uint()), Applied: epoch.Epoch(r.Uint())}
 }
 
-// readVersion reads what the frames of every version begin with. How many fields there are is for that version to say.
+// readVersion checks the version, then the number of fields, because another version may have other fields.
 func readVersion(r *wire.Reader, fields int) error {
 	n := r.ArrayLen(maxFrame)
 	if v := r.Uint(); r.Err() == nil && v != version {
@@ -68,7 +68,7 @@ func readVersion(r *wire.Reader, fields int) error {
 	return broken(r.Err())
 }
 
-// broken is errFrame with what is wrong, or nil.
+// broken wraps a non-nil err in errFrame.
 func broken(err error) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errFrame, err)
@@ -104,7 +104,7 @@ func parseCall(b []byte) (c call, err error) {
 	}
 	c.m = msgs[0]
 	for _, o := range c.offers {
-		if o.index == 0 || o.index > c.m.Index { // the core hears of the message's only
+		if o.index == 0 || o.index > c.m.Index { // the core checks only the message's index
 			return c, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, c.m.Index, errFrame)
 		}
 	}

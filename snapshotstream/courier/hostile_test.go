@@ -98,7 +98,7 @@ func TestInstalls(t *testing.T) {
 		if last := b.offered[len(b.offered)-1]; last.Index != 30 || last.LogTerm != 3 || last.From != 3 {
 			t.Errorf("announced last: %+v", last)
 		}
-		began := time.Now() // the machine is at it still: P7
+		began := time.Now() // the machine is at it still
 		if b.Close(); time.Since(began) != 0 {
 			t.Errorf("closed after %v", time.Since(began))
 		}
@@ -169,7 +169,7 @@ func TestLastAnswerIsLost(t *testing.T) {
 	}
 }
 
-// P36: every bit that changes on the way is found, and what was changed is never installed.
+// Every bit that changes on the way is found, and what was changed is never installed.
 func TestFlippedBitsInFlight(t *testing.T) {
 	const size = 30 * chunk
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -210,7 +210,7 @@ func TestHostileSenders(t *testing.T) {
 	}
 	whole := with(func(*call) {})
 	later := bytes.Clone(whole)
-	later[4], later[5] = 0x96, 2 // more fields, of which the first says why
+	later[4], later[5] = 0x96, 2 // more fields, and the first is the version
 	for name, c := range map[string]struct {
 		sends []byte
 		code  wire.Code

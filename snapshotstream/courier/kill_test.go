@@ -47,7 +47,7 @@ func openDir(t *testing.T, dir string) *snapshotstream.Store {
 }
 
 // TestKill kills a process that sends and receives, on the operating system's files, at moments of chance: each life goes
-// on where the one before was durable, and in the end the snapshot is there, the only file (N5, P37).
+// on where the one before was durable, and in the end the snapshot is there, the only file.
 func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {

@@ -19,7 +19,7 @@ type pipe struct {
 	timer    *time.Timer
 	// limit, when not 0, is how many bytes may be written before the line is cut.
 	limit, written int
-	// flip, when not 0, is the byte of which one bit is changed on its way.
+	// flip, when not 0, is the byte that has one bit flipped on its way.
 	flip int
 	// why is what the other end said with Reset; 0 for nothing.
 	why *quictransport.Reason

@@ -227,7 +227,7 @@ func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Fatalf("snapshot %d was not installed; failed %v", i, m.failed)
 }
 
-// N5: over real connections that are cut at 20 random points, with receivers that are killed there, with senders that take turns: what is sent
+// Over real connections that are cut at 20 random points, with receivers that are killed there, with senders that take turns: what is sent
 // in all is less than a fifth above the snapshot.
 func TestOverQUIC(t *testing.T) {
 	const size = 4000 * chunk
@@ -273,7 +273,7 @@ func TestOverQUIC(t *testing.T) {
 	}
 }
 
-// P7, D72: a node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer hears that it stops.
+// A node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer hears that it stops.
 func TestCloseOverQUIC(t *testing.T) {
 	for name, stop := range map[string]func(m *member){
 		"courier first":   func(m *member) { m.Close(); _ = m.transport.Close(context.Background()) },

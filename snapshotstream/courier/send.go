@@ -14,8 +14,8 @@ import (
 // greeting bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
 const greeting = 10 * time.Second
 
-// Send implements multiraft.Courier. Neither moved nor done may wait for Close. Of done's errors an ErrCorrupt says that the file here is
-// damaged, a *snapshotstream.RefusedError or a *wire.Error what the receiver said.
+// Send implements multiraft.Courier. Neither moved nor done may wait for Close. done gets an ErrCorrupt if the local file is
+// damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
 func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
@@ -58,13 +58,13 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 			moved()
 		},
 	})
-	count(sent.Bytes) // with what was under way when it ended
+	count(sent.Bytes) // includes bytes that were never confirmed
 	err = c.ended(ctx, x, err)
 	u.end(err)
 	return err
 }
 
-// agree finds out which snapshot the receiver would like, and opens it.
+// agree runs the sender's side of the greeting and opens the snapshot that the receiver chose.
 func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, least wire.Index) (*snapshotstream.Snapshot, error) {
 	say := call{m: m}
 	for _, h := range c.cfg.Store.List(m.Group) {
@@ -91,7 +91,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	if err != nil {
 		return nil, fmt.Errorf("offer snapshots of group %d to node %d: %w", m.Group, m.To, err)
 	}
-	// A refusal is heard first: its stamp may be what this node has missed.
+	// Admit the stamp even of a refusal: it may carry an epoch that this node has missed.
 	if err := c.cfg.Fence.Admit(answer.stamp); err != nil {
 		return nil, fmt.Errorf("answer of node %d: %w", m.To, err)
 	}
@@ -107,7 +107,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, ErrPeer)
 }
 
-// talk runs f, which reads and writes, within the time for a greeting and within ctx.
+// talk runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
 func talk(ctx context.Context, stream Stream, f func() error) error {
 	if err := stream.SetDeadline(time.Now().Add(greeting)); err != nil {
 		return err
@@ -117,7 +117,7 @@ func talk(ctx context.Context, stream Stream, f func() error) error {
 	return caused(ctx, f())
 }
 
-// caused says of an error that it came about because ctx has ended, if so.
+// caused adds the cause of ctx to a non-nil err, if ctx has ended.
 func caused(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
 		return fmt.Errorf("%w: %w", cause, err)
@@ -125,7 +125,7 @@ func caused(ctx context.Context, err error) error {
 	return err
 }
 
-// ended looks at how a session has ended. Of the errors only damage to the file here is an ErrCorrupt: it is set aside.
+// ended returns the final error of a session. An ErrCorrupt always concerns the local file, so the file is set aside.
 func (c *Courier) ended(ctx context.Context, x *snapshotstream.Snapshot, err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) {
 		return errors.Join(err, c.cfg.Store.SetAside(x.Header()))
@@ -133,18 +133,17 @@ func (c *Courier) ended(ctx context.Context, x *snapshotstream.Snapshot, err err
 	return caused(ctx, err)
 }
 
-// sentRange says what a session moved.
+// sentRange is the part of the body that a session sent.
 type sentRange struct {
-	// From is where in the body it began, Bytes how many of the body's it sent.
+	// From is the offset at which it began, and Bytes is its length.
 	From, Bytes uint64
 }
 
-// Send offers a snapshot over conn and sends what the receiver lacks of it. When it returns nil the receiver holds the
-// snapshot whole and durable. It holds one chunk, and runs in the caller's goroutine; end it by ctx or by closing conn.
+// sendSnapshot runs the sender's side of a session: it offers x and sends the chunks that the receiver lacks. If it returns nil,
+// the receiver holds the complete snapshot durably.
 //
-// Errors: *RefusedError; an ErrCorrupt if the file here is damaged, and only then; ErrPeer; what Admit said; the
-// connection's. After any of them but the first two Send may be called again with another connection, here or at another
-// node that holds the snapshot.
+// Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit and of the connection. Except
+// after the first two, any node that holds the snapshot can resume on a new connection.
 func sendSnapshot(ctx context.Context, conn io.ReadWriter, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
 	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
 	defer s.release()
@@ -190,7 +189,7 @@ func (s *sending) run() error {
 	}
 }
 
-// window sends chunks until size bytes or more have gone, or all.
+// window sends chunks until it has sent at least size bytes or the body ends.
 func (s *sending) window(size uint64) error {
 	for end := s.offset + min(size, s.h.BodyLength-s.offset); s.offset < end; {
 		n := s.h.ChunkAt(s.offset)
@@ -207,7 +206,7 @@ func (s *sending) window(size uint64) error {
 	return nil
 }
 
-// finish says that this was all, and waits until the receiver holds it.
+// finish sends the trailer and waits until the receiver holds the snapshot.
 func (s *sending) finish() error {
 	trailer, err := s.x.Trailer()
 	if err != nil {
@@ -232,7 +231,7 @@ func (s *sending) answer(more time.Duration) (answer, error) {
 		a, err = parseAnswer(b)
 	}
 	switch {
-	case errors.Is(err, snapshotstream.ErrCorrupt): // of the answer: it says nothing about the snapshot, so that name is not passed on
+	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the sound local file would be set aside
 		return answer{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
 		return answer{}, err
@@ -244,7 +243,7 @@ func (s *sending) answer(more time.Duration) (answer, error) {
 	return a, nil
 }
 
-// because looks whether a receiver that stopped reading has said why.
+// because replaces a write error with the receiver's refusal, if the receiver sent one before it stopped reading.
 func (s *sending) because(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Serve takes in what node from sends on stream, and returns when that has ended; ctx is the stream's. It ends the stream.
+// Serve receives one transfer from a node and closes the stream. ctx is the stream's context.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	defer c.finish(stream)
 	if !c.begin() {
@@ -30,7 +30,7 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	c.receive(ctx, from, stream, &asked, want)
 }
 
-// answer reads what a sender begins with, and says which snapshot it is to send, or why none: that is its error, too.
+// answer runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
 func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (asked call, want offer, err error) {
 	err = talk(ctx, stream, func() error {
 		b, err := readFrame(stream)
@@ -38,7 +38,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 			asked, err = parseCall(b)
 		}
 		if err == nil && asked.m.From != from {
-			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame) // D58
+			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame)
 		}
 		if err == nil {
 			want, err = c.consider(ctx, &asked)
@@ -56,7 +56,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 	return asked, want, err
 }
 
-// refusal is what a sender is told of err: nothing of a connection that is gone, which could not tell.
+// refusal converts err to the refusal for the sender. It returns nil if there is no error or the connection has failed.
 func refusal(g wire.GroupID, err error) *wire.Error {
 	var typed *wire.Error
 	switch {
@@ -68,7 +68,7 @@ func refusal(g wire.GroupID, err error) *wire.Error {
 	return nil
 }
 
-// consider picks the snapshot to be taken in, or says why none is.
+// consider picks the snapshot to receive, or returns the refusal.
 func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
 	g := asked.m.Group
 	if err := c.cfg.Fence.AdmitAuthority(asked.stamp); err != nil {
@@ -83,7 +83,7 @@ func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
 	return c.choose(ctx, asked), nil
 }
 
-// ask asks the engine, which has half of the time that the sender waits.
+// ask asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
 func (c *Courier) ask(ctx context.Context, m wire.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, greeting/2)
 	defer cancel()
@@ -94,7 +94,7 @@ func (c *Courier) ask(ctx context.Context, m wire.Message) error {
 	return &wire.Error{Code: wire.CodeInternal, Group: m.Group, Detail: err.Error(), Cause: err}
 }
 
-// choose picks the snapshot of which there is a part here, if that still gets the replica on, else the newest (N5).
+// choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks the newest.
 func (c *Courier) choose(ctx context.Context, asked *call) offer {
 	newest := slices.MaxFunc(asked.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
 	part, _, ok := c.cfg.Store.Staged(asked.m.Group)
@@ -109,13 +109,13 @@ func (c *Courier) choose(ctx context.Context, asked *call) offer {
 	return newest
 }
 
-// atop returns the announcement m of another snapshot: what that one ends with is as committed.
+// atop rewrites the announcement m to name snapshot s. That is safe because every snapshot ends at a committed entry.
 func atop(m wire.Message, s snapshotstream.State) wire.Message {
 	m.Index, m.LogTerm = s.Index, s.Term
 	return m
 }
 
-// receive takes in what was agreed on and has it installed.
+// receive receives the agreed snapshot and starts its install.
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, asked *call, want offer) {
 	g := asked.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
@@ -138,7 +138,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	case errors.Is(err, snapshotstream.ErrOvertaken): // a newer one came before, and was not installed
 		u.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		if !ok || c.ask(ctx, atop(asked.m, newest.State)) != nil { // it may have been announced before this node started only
+		if !ok || c.ask(ctx, atop(asked.m, newest.State)) != nil { // a restarted engine has not seen its announcement
 			return
 		}
 		h = newest
@@ -149,8 +149,8 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	c.install(from, h)
 }
 
-// install has the engine take over what the store holds. The machine takes its time, and neither the stream nor the sender is needed for
-// that. What comes of a group meanwhile stays in the store; its leader offers it again.
+// install hands a stored snapshot to the engine in the background, because that is slow and needs no stream. If the group is
+// already installing one, this snapshot waits in the store until the leader offers it again.
 func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,9 +179,8 @@ func (c *Courier) isInstalling(g wire.GroupID) bool {
 // ErrNotWanted says that Wants refused a snapshot.
 var ErrNotWanted = errors.New("snapshot is not wanted")
 
-// Receive takes what a sender offers over conn into store. When it returns nil, or an ErrHeld, the snapshot of the header
-// is in the store, whole and durable. After any other error what came stays, and the next session goes on there, unless the
-// error is an ErrCorrupt of the whole or a *QuarantinedError. It holds one chunk, and runs in the caller's goroutine.
+// receiveSnapshot runs the receiver's side of a session. If it returns nil or an ErrHeld, store holds the complete snapshot
+// durably. After other errors the next session resumes, unless the store has discarded the part.
 //
 // Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
 func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
@@ -195,7 +194,7 @@ func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstr
 		return h, err
 	}
 	if reason := reasonOf(err); reason != 0 {
-		_ = r.say(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err says more than a connection that is gone, too
+		_ = r.say(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
 	}
 	return h, err
 }
@@ -233,7 +232,7 @@ func (s *receiving) run() (h snapshotstream.Header, err error) {
 	return h, errors.Join(err, r.Close())
 }
 
-// body answers with where to go on, after each window, until all of it is here.
+// body receives all chunks. At the start and after each window it tells the sender where to continue.
 func (s *receiving) body(r *snapshotstream.Receiver) error {
 	h := r.Header()
 	for {
@@ -264,7 +263,7 @@ func (s *receiving) say(a answer) error {
 	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
 }
 
-// reasonOf is what the sender is told of err; 0 for a connection that is gone.
+// reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.
 func reasonOf(err error) snapshotstream.Reason {
 	var (
 		version *snapshotstream.VersionError

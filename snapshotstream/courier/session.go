@@ -13,9 +13,9 @@ import (
 
 const (
 	// defaultPatience is how long either side waits for the next frame to move: longer than any pause of an honest peer,
-	// short enough that a stalled one does not hold a transfer's place for long (D72).
+	// short enough that a stalled one does not hold a transfer's place for long.
 	defaultPatience = 30 * time.Second
-	// verifyBytesPerSecond is what a receiver is thought to verify at least, while the sender waits for the last answer.
+	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last answer.
 	verifyBytesPerSecond = 16 << 20
 )
 
@@ -70,8 +70,8 @@ func interruptAfter(ctx context.Context, conn io.ReadWriter) (stop func() bool) 
 	})
 }
 
-// touch gives the peer patience, and more, for the next step. It looks at the context after that: if it ended before,
-// its own deadline may have been overwritten.
+// touch sets the deadline for the next frame to the patience plus more. It checks the context afterwards, because it may have
+// overwritten the deadline that interruptAfter set.
 func (s *session) touch(more time.Duration) error {
 	if d, ok := s.conn.(deadliner); ok {
 		if err := d.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultPatience) + more)); err != nil {
@@ -81,7 +81,7 @@ func (s *session) touch(more time.Duration) error {
 	return context.Cause(s.ctx)
 }
 
-// write sends one frame: its lead, and payload behind it, in one Write each frame.
+// write sends one frame in a single Write.
 func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)) error {
 	b, err := payload(append(s.buf[:0], make([]byte, frameLead)...))
 	s.buf = b
@@ -98,8 +98,8 @@ func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)
 	return nil
 }
 
-// read returns the payload of the next frame, which is of kind, admitted, and of least to most bytes. It is valid until
-// the next call of read or write.
+// read returns the payload of the next frame. The frame must have the given kind, pass the fence, and hold least to most bytes.
+// The payload is valid until the next read or write.
 func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]byte, error) {
 	if err := s.touch(more); err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]b
 	return s.buf, err
 }
 
-// staleError marks what Admit said.
+// staleError wraps an error of Admit.
 type staleError struct{ err error }
 
 func (e *staleError) Error() string { return e.err.Error() }

@@ -92,7 +92,7 @@ func TestSession(t *testing.T) {
 	}
 }
 
-// N5: a connection that breaks anywhere costs what was in flight. All sessions together send little more than the
+// A connection that breaks anywhere costs what was in flight. All sessions together send little more than the
 // snapshot, though each breaks after a few chunks and the receiver is killed each time.
 func TestBrokenConnections(t *testing.T) {
 	const chunks = 200
@@ -239,7 +239,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Two sessions with a flipped chunk, and the third is refused with the name of it (P36).
+// Two sessions with a flipped chunk, and the third is refused with the name of it.
 func TestSenderIsToldOfTheQuarantine(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	s := open(t, snapshottest.NewDisk())
@@ -258,7 +258,7 @@ func TestSenderIsToldOfTheQuarantine(t *testing.T) {
 	}
 }
 
-// P25: each frame of the sender carries its epochs as of when it is written, and is refused by them: a node that is
+// Each frame of the sender carries its epochs as of when it is written, and is refused by them: a node that is
 // overtaken in the middle of a transfer is stopped there.
 func TestFramesCarryEpochs(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
@@ -297,7 +297,7 @@ func TestFramesCarryEpochs(t *testing.T) {
 	}
 }
 
-// D72: a peer that stalls ends the session when patience does, on either side; what came stays.
+// A peer that stalls ends the session when patience does, on either side; what came stays.
 func TestStalledSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
@@ -340,7 +340,7 @@ func TestStalledSessions(t *testing.T) {
 	})
 }
 
-// P7: a context that ends ends both sides at once, whatever they wait for.
+// A context that ends ends both sides at once, whatever they wait for.
 func TestCancelledSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)

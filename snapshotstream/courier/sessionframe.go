@@ -12,9 +12,9 @@ import (
 
 const (
 	sessionVersion = 1
-	// frameLead are the bytes in front of a frame's payload.
+	// frameLead is the size of the fields before a frame's payload.
 	frameLead = 28
-	// answerFixed are an answer's bytes beside its detail.
+	// answerFixed is the size of an answer without its detail.
 	answerFixed = 24
 	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
 	maxDetail = 512
@@ -53,7 +53,7 @@ func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// lead is what stands in front of a payload.
+// lead holds the fields before a frame's payload.
 type lead struct {
 	kind   frameKind
 	length int
@@ -89,7 +89,7 @@ func readLead(r io.Reader, kind frameKind) (lead, error) {
 	return l, err
 }
 
-// readPayload reads n bytes into buf, growing it. n was compared with a limit.
+// readPayload reads n bytes into buf, growing it if needed. The caller has bounded n.
 func readPayload(r io.Reader, buf []byte, n int) ([]byte, error) {
 	if cap(buf) < n {
 		buf = make([]byte, n)
@@ -107,9 +107,9 @@ type outcome uint8
 const (
 	// outcomeContinue: the body is durable up to the offset; send from there, a window at most, and wait.
 	outcomeContinue outcome = 1
-	// outcomeHeld: all of it is here, durable, under its name.
+	// outcomeHeld: the receiver holds the complete snapshot durably.
 	outcomeHeld outcome = 2
-	// outcomeRefused: no.
+	// outcomeRefused: the session ends for the given reason.
 	outcomeRefused outcome = 3
 )
 
@@ -154,10 +154,10 @@ func parseAnswer(b []byte) (answer, error) {
 	return a, nil
 }
 
-// ErrPeer says that the other side of a session does what the protocol does not know.
+// ErrPeer means that the peer has violated the protocol.
 var ErrPeer = errors.New("snapshot session: peer breaks the protocol")
 
-// linkError is a failure of the connection: the peer cannot be told, and nothing speaks against the snapshot.
+// linkError is a failure of the connection. It cannot be reported to the peer and does not count against the snapshot.
 type linkError struct {
 	what string
 	err  error

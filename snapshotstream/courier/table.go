@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Direction is a snapshot's, as seen from this node.
+// Direction tells whether this node receives or sends.
 type Direction string
 
 // The directions.
@@ -24,26 +24,26 @@ type Transfer struct {
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// Done is how many bytes of the state are durable at the receiver, Before how many were before this transfer, Total all of
-	// them; that is 0 until it is known.
+	// Done is how many bytes of the body are durable at the receiver, and Before how many were when the transfer began. Total is
+	// the body's length, or 0 while unknown.
 	Done, Before, Total uint64
 	Since               time.Time
 }
 
-// table keeps what is under way.
+// table lists the running transfers.
 type table struct {
 	mu   sync.Mutex
 	rows map[*underway]struct{}
 }
 
-// underway is a transfer in the table. The goroutine that carries it changes it.
+// underway is a row of the table. Only the transfer's own goroutine changes it.
 type underway struct {
 	c     *Courier
 	begun bool
 	x     Transfer // the table's mutex guards changes
 }
 
-// track puts a transfer that begins now into the table, until its end.
+// track adds a new transfer to the table.
 func (c *Courier) track(x Transfer) *underway {
 	x.Since = time.Now()
 	u := &underway{c: c, x: x}
@@ -62,10 +62,10 @@ func (u *underway) change(f func(x *Transfer)) {
 	f(&u.x)
 }
 
-// size notes how much it is.
+// size records the body's length.
 func (u *underway) size(total uint64) { u.change(func(x *Transfer) { x.Total = total }) }
 
-// move notes how much is durable at the receiver, and returns how much more that is. It begins with what was there before.
+// move records how much is durable at the receiver and returns the increase. The first call sets the baseline and returns 0.
 func (u *underway) move(durable uint64) (more uint64) {
 	if !u.begun {
 		if durable > 0 {
@@ -85,14 +85,14 @@ func (u *underway) begin(before uint64) {
 	u.c.emit(TransferStarted{Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index, BytesBefore: x.Before, BytesTotal: x.Total})
 }
 
-// end takes it out of the table and tells how it ended: well without an error.
+// end removes the transfer from the table and emits TransferEnded.
 func (u *underway) end(err error) {
 	x := &u.x
 	switch {
 	case !u.begun && err == nil:
 		u.begin(x.Total) // all of it was there
 	case !u.begun:
-		u.begin(0) // it was not heard of how much
+		u.begin(0) // the receiver never reported an offset
 	}
 	u.c.table.remove(u)
 	u.c.emit(TransferEnded{

@@ -23,7 +23,7 @@ const chunk = snapshotstream.MinChunk
 type world struct {
 	t     *testing.T
 	nodes map[wire.NodeID]*node
-	// limit is how many bytes may pass from who opens a stream before it is cut; 0 for any number.
+	// limit is how many bytes may pass from the node that opens a stream before it is cut; 0 for any number.
 	limit int
 	// line, when not nil, sees the sender's end of a stream before anybody uses it; serve, when not nil, has the other one instead of the
 	// receiver's Courier.

@@ -17,7 +17,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrCut is what everything on a disk without power fails with.
+// ErrCut is the error of every operation after a power cut.
 var ErrCut = errors.New("power is cut")
 
 const sector = 512
@@ -32,7 +32,7 @@ type Disk struct {
 	room  int64 // bytes that fit in all
 }
 
-// node is a file or a directory, as it is and as a power cut would find it at worst.
+// node is a file or directory, with both its current and its synced content.
 type node struct {
 	dir           bool
 	data, durable []byte
@@ -42,17 +42,17 @@ type node struct {
 
 func newDir() *node { return &node{dir: true, names: map[string]*node{}, synced: map[string]*node{}} }
 
-// NewDisk returns an empty one whose root is "/".
+// NewDisk returns an empty disk whose root is "/".
 func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, room: 1 << 40} }
 
-// CutAfter cuts the power in front of the change after the next n.
+// CutAfter lets n more changes succeed, then cuts the power.
 func (d *Disk) CutAfter(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.left = n
 }
 
-// Steps returns what has changed the disk so far, and the change that the cut has kept from happening, in order.
+// Steps returns all changes so far in order, including the one that the power cut prevented.
 func (d *Disk) Steps() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,14 +66,14 @@ func (d *Disk) Cut() bool {
 	return d.cut
 }
 
-// Limit has the disk run full at n bytes.
+// Limit sets the capacity to n bytes.
 func (d *Disk) Limit(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.room = n
 }
 
-// Free is for a snapshotstream.Config.
+// Free returns the free bytes, for snapshotstream.Config.Free.
 func (d *Disk) Free(string) (int64, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,7 +145,7 @@ func (d *Disk) Paths() []string {
 	return list
 }
 
-// Size is that of a file, -1 if there is none.
+// Size returns the size of a file, or -1 if it does not exist.
 func (d *Disk) Size(file string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -156,7 +156,7 @@ func (d *Disk) Size(file string) int {
 	return len(n.data)
 }
 
-// Survival decides what of the changes that were not synced a restart finds: it is asked for each of them.
+// Survival is called for each unsynced change and reports whether it survives a restart.
 type Survival func() bool
 
 // All is what a killed process leaves: everything.
@@ -165,7 +165,7 @@ func All() bool { return true }
 // None is the worst that a power cut leaves: what was synced.
 func None() bool { return false }
 
-// Torn leaves what rng says.
+// Torn keeps each unsynced change with probability one half.
 func Torn(rng *rand.Rand) Survival { return func() bool { return rng.IntN(2) == 0 } }
 
 // Restart returns the disk as it is found after a cut, or a kill, at this moment.
@@ -203,7 +203,7 @@ func (n *node) copy(made map[*node]*node) *node {
 	return c
 }
 
-// fate decides, once for each node: a rename happens under both names or under none, as journals have it.
+// fate decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
 type fate struct {
 	survives Survival
 	made     map[*node]*node
@@ -242,7 +242,7 @@ func (f *fate) happened(n *node) bool {
 	return f.moved[n]
 }
 
-// allNames returns those before and those now, sorted, so that a seed says it all.
+// allNames returns the synced and current names, sorted to keep runs deterministic.
 func allNames(n *node) []string {
 	var list []string
 	for name := range n.names {
@@ -420,7 +420,7 @@ func (d *Disk) List(at string) ([]string, error) {
 	return slices.Sorted(maps.Keys(n.names)), nil
 }
 
-// file is an open one. It stays what it is when its name goes.
+// file is an open file. It stays usable after its name is removed.
 type file struct {
 	disk   *Disk
 	node   *node

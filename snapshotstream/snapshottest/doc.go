@@ -1,8 +1,7 @@
 // Package snapshottest is for tests only: a file system in memory for a snapshotstream.Store, which knows what is durable
 // and what is not. It can lose its power at every step, run full, and flip bits.
 //
-// What a power cut leaves is drawn by a seed within what POSIX allows: of bytes that were not synced any sector, of names
-// that were not synced any; what was synced is there.
+// A power cut keeps everything that was synced. As POSIX allows, each other sector and directory entry may or may not survive.
 //
 //	disk := snapshottest.NewDisk()
 //	disk.CutAfter(17)                       // the 17th change from now on fails, and everything after it

@@ -1,6 +1,5 @@
-// Package depot is the part of a simulated data directory that holds snapshots: the store that a node uses, upon a disk in memory
-// that loses its power, runs full and rots on demand. It is multiraft.SnapshotStore. Nothing in it waits, nothing runs by itself,
-// and what it does depends on its calls and on the source of randomness alone.
+// Package depot holds the snapshots of a simulated node. It runs the product's store on an in-memory disk that loses power,
+// fills up and corrupts files on demand. It implements multiraft.SnapshotStore, never blocks and is deterministic.
 //
 //	d := depot.New()
 //	err := d.Open(full)                 // as a node's start does
@@ -23,8 +22,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Depot is one node's. Written, if it is set, is told of each state that a Save has had written: from then on a start may find it, also
-// when the Save failed.
+// Depot is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
+// may find that state, even if Save fails.
 type Depot struct {
 	disk    *snapshottest.Disk
 	store   *snapshotstream.Store
@@ -32,10 +31,10 @@ type Depot struct {
 	Written func(g wire.GroupID, s wire.Snapshot, state []byte)
 }
 
-// New returns an empty one.
+// New returns an empty Depot.
 func New() *Depot { return &Depot{disk: snapshottest.NewDisk()} }
 
-// Open is a process that takes the directory up; full says when the file system has no room. An error is that of a cut.
+// Open opens the store, as a starting process does. full reports whether the disk is full. Open fails if the power is cut.
 func (d *Depot) Open(full func() bool) (err error) {
 	d.store, err = snapshotstream.Open(snapshotstream.Config{
 		Dir: "/", Files: d.disk, ReserveBytes: 1, ChunkSize: snapshotstream.MinChunk,
@@ -52,7 +51,7 @@ func (d *Depot) Open(full func() bool) (err error) {
 	return err
 }
 
-// Crash is the end of the process: survives says what of that which is not durable stays.
+// Crash ends the process. survives decides which unsynced changes remain.
 func (d *Depot) Crash(survives snapshottest.Survival) {
 	d.disk, d.store, d.shelf = d.disk.Restart(survives), nil, nil
 }
@@ -64,16 +63,16 @@ func (d *Depot) Image() *Depot {
 	return &Depot{disk: was.Kill()}
 }
 
-// CutAfter has the power cut in front of the change after the next n.
+// CutAfter lets n more changes succeed, then cuts the power.
 func (d *Depot) CutAfter(n int) { d.disk.CutAfter(n) }
 
 // Cut reports whether the power is cut.
 func (d *Depot) Cut() bool { return d.disk.Cut() }
 
-// Store is the open one, for who sends and receives.
+// Store returns the open store.
 func (d *Depot) Store() *snapshotstream.Store { return d.store }
 
-// Recovered are the snapshots that had been received as a whole and got their name at Open.
+// Recovered returns how many fully received snapshots Open has published.
 func (d *Depot) Recovered() (adopted int) {
 	for _, s := range d.store.Recovered() {
 		if s.Kind == snapshotstream.StepAdopt {
@@ -135,12 +134,12 @@ func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) erro
 	return nil
 }
 
-// Load reads one.
+// Load reads a snapshot.
 func (d *Depot) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
 	return d.shelf.Load(g, i, read)
 }
 
-// Drop removes those of a group.
+// Drop removes the snapshots of a group.
 func (d *Depot) Drop(g wire.GroupID) error { return d.shelf.Drop(g) }
 
 // Stage keeps the state of an export, which belongs to no group yet.
@@ -153,5 +152,5 @@ func (d *Depot) Staged() []string {
 	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool { return !strings.HasSuffix(file, ".import") })
 }
 
-// Groups are those of which there are snapshots, by rising ids.
+// Groups returns the groups that have a snapshot, sorted by id.
 func (d *Depot) Groups() []wire.GroupID { return d.store.Groups() }

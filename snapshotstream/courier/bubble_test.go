@@ -232,7 +232,7 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// Incoming transfers also share one rate, from however many senders, each of which may be faster.
+// Incoming transfers also share one rate, however many and however fast the senders are.
 func TestRateOfReceivers(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *world, a, _ *node) {
 		c := w.node(3, nil)

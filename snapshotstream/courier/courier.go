@@ -18,8 +18,7 @@ import (
 
 // Stream is a dedicated stream to another node, such as a *quictransport.Stream.
 type Stream interface {
-	// Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait
-	// for them. Close is idempotent.
+	// Close ends both directions. Bytes already written still arrive.
 	io.ReadWriteCloser
 	SetDeadline(t time.Time) error
 	// Reset aborts both directions and tells the peer why.
@@ -93,8 +92,8 @@ func New(cfg Config) *Courier {
 	return c
 }
 
-// Close ends all transfers and returns when nothing of them runs any more; peers hear that the node stops, and none is waited
-// for. It may be called again.
+// Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait
+// for them. Close is idempotent.
 func (c *Courier) Close() {
 	c.end(errClosed)
 	c.mu.Lock()

@@ -3,6 +3,7 @@ package courier
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/assert"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
 )
@@ -445,5 +447,22 @@ func BenchmarkTransfer(b *testing.B) {
 		if err := errors.Join(res.send, res.recv, to.Drop(4)); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// Released nodes speak these bytes. A change that fails this test needs a new version of the session.
+func TestSessionBytesOfVersion1(t *testing.T) {
+	var there, back []byte
+	record := func(to *[]byte) func(int64, []byte) error {
+		return func(_ int64, p []byte) error { *to = append(*to, p...); return nil }
+	}
+	stamp := func() epoch.Stamp { return epoch.Stamp{Observed: 9, Applied: 7} }
+	s := open(t, snapshottest.NewDisk())
+	for _, i := range []wire.Index{12, 12, 11} { // received, already held, refused
+		x := source(t, 4, i, 300*chunk+3)
+		transfer(t.Context(), x, s, sessionConfig{Stamp: stamp}, sessionConfig{Stamp: stamp}, record(&there), record(&back))
+	}
+	if got := fmt.Sprintf("%x", sha256.Sum256(append(there, back...))); got != "c834df43fbcf23d27bbb77357e88adf9f68e7d0a87c6a19edd9d469c0438cef3" {
+		t.Errorf("SHA-256 of both directions: %s", got)
 	}
 }

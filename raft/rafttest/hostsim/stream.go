@@ -1,0 +1,188 @@
+package hostsim
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/epoch"
+	"flotilla/quictransport"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/courier"
+)
+
+const (
+	// lookAtContext is the longest time until a blocked sender notices that its transfer was cancelled.
+	lookAtContext = 200 * time.Millisecond
+	// openingWrites are the sender's writes before the first chunk: the call and the header.
+	openingWrites = 2
+)
+
+// errStream ends a transfer whose connection has ended.
+var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection has ended"}
+
+// transfer imitates the QUIC stream of one snapshot: reliable and ordered while its connection lasts, without flow control.
+type transfer struct {
+	id               int
+	link             *link
+	conn             int // the connection's life
+	sender, receiver streamEnd
+}
+
+// streamEnd is one end of a transfer. It implements courier.Stream.
+type streamEnd struct {
+	t      *transfer
+	peer   *streamEnd
+	c      *hostCourier // nil at the receiver until the first packet arrives
+	reader *routine
+	inbox  []*packet // written by the peer and not yet read, including packets in flight
+	writes int
+	err    error // fails all further reads and writes
+}
+
+// packet carries one Write, or the end of the stream if it has no bytes.
+type packet struct {
+	to      *streamEnd
+	bytes   []byte
+	stamp   epoch.Stamp // the writer's epochs when it wrote
+	arrived bool
+	read    int
+}
+
+// String describes the packet for the trace.
+func (p *packet) String() string {
+	return fmt.Sprintf("transfer %d, %d bytes", p.to.t.id, len(p.bytes))
+}
+
+// open opens a stream to a node.
+func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream, error) {
+	l := c.s.link(c.h.id, to)
+	if !l.up {
+		return nil, errStream
+	}
+	c.s.couriers.transfers++
+	t := &transfer{id: c.s.couriers.transfers, link: l, conn: l.life}
+	t.sender, t.receiver = streamEnd{t: t, peer: &t.receiver, c: c}, streamEnd{t: t, peer: &t.sender}
+	l.transfers = append(l.transfers, t)
+	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
+	return &t.sender, nil
+}
+
+// watch polls ctx in simulated time, and fails the stream when ctx has ended.
+func (e *streamEnd) watch(ctx context.Context) {
+	e.c.within(lookAtContext, func() {
+		if ctx.Err() != nil {
+			e.fail()
+		} else if e.err == nil {
+			e.watch(ctx)
+		}
+	})
+}
+
+func (e *streamEnd) fail() {
+	e.err = errStream
+	e.wake()
+}
+
+func (e *streamEnd) wake() {
+	if e.reader != nil {
+		e.c.resume(e.reader)
+	}
+}
+
+// endTransfers fails the streams of a connection that has ended.
+func (l *link) endTransfers() {
+	ended := l.transfers
+	l.transfers = nil
+	for _, t := range ended {
+		for _, e := range []*streamEnd{&t.sender, &t.receiver} {
+			if e.c != nil {
+				e.c.within(0, e.fail)
+			}
+		}
+	}
+}
+
+// arrivePacket delivers a packet. The first one makes the receiver serve the stream.
+func (s *Sim) arrivePacket(h *host, f *frame) {
+	e, from := f.packet.to, f.from.id
+	f.packet.arrived = true
+	if e.c == nil {
+		e.c = s.courierOf(h)
+		e.c.spawn(func() { e.c.Serve(context.Background(), from, e) })
+	}
+	e.wake()
+}
+
+// Read blocks until the next packet has arrived.
+func (e *streamEnd) Read(b []byte) (int, error) {
+	c := e.c
+	e.reader = c.current
+	if !c.block(func() bool { return e.err != nil || len(e.inbox) > 0 && e.inbox[0].arrived }) || e.err != nil {
+		return 0, errStream
+	}
+	p := e.inbox[0]
+	if len(p.bytes) == 0 {
+		return 0, io.EOF
+	}
+	if p.read == 0 {
+		c.s.broken("fence", e.reader.stale)
+		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
+	}
+	n := copy(b, p.bytes[p.read:])
+	if p.read += n; p.read == len(p.bytes) {
+		e.inbox = e.inbox[1:]
+	}
+	return n, nil
+}
+
+// Write sends one packet. A chunk or trailer takes time, and may have a bit flipped.
+func (e *streamEnd) Write(b []byte) (int, error) {
+	c, s := e.c, e.c.s
+	if c.dead || e.err != nil {
+		return 0, errStream
+	}
+	p := &packet{to: e.peer, bytes: slices.Clone(b), stamp: c.h.fence.Stamp()}
+	if e.writes++; e == &e.t.sender && e.writes > openingWrites {
+		if err := c.await(s.plan.ChunkMax, func(done func(error)) { done(e.err) }); err != nil {
+			return 0, err
+		}
+		if chance(s.rng, s.rate(s.plan.Flips)) {
+			p.bytes[s.rng.IntN(len(b))] ^= 1 << s.rng.IntN(8)
+			s.stats.Flipped++
+			s.note("%v is damaged", p)
+		}
+		s.stats.SnapshotBytes += int64(len(b))
+	}
+	e.send(p)
+	return len(b), nil
+}
+
+func (e *streamEnd) send(p *packet) {
+	c, l := e.c, e.t.link
+	if c.dead || c.h.depot.Cut() || !l.up || l.life != e.t.conn {
+		return // the peer will see the connection end
+	}
+	e.peer.inbox = append(e.peer.inbox, p)
+	f := c.s.newFrame(c.h, l.other(c.h).id, framePacket, laneSnapshot)
+	f.packet = p
+	c.s.write(c.h, f)
+}
+
+// Close ends the stream. The peer reads what was written, then io.EOF.
+func (e *streamEnd) Close() error {
+	e.send(&packet{to: e.peer})
+	e.err = errStream
+	if l := e.t.link; e.peer.err != nil {
+		l.transfers = slices.DeleteFunc(l.transfers, func(t *transfer) bool { return t == e.t })
+	}
+	return nil
+}
+
+// Reset is the same as Close here.
+func (e *streamEnd) Reset(quictransport.Reason) { _ = e.Close() }
+
+// SetDeadline does nothing, because the courier's deadlines follow the real clock.
+func (*streamEnd) SetDeadline(time.Time) error { return nil }

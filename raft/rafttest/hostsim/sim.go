@@ -27,7 +27,7 @@ type Sim struct {
 
 	clients    []*client
 	operations int
-	transfers  int
+	couriers   couriers
 	busy       bool
 	alertUntil time.Duration // until when clients are busy because of a fault
 	round      int           // of faults and healing
@@ -104,6 +104,7 @@ func Run(p Plan, lines func(at time.Duration, line string)) Result {
 		s.open()
 		s.loop()
 	})
+	s.stopCouriers()
 	s.stats.Simulated = s.now
 	s.stats.Epochs = int(s.checks.epochs.Allocated())
 	return Result{Seed: p.Seed, Hash: uint64(s.trace.Hash), Stats: s.stats, Err: s.err}

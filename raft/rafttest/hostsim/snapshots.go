@@ -101,7 +101,7 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	if s.plan.SnapshotBytes == 0 {
 		return
 	}
-	cfg.Snapshots, cfg.Courier = h.depot, (*courier)(p)
+	cfg.Snapshots, cfg.Courier = h.depot, (*courierPort)(p)
 	cfg.SnapshotBytes, cfg.TailBytes, cfg.SnapshotSends = s.plan.SnapshotBytes, s.plan.TailBytes, s.plan.Sends
 }
 

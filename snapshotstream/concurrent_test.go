@@ -12,7 +12,7 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// D5: everything that can be done to one group's snapshots is done at once, and to another's beside it: whatever can be
+// Everything that can be done to one group's snapshots is done at once, and to another's beside it: whatever can be
 // read is whole, nothing else than what the documentation names is refused, and in the end the directory is in order.
 func TestAllAtOnce(t *testing.T) {
 	disk := snapshottest.NewDisk()
@@ -67,31 +67,5 @@ func TestAllAtOnce(t *testing.T) {
 	restarted := disk.Restart(snapshottest.All)
 	if err := checkStore(open(t, restarted), restarted, 4, size); err != nil {
 		t.Error(err)
-	}
-}
-
-// BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying included.
-func BenchmarkTransfer(b *testing.B) {
-	const size = 64 << 20
-	from, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
-	h, err := make1(from, 4, 12, bodyOf(12, size))
-	if err != nil {
-		b.Fatal(err)
-	}
-	x := mustOpen(b, from, h)
-	to, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.SetBytes(size)
-	b.ReportAllocs()
-	for b.Loop() {
-		res := transfer(b.Context(), x, to, snapshotstream.SendConfig{}, snapshotstream.ReceiveConfig{}, nil, nil)
-		if err := errors.Join(res.send, res.recv, to.Drop(4)); err != nil {
-			b.Fatal(err)
-		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"flotilla/raft/wire"
@@ -13,20 +14,20 @@ import (
 // greeting bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
 const greeting = 10 * time.Second
 
-// Send implements multiraft.Courier. Neither moved nor done may wait for Close. Of done's errors an ErrCorrupt says that the file here is
-// damaged, a *snapshotstream.RefusedError or a *wire.Error what the receiver said.
+// Send implements multiraft.Courier. Neither moved nor done may wait for Close. done gets an ErrCorrupt if the local file is
+// damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
 func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
 		return
 	}
-	go func() {
+	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.bound(ctx)
 		err := c.send(ctx, m, least, moved)
 		cancel(nil)
 		done(err)
-	}()
+	})
 }
 
 func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
@@ -49,21 +50,21 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
-	sent, err := snapshotstream.Send(ctx, stream, x, snapshotstream.SendConfig{
-		Pacer: c.out, Busy: c.cfg.Busy, Patience: c.cfg.Patience, Stamp: c.stamp, Admit: admit(c.cfg.Fence.Admit),
+	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
+		Pacer: c.out, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			u.move(durable)
 			count(durable - u.x.Before)
 			moved()
 		},
 	})
-	count(sent.Bytes) // with what was under way when it ended
+	count(sent.Bytes) // includes bytes that were never confirmed
 	err = c.ended(ctx, x, err)
 	u.end(err)
 	return err
 }
 
-// agree finds out which snapshot the receiver would like, and opens it.
+// agree runs the sender's side of the greeting and opens the snapshot that the receiver chose.
 func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, least wire.Index) (*snapshotstream.Snapshot, error) {
 	say := call{m: m}
 	for _, h := range c.cfg.Store.List(m.Group) {
@@ -90,7 +91,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	if err != nil {
 		return nil, fmt.Errorf("offer snapshots of group %d to node %d: %w", m.Group, m.To, err)
 	}
-	// A refusal is heard first: its stamp may be what this node has missed.
+	// Admit the stamp even of a refusal: it may carry an epoch that this node has missed.
 	if err := c.cfg.Fence.Admit(answer.stamp); err != nil {
 		return nil, fmt.Errorf("answer of node %d: %w", m.To, err)
 	}
@@ -103,20 +104,20 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 			return c.cfg.Store.Open(m.Group, o.index)
 		}
 	}
-	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, snapshotstream.ErrPeer)
+	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, ErrPeer)
 }
 
-// talk runs f, which reads and writes, within the time for a greeting and within ctx.
+// talk runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
 func talk(ctx context.Context, stream Stream, f func() error) error {
 	if err := stream.SetDeadline(time.Now().Add(greeting)); err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = stream.SetDeadline(time.Unix(1, 0)) })
+	stop := interruptAfter(ctx, stream)
 	defer stop()
 	return caused(ctx, f())
 }
 
-// caused says of an error that it came about because ctx has ended, if so.
+// caused adds the cause of ctx to a non-nil err, if ctx has ended.
 func caused(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
 		return fmt.Errorf("%w: %w", cause, err)
@@ -124,10 +125,132 @@ func caused(ctx context.Context, err error) error {
 	return err
 }
 
-// ended looks at how a session has ended. Of the errors only damage to the file here is an ErrCorrupt: it is set aside.
+// ended returns the final error of a session. An ErrCorrupt always concerns the local file, so the file is set aside.
 func (c *Courier) ended(ctx context.Context, x *snapshotstream.Snapshot, err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) {
 		return errors.Join(err, c.cfg.Store.SetAside(x.Header()))
 	}
 	return caused(ctx, err)
+}
+
+// sentRange is the part of the body that a session sent.
+type sentRange struct {
+	// From is the offset at which it began, and Bytes is its length.
+	From, Bytes uint64
+}
+
+// sendSnapshot runs the sender's side of a session: it offers x and sends the chunks that the receiver lacks. If it returns nil,
+// the receiver holds the complete snapshot durably.
+//
+// Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit and of the connection. Except
+// after the first two, any node that holds the snapshot can resume on a new connection.
+func sendSnapshot(ctx context.Context, conn io.ReadWriter, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
+	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
+	defer s.release()
+	err := s.run()
+	if err != nil {
+		err = fmt.Errorf("send snapshot %s of group %d at %d: %w", s.h.ID, s.h.Group, s.h.Index, err)
+	}
+	return s.sent, err
+}
+
+type sending struct {
+	*session
+	x      *snapshotstream.Snapshot
+	h      snapshotstream.Header
+	offset uint64 // of the body: what is sent next
+	sent   sentRange
+}
+
+func (s *sending) run() error {
+	err := s.write(frameOffer, func(dst []byte) ([]byte, error) { return snapshotstream.AppendHeader(dst, &s.h), nil })
+	if err != nil {
+		return s.because(err)
+	}
+	a, err := s.answer(0)
+	if err != nil || a.outcome == outcomeHeld {
+		return err
+	}
+	s.sent.From, s.offset = a.offset, a.offset
+	for {
+		s.cfg.Progress(s.offset)
+		if s.offset == s.h.BodyLength {
+			return s.finish()
+		}
+		if err := s.window(a.window); err != nil {
+			return s.because(err)
+		}
+		if a, err = s.answer(0); err != nil {
+			return err
+		}
+		if a.outcome != outcomeContinue || a.offset != s.offset {
+			return fmt.Errorf("%w: answer to bytes up to %d", ErrPeer, s.offset)
+		}
+	}
+}
+
+// window sends chunks until it has sent at least size bytes or the body ends.
+func (s *sending) window(size uint64) error {
+	for end := s.offset + min(size, s.h.BodyLength-s.offset); s.offset < end; {
+		n := s.h.ChunkAt(s.offset)
+		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+			return err
+		}
+		err := s.write(frameChunk, func(dst []byte) ([]byte, error) { return s.x.Chunk(dst, s.offset) })
+		if err != nil {
+			return err
+		}
+		s.offset += uint64(n)
+		s.sent.Bytes += uint64(n)
+	}
+	return nil
+}
+
+// finish sends the trailer and waits until the receiver holds the snapshot.
+func (s *sending) finish() error {
+	trailer, err := s.x.Trailer()
+	if err != nil {
+		return err
+	}
+	if err := s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil }); err != nil {
+		return s.because(err)
+	}
+	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
+	a, err := s.answer(verifying)
+	if err == nil && a.outcome != outcomeHeld {
+		err = fmt.Errorf("%w: answer to the end", ErrPeer)
+	}
+	return err
+}
+
+// answer reads the receiver's next answer; a refusal is an error.
+func (s *sending) answer(more time.Duration) (answer, error) {
+	var a answer
+	b, err := s.read(frameAnswer, answerFixed, answerFixed+maxDetail, more)
+	if err == nil {
+		a, err = parseAnswer(b)
+	}
+	switch {
+	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the sound local file would be set aside
+		return answer{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
+	case err != nil:
+		return answer{}, err
+	case a.outcome == outcomeRefused:
+		return a, &snapshotstream.RefusedError{Reason: a.reason, Detail: a.detail}
+	case a.outcome == outcomeContinue && !s.h.Boundary(a.offset):
+		return answer{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, a.offset)
+	}
+	return a, nil
+}
+
+// because replaces a write error with the receiver's refusal, if the receiver sent one before it stopped reading.
+func (s *sending) because(err error) error {
+	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
+		return err
+	}
+	var refused *snapshotstream.RefusedError
+	if _, said := s.answer(0); errors.As(said, &refused) {
+		return said
+	}
+	return err
 }

@@ -1,15 +1,20 @@
 package courier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"syscall"
 
+	"flotilla/internal/diskspace"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
-// Serve takes in what node from sends on stream, and returns when that has ended; ctx is the stream's. It ends the stream.
+// Serve receives one transfer from a node and closes the stream. ctx is the stream's context.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	defer c.finish(stream)
 	if !c.begin() {
@@ -25,7 +30,7 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	c.receive(ctx, from, stream, &asked, want)
 }
 
-// answer reads what a sender begins with, and says which snapshot it is to send, or why none: that is its error, too.
+// answer runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
 func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (asked call, want offer, err error) {
 	err = talk(ctx, stream, func() error {
 		b, err := readFrame(stream)
@@ -33,7 +38,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 			asked, err = parseCall(b)
 		}
 		if err == nil && asked.m.From != from {
-			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame) // D58
+			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame)
 		}
 		if err == nil {
 			want, err = c.consider(ctx, &asked)
@@ -51,7 +56,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 	return asked, want, err
 }
 
-// refusal is what a sender is told of err: nothing of a connection that is gone, which could not tell.
+// refusal converts err to the refusal for the sender. It returns nil if there is no error or the connection has failed.
 func refusal(g wire.GroupID, err error) *wire.Error {
 	var typed *wire.Error
 	switch {
@@ -63,7 +68,7 @@ func refusal(g wire.GroupID, err error) *wire.Error {
 	return nil
 }
 
-// consider picks the snapshot to be taken in, or says why none is.
+// consider picks the snapshot to receive, or returns the refusal.
 func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
 	g := asked.m.Group
 	if err := c.cfg.Fence.AdmitAuthority(asked.stamp); err != nil {
@@ -78,7 +83,7 @@ func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
 	return c.choose(ctx, asked), nil
 }
 
-// ask asks the engine, which has half of the time that the sender waits.
+// ask asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
 func (c *Courier) ask(ctx context.Context, m wire.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, greeting/2)
 	defer cancel()
@@ -89,14 +94,9 @@ func (c *Courier) ask(ctx context.Context, m wire.Message) error {
 	return &wire.Error{Code: wire.CodeInternal, Group: m.Group, Detail: err.Error(), Cause: err}
 }
 
-// choose picks the snapshot of which there is a part here, if that still gets the replica on, else the newest (N5).
+// choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks the newest.
 func (c *Courier) choose(ctx context.Context, asked *call) offer {
-	newest := asked.offers[0]
-	for _, o := range asked.offers {
-		if o.index > newest.index {
-			newest = o
-		}
-	}
+	newest := slices.MaxFunc(asked.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
 	part, _, ok := c.cfg.Store.Staged(asked.m.Group)
 	if !ok || part.ID == newest.id {
 		return newest
@@ -109,18 +109,18 @@ func (c *Courier) choose(ctx context.Context, asked *call) offer {
 	return newest
 }
 
-// atop returns the announcement m of another snapshot: what that one ends with is as committed.
+// atop rewrites the announcement m to name snapshot s. That is safe because every snapshot ends at a committed entry.
 func atop(m wire.Message, s snapshotstream.State) wire.Message {
 	m.Index, m.LogTerm = s.Index, s.Term
 	return m
 }
 
-// receive takes in what was agreed on and has it installed.
+// receive receives the agreed snapshot and starts its install.
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, asked *call, want offer) {
 	g := asked.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
-	h, err := snapshotstream.Receive(ctx, stream, c.cfg.Store, snapshotstream.ReceiveConfig{
-		Pacer: c.in, Busy: c.cfg.Busy, Patience: c.cfg.Patience, Stamp: c.stamp, Admit: admit(c.cfg.Fence.AdmitAuthority),
+	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
+		Pacer: c.in, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
@@ -128,7 +128,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 			u.size(h.BodyLength)
 			return nil
 		},
-		Progress: func(_ snapshotstream.Header, durable uint64) {
+		Progress: func(durable uint64) {
 			c.stats.received.Add(u.move(durable))
 		},
 	})
@@ -138,7 +138,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	case errors.Is(err, snapshotstream.ErrOvertaken): // a newer one came before, and was not installed
 		u.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		if !ok || c.ask(ctx, atop(asked.m, newest.State)) != nil { // it may have been announced before this node started only
+		if !ok || c.ask(ctx, atop(asked.m, newest.State)) != nil { // a restarted engine has not seen its announcement
 			return
 		}
 		h = newest
@@ -149,8 +149,8 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	c.install(from, h)
 }
 
-// install has the engine take over what the store holds. The machine takes its time, and neither the stream nor the sender is needed for
-// that. What comes of a group meanwhile stays in the store; its leader offers it again.
+// install hands a stored snapshot to the engine in the background, because that is slow and needs no stream. If the group is
+// already installing one, this snapshot waits in the store until the leader offers it again.
 func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +158,9 @@ func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 		return
 	}
 	c.installing[h.Group] = true
-	c.running.Go(func() {
+	c.running.Add(1)
+	c.cfg.Go(func() {
+		defer c.running.Done()
 		if err := c.cfg.Install(c.life, h.Group, h.Snapshot()); err != nil && c.life.Err() == nil {
 			c.emit(NotInstalled{Group: h.Group, Peer: from, Index: h.Index, Err: err})
 		}
@@ -172,4 +174,123 @@ func (c *Courier) isInstalling(g wire.GroupID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.installing[g]
+}
+
+// ErrNotWanted says that Wants refused a snapshot.
+var ErrNotWanted = errors.New("snapshot is not wanted")
+
+// receiveSnapshot runs the receiver's side of a session. If it returns nil or an ErrHeld, store holds the complete snapshot
+// durably. After other errors the next session resumes, unless the store has discarded the part.
+//
+// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
+func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
+	r := &receiving{session: newSession(ctx, conn, cfg), store: store}
+	defer r.release()
+	h, err := r.run()
+	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
+		if told := r.say(answer{outcome: outcomeHeld}); told != nil {
+			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, told)
+		}
+		return h, err
+	}
+	if reason := reasonOf(err); reason != 0 {
+		_ = r.say(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
+	}
+	return h, err
+}
+
+type receiving struct {
+	*session
+	store *snapshotstream.Store
+}
+
+func (s *receiving) run() (h snapshotstream.Header, err error) {
+	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
+	if err != nil {
+		return h, err
+	}
+	if h, err = snapshotstream.ParseHeader(b); err != nil {
+		return h, err
+	}
+	if s.cfg.Wants != nil {
+		if err := s.cfg.Wants(h); err != nil {
+			return h, fmt.Errorf("%w: %w", ErrNotWanted, err)
+		}
+	}
+	r, err := s.store.Accept(h)
+	if err != nil {
+		return h, err
+	}
+	if err := s.body(r); err != nil {
+		return h, errors.Join(err, r.Close())
+	}
+	trailer, err := s.read(frameDone, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
+	if err != nil {
+		return h, errors.Join(err, r.Close())
+	}
+	h, err = r.Finish(trailer)
+	return h, errors.Join(err, r.Close())
+}
+
+// body receives all chunks. At the start and after each window it tells the sender where to continue.
+func (s *receiving) body(r *snapshotstream.Receiver) error {
+	h := r.Header()
+	for {
+		if durable := r.Durable(); durable == r.Offset() {
+			s.cfg.Progress(durable)
+			if err := s.say(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
+				return err
+			}
+		}
+		if r.Offset() == h.BodyLength {
+			return nil
+		}
+		n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
+		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+			return err
+		}
+		b, err := s.read(frameChunk, n, n, 0)
+		if err != nil {
+			return err
+		}
+		if err := r.Chunk(b); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *receiving) say(a answer) error {
+	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
+}
+
+// reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.
+func reasonOf(err error) snapshotstream.Reason {
+	var (
+		version *snapshotstream.VersionError
+		out     *snapshotstream.QuarantinedError
+		low     *diskspace.LowError
+		stale   *staleError
+		link    *linkError
+	)
+	switch {
+	case errors.As(err, &link):
+		return 0
+	case errors.As(err, &stale):
+		return snapshotstream.ReasonStale
+	case errors.Is(err, ErrNotWanted):
+		return snapshotstream.ReasonNotWanted
+	case errors.Is(err, snapshotstream.ErrOvertaken):
+		return snapshotstream.ReasonOvertaken
+	case errors.As(err, &out):
+		return snapshotstream.ReasonQuarantined
+	case errors.As(err, &low), errors.Is(err, syscall.ENOSPC):
+		return snapshotstream.ReasonNoSpace
+	case errors.Is(err, snapshotstream.ErrCorrupt):
+		return snapshotstream.ReasonCorrupt
+	case errors.Is(err, snapshotstream.ErrTakenOver):
+		return snapshotstream.ReasonTakenOver
+	case errors.As(err, &version):
+		return snapshotstream.ReasonVersion
+	}
+	return snapshotstream.ReasonFailed
 }

@@ -1,4 +1,4 @@
-package snapshotstream_test
+package courier
 
 import (
 	"bufio"
@@ -31,9 +31,9 @@ func TestKillChild(t *testing.T) {
 	if !ok {
 		t.Fatal("nothing to send")
 	}
-	res := transfer(t.Context(), mustOpen(t, from, h), to, snapshotstream.SendConfig{
+	res := transfer(t.Context(), mustOpen(t, from, h), to, sessionConfig{
 		Progress: func(durable uint64) { fmt.Println("durable", durable) },
-	}, snapshotstream.ReceiveConfig{}, nil, nil)
+	}, sessionConfig{}, nil, nil)
 	fmt.Println("ended", res.send, res.recv)
 }
 
@@ -47,7 +47,7 @@ func openDir(t *testing.T, dir string) *snapshotstream.Store {
 }
 
 // TestKill kills a process that sends and receives, on the operating system's files, at moments of chance: each life goes
-// on where the one before was durable, and in the end the snapshot is there, the only file (N5, P37).
+// on where the one before was durable, and in the end the snapshot is there, the only file.
 func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {

@@ -3,14 +3,15 @@ package snapshotstream
 import (
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strconv"
 
 	"flotilla/raft/wire"
 )
 
-// Staged is a snapshot of a group that does not have its id yet. It is an io.Writer for the body, holds one chunk, and is for one
-// goroutine. Until Adopt there is nothing to see of it but a file that the next start removes.
+// Staged is an imported snapshot whose group has no id yet. Until Adopt, it is a temporary file that the next start removes. It
+// buffers one chunk and is not safe for concurrent use.
 type Staged struct {
 	s      *Store
 	header Header
@@ -38,11 +39,11 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	if err != nil {
 		return nil, fmt.Errorf("import snapshot at %d: %w", state.Index, err)
 	}
-	st.body = newChunker(&writerAt{file: st.file, at: st.header.at(0)}, st.header.ChunkSize)
+	st.body = newChunker(io.NewOffsetWriter(st.file, st.header.at(0)), st.header.ChunkSize)
 	return st, nil
 }
 
-// Write takes the next bytes of the body. Errors stay.
+// Write appends to the body. After an error all further writes fail.
 func (st *Staged) Write(p []byte) (int, error) {
 	if st.body.err == nil && st.body.length()+uint64(len(p)) > st.header.BodyLength {
 		st.body.err = fmt.Errorf("%w: body length", ErrHeader)
@@ -71,23 +72,22 @@ func (st *Staged) Seal() error {
 	return st.file.Sync()
 }
 
-// Adopt makes it the snapshot of group id, after Seal. It is durable when Adopt
-// returns. Errors: ErrHeld, ErrOvertaken, the file system's.
-func (st *Staged) Adopt(id wire.GroupID) (Header, error) {
+// Adopt durably publishes the sealed snapshot as that of group id. Errors: ErrHeld, ErrOvertaken, file system errors.
+func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := st.header
 	h.Group = id
 	h.ID = h.idOf(st.sum)
 	if err := st.adopt(&h); err != nil {
-		return Header{}, fmt.Errorf("import snapshot of group %d at %d: %w", h.Group, h.Index, err)
+		return wire.Snapshot{}, markNoSpace(fmt.Errorf("import snapshot of group %d at %d: %w", h.Group, h.Index, err))
 	}
-	return h, nil
+	return h.Snapshot(), nil
 }
 
 func (st *Staged) adopt(h *Header) error {
 	if err := h.Validate(); err != nil {
 		return err
 	}
-	if _, err := st.file.WriteAt(appendHeader(nil, h), 0); err != nil { // as long as the one that room was left for: a group's id has a fixed length
+	if _, err := st.file.WriteAt(AppendHeader(nil, h), 0); err != nil { // fits the gap: a group id has a fixed size
 		return err
 	}
 	// The bytes must be durable before the file gets its name.

@@ -37,16 +37,27 @@ func (c *Config) detach() error {
 // guardedHandler drops a line of the log if the embedder's handler panics on it.
 type guardedHandler struct{ slog.Handler }
 
+func (h guardedHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return guarded(false, func() bool { return h.Handler.Enabled(ctx, level) })
+}
+
 func (h guardedHandler) Handle(ctx context.Context, r slog.Record) error {
 	return guard.Call(func() error { return h.Handler.Handle(ctx, r) })
 }
 
 func (h guardedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return guardedHandler{h.Handler.WithAttrs(attrs)}
+	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithAttrs(attrs) })}
 }
 
 func (h guardedHandler) WithGroup(name string) slog.Handler {
-	return guardedHandler{h.Handler.WithGroup(name)}
+	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithGroup(name) })}
+}
+
+// guarded returns the result of f, or fallback if f panics or ends its goroutine.
+func guarded[T any](fallback T, f func() T) T {
+	result := fallback
+	_ = guard.Call(func() error { result = f(); return nil }) // there is no log to report it to
+	return result
 }
 
 // kind returns the kind of machine with that name. The empty name is the Config's own.

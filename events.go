@@ -116,9 +116,13 @@ func (h *Host) heedRefusal(e quictransport.Event) {
 	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.giveUp(birth.RefusedGeneration(self))
+	case e.Said() == quictransport.ReasonGeneration:
+		h.replaced.Note(e.Peer)
+	case e.Kind == quictransport.EventConnected:
+		h.replaced.Retract(e.Peer)
 	case e.Said() == quictransport.ReasonClone && len(h.connected()) == 0:
 		h.starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, self))
-	case e.Said() == quictransport.ReasonRemoved && h.verdict.Removed(self, e.Peer, h.meta.View()):
+	case e.Said() == quictransport.ReasonRemoved && h.removed.Removed(self, e.Peer, h.meta.View()):
 		h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
 	}
 }

@@ -1,9 +1,15 @@
 package flotilla
 
 import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
@@ -53,7 +59,7 @@ func (h *Host) awaitFounders() {
 		case <-look.C:
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.unmet(),
-				"next", "start them with the same list; to enter a cluster that has run before, join it with an empty directory")
+				"next", "start them with the same list; to enter a cluster that has run before, join it instead")
 		case <-h.life.Done():
 			return
 		}
@@ -69,4 +75,27 @@ func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 		return h.starts.Seen(id).Generation
 	}
 	return n.Generation
+}
+
+// undoBirth lets a directory join if it was born from a list and has never taken part. It replaces the catalog by an empty one.
+// That is the state which a crash during a first start leaves, and joining drops the untouched logs.
+func (h *Host) undoBirth(ctx context.Context) error {
+	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.newborn() {
+		return nil
+	}
+	if !birth.Untouched(h.store) { // a group with a single voter needs no other founder
+		h.log.Warn("join is ignored: this directory was born from a list and may hold writes", "next", "to join, use an empty directory")
+		return nil
+	}
+	h.log.Warn("this directory never took part in the cluster that it was born for: it starts over and joins")
+	if err := os.Remove(h.catalogPath()); err != nil {
+		return err
+	}
+	old := h.catalog
+	if err := h.openCatalog(ctx); err != nil {
+		h.catalog = old // for Open to close
+		return err
+	}
+	h.identity = catalog.Identity{}
+	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }

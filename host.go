@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/fanout"
+	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -45,7 +46,8 @@ type Host struct {
 	courier   *courier.Courier
 	shelf     *shelf.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
-	verdict   birth.Verdict // of the peers on this node
+	removed   birth.Verdict // peers say that this node was removed
+	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
 	steward   *steward.Steward
 	scrub     *scrub.Scrubber
@@ -116,6 +118,12 @@ func (h *Host) watch() {
 
 // settle registers this data directory with the cluster, then waits for the readiness latch.
 func (h *Host) settle() {
+	checkAddress := sync.OnceFunc(h.checkAddress)
+	h.tasks.Go(func() {
+		if pause.For(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
+			checkAddress()
+		}
+	})
 	if err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, h.cfg.Version); err != nil {
 		if h.life.Err() == nil {
 			h.giveUp(err)
@@ -127,6 +135,7 @@ func (h *Host) settle() {
 	}
 	select {
 	case <-h.engine.Ready():
+		checkAddress()
 		h.readiness.run(h)
 	case <-h.life.Done():
 	}

@@ -2,7 +2,9 @@ package flotilla_test
 
 import (
 	"errors"
+	"log/slog"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,5 +80,41 @@ func TestListActsOnce(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = list }
 		c.openAll()
 		c.wantAddresses(c.addrs)
+	})
+}
+
+// A node that was moved while it was down learns its address from the others. It warns only if it cannot catch up.
+func TestMovedWhileDown(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.close(3)
+		time.Sleep(3 * time.Second)
+		c.addrs[3] = "127.0.12.3:7400"
+		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
+		advertise := func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = nil, c.addrs[3] }
+		c.change = advertise
+		if _, err := flotilla.Open(t.Context(), c.config(3)); err == nil || !strings.Contains(err.Error(), "once without advertise") {
+			t.Errorf("Open: %v", err)
+		}
+		warns := func() bool {
+			var log strings.Builder
+			c.change = func(cfg *flotilla.Config) {
+				cfg.InitialCluster, cfg.Logger = nil, slog.New(slog.NewTextHandler(&log, nil))
+			}
+			c.open(3)
+			time.Sleep(5 * time.Second)
+			c.close(3)
+			return strings.Contains(log.String(), "where it does not listen")
+		}
+		if warns() {
+			t.Error("a warning at the registered address")
+		}
+		c.change = advertise
+		c.open(3)
+		c.closeAll()
+		c.addrs[3] = "127.0.13.3:7400"
+		if !warns() {
+			t.Error("no warning at a wrong address")
+		}
 	})
 }

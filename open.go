@@ -37,6 +37,7 @@ func steps() []step {
 		{name: "socket", open: (*Host).openSocket},
 		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
 		{name: "snapshots", open: (*Host).openSnapshots},
+		{name: "unused birth", open: (*Host).undoBirth},
 		{name: "birth", open: (*Host).bear},
 		{name: "incarnation", open: (*Host).incarnate},
 		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
@@ -174,11 +175,6 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 }
 
 func (h *Host) startUp(context.Context) error {
-	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.cfg.Advertise == "" && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
-		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
-			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
-	}
 	h.founding.Store(h.newborn())
 	h.meta.dialPeers()
 	stewardship, stopSteward := context.WithCancel(h.life)
@@ -195,6 +191,7 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(func() { h.steward.Run(stewardship) })
 	h.tasks.Go(func() { h.starts.Run(h.life) })
 	h.tasks.Go(h.watchStarts)
+	h.tasks.Go(h.watchRefusals)
 	if h.founding.Load() {
 		h.tasks.Go(h.awaitFounders)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/starts"
+	"flotilla/internal/pause"
 )
 
 // ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
@@ -49,6 +50,25 @@ func (h *Host) closeStarts(context.Context) error {
 }
 
 func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error", err) }
+
+// refusedElections is for how many election timeouts most peers must refuse the data directory before the node believes them.
+// It gives peers with a lagging catalog time to catch up.
+const refusedElections = 5
+
+// watchRefusals detects an image from before the node last joined anew. Peers keep no starts of that generation, so their
+// refusal is the only evidence. It counts only while no peer accepts this process.
+func (h *Host) watchRefusals() {
+	for refused := 0; refused <= refusedElections; {
+		if pause.For(h.life, h.cfg.ElectionTimeout) != nil {
+			return
+		}
+		refused++
+		if !h.replaced.Reached(h.identity.NodeID, h.catalog.View()) || len(h.connected()) > 0 {
+			refused = 0
+		}
+	}
+	h.starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", h.identity.NodeID))
+}
 
 // watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
 // node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.

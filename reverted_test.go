@@ -238,3 +238,70 @@ func TestMoveIsNotUndone(t *testing.T) {
 		wantMoved()
 	})
 }
+
+// TestImageFromBeforeARejoin: the peers know node 3 by a newer directory, so they have no record of the image's starts.
+func TestImageFromBeforeARejoin(t *testing.T) {
+	withSmallLogs(t, func(t *testing.T, c *testCluster) {
+		image, clone := c.image(3), c.image(3)
+		c.rejoinEmpty(3)
+		c.await(3)
+		c.close(3)
+
+		c.addrs[4] = "127.0.10.4:7400"
+		cfg := silent(c.config(4))
+		cfg.Dir, cfg.TLS = clone, c.source(3)
+		h, err := flotilla.Open(t.Context(), cfg)
+		check(t, err)
+		c.hosts[4] = h
+		wantFailure(t, h, flotilla.ErrReverted)
+		c.close(4)
+
+		c.close(2)
+		c.putBack(3, image, "")
+		h = c.open(3)
+		time.Sleep(10 * time.Second)
+		if health := h.Health(); health.Disk != nil || health.Alive != nil {
+			t.Fatalf("one peer of two was believed: %+v", health)
+		}
+		c.open(2)
+		wantFailure(t, h, flotilla.ErrSuperseded)
+		c.close(3)
+		c.open(3)
+		c.await(3)
+		if got := sum(t, c.hosts[3], 1); got != 1 {
+			t.Errorf("sum %d, want 1", got)
+		}
+	})
+}
+
+// TestNewbornDirectoryJoins: after a lost disk, node 3 is first started with a wrong list and then told to join.
+func TestNewbornDirectoryJoins(t *testing.T) {
+	withSmallLogs(t, func(t *testing.T, c *testCluster) {
+		c.close(3)
+		check(t, os.RemoveAll(c.dirOf(3)))
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = addresses{1: c.addrs[1], 3: c.addrs[3]} }
+		c.open(3)
+		time.Sleep(3 * time.Second)
+		c.close(3)
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]} }
+		joined := c.open(3).View().Identity
+		c.await(3)
+		c.close(3)
+		if c.open(3).View().Identity != joined || sum(t, c.hosts[3], 1) != 1 {
+			t.Error("a directory that has taken part was not kept")
+		}
+	})
+}
+
+// TestJoinKeepsWritesOfANewborn: a group with a single voter takes writes while its node waits for the other founders.
+func TestJoinKeepsWritesOfANewborn(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Replication = 1 }
+		add(t, c.open(1), 1, 5)
+		c.close(1)
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[2]} }
+		if got := sum(t, c.open(1), 1); got != 5 {
+			t.Errorf("sum %d, want 5", got)
+		}
+	})
+}

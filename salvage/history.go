@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -62,7 +63,7 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	}
 	j.startAtSnapshot(h)
 	if err := h.checkAgreement(); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; %s; choosing one history drops the writes that only the other has", err, h.extents())
 	}
 	if g == wire.MetadataGroup {
 		j.startAtCatalog(h)
@@ -138,6 +139,19 @@ func (h *history) checkAgreement() error {
 		}
 	}
 	return nil
+}
+
+// extents says how far the snapshot and each log go, so that an operator can choose between histories.
+func (h *history) extents() string {
+	var all []string
+	if h.snapshot != nil {
+		all = append(all, fmt.Sprintf("the snapshot in %s reaches entry %d", h.from, h.index))
+	}
+	for _, r := range h.replicas {
+		all = append(all, fmt.Sprintf("the log in %s reaches entry %d (committed %d, last written %s)",
+			r.dir.path, r.Last, r.commit, r.dir.log.Written().UTC().Format(time.RFC3339)))
+	}
+	return strings.Join(all, ", ")
 }
 
 // checkEntry compares r with an entry that is committed in dir.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"flotilla"
@@ -88,7 +89,14 @@ func TestCommittedOnly(t *testing.T) {
 
 func TestMismatch(t *testing.T) {
 	refused(t, config(t, disk{node: 1}, disk{node: 2, foreign: true}), salvage.ErrMismatch)
-	refused(t, config(t, disk{node: 1, log: "1a 1b 1c", commit: 3}, disk{node: 2, log: "1a 2x", commit: 2}), salvage.ErrMismatch)
+	cfg := config(t, disk{node: 1, log: "1a 1b 1c 1d", commit: 3}, disk{node: 2, log: "1a 2x", commit: 2})
+	refused(t, cfg, salvage.ErrMismatch)
+	_, err := salvage.Save(t.Context(), cfg)
+	for _, want := range []string{"reaches entry 4 (committed 3,", "reaches entry 2 (committed 2,", "drops the writes"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("no %q in: %v", want, err)
+		}
+	}
 }
 
 // A group that only the end of group 0's log knows of may have data on the absent node.

@@ -8,7 +8,8 @@ import (
 )
 
 // ErrNotBorn says that the data directory is empty and nobody says how its cluster comes to be.
-var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap")
+var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap; " +
+	"to enter a cluster that exists, also after a lost disk, join it")
 
 // ConfigError is one fault of a configuration by itself.
 type ConfigError struct{ Text string }

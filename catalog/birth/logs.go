@@ -2,6 +2,7 @@ package birth
 
 import (
 	"fmt"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
@@ -43,6 +44,9 @@ func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	}
 	return nil
 }
+
+// Untouched reports whether no log of the store holds a vote or an entry.
+func Untouched(store Logs) bool { return !slices.ContainsFunc(store.Groups(), touched) }
 
 // touched reports whether a log may hold a vote or an entry.
 func touched(g wire.GroupState) bool {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -47,7 +46,7 @@ func (g *Given) Move(view *catalog.Snapshot, authority *x509.Certificate, logs L
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
 	// If the cluster has never run, a list that differs may be the correction of a first list that gave it a wrong id.
-	if !namesMembers(g.Nodes, &view.Topology) || !slices.ContainsFunc(logs.Groups(), touched) {
+	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, authority, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
 	if listed != self.Addr {

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
-	"slices"
 	"strconv"
 
 	"flotilla/catalog"
@@ -54,7 +53,8 @@ func (g *Given) Check(view *catalog.Snapshot) error {
 	compare(g.Replication != 0, "replication", strconv.Itoa(g.Replication), strconv.FormatUint(view.Settings.Replication, 10), fixed)
 	// If the list has the advertised address too, Move judges it.
 	compare(g.Advertise != "" && g.Advertise != g.Nodes[self.ID], "advertise", g.Advertise, self.Addr,
-		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster")
+		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster; "+
+			"if its address was replaced while it was down, start it there once without advertise, and it learns the new one")
 	return errors.Join(errs...)
 }
 
@@ -78,7 +78,7 @@ func (g *Given) CheckList(view *catalog.Snapshot, authority *x509.Certificate, l
 		return nil
 	}
 	next := "the members of a cluster that has run are not changed by a list: leave it away, or choose another directory for another cluster"
-	if !slices.ContainsFunc(logs.Groups(), touched) {
+	if Untouched(logs) {
 		next = "leave the list away; was the first one wrong: this directory holds no data yet, remove it and start again with the right one"
 	}
 	return &ContradictionError{Setting: setting, Given: ListText(plan.Nodes), Have: ListText(have), Next: next}

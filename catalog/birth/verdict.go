@@ -7,29 +7,33 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Verdict collects which peers say that this node was removed from its cluster. A node that believed one of them could be
-// stopped by any. The zero value is ready; safe for concurrent use.
+// Verdict collects the peers that refuse this node for one reason. A single peer may lie or lag, so only a majority counts.
+// The zero value is ready; safe for concurrent use.
 type Verdict struct {
-	mu sync.Mutex
-	by map[wire.NodeID]bool
+	by sync.Map // the keys are wire.NodeID
 }
 
-// Removed notes that peer by says that self was removed, and reports whether more than half of the other nodes that v
-// knows have said so. A node that was removed may know an old topology: it is told by those it knew.
+// Note records that peer has refused this node.
+func (d *Verdict) Note(peer wire.NodeID) { d.by.Store(peer, true) }
+
+// Retract forgets a refusal by peer.
+func (d *Verdict) Retract(peer wire.NodeID) { d.by.Delete(peer) }
+
+// Removed is Note followed by Reached, for a peer which says that self was removed.
 func (d *Verdict) Removed(self, by wire.NodeID, v *catalog.Snapshot) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.by == nil {
-		d.by = make(map[wire.NodeID]bool)
-	}
-	d.by[by] = true
+	d.Note(by)
+	return d.Reached(self, v)
+}
+
+// Reached reports whether more than half of the other nodes in v refuse self.
+func (d *Verdict) Reached(self wire.NodeID, v *catalog.Snapshot) bool {
 	others, said := 0, 0
 	for _, n := range v.Topology.Nodes {
 		if n.ID == self || n.State == catalog.NodeRemoved {
 			continue
 		}
 		others++
-		if d.by[n.ID] {
+		if _, refuses := d.by.Load(n.ID); refuses {
 			said++
 		}
 	}

@@ -62,7 +62,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if opts.FreeBytes == nil {
 		opts.FreeBytes = diskspace.Free
 	}
-	if err := createFile(path, opts.formats); err != nil {
+	if err := createFile(path, uint64(len(opts.formats))); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
 	}
 	db, err := openFile(path, opts.LockTimeout, forWriting)

@@ -24,7 +24,7 @@ const tmpInfix = ".new-"
 
 // createFile makes an empty catalog at path unless there is one. It is written whole under a temporary name
 // and linked into place, so no crash leaves half a file, and of two that race one wins without harm (D8).
-func createFile(path string, formats []format) error {
+func createFile(path string, format uint64) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: it is there
 	}
@@ -42,7 +42,7 @@ func createFile(path string, formats []format) error {
 	if err != nil {
 		return err
 	}
-	empty := stateRecords(&Snapshot{Format: uint64(len(formats))})
+	empty := stateRecords(&Snapshot{Format: format})
 	err = db.Update(func(tx *bbolt.Tx) error { return empty.store(tx, nil) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		return err

@@ -141,20 +141,6 @@ func (c SetNodeState) apply(s *Snapshot, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c PutGroup) apply(s *Snapshot, _ wire.Term) Result {
-	if c.IfVersion != 0 && c.IfVersion != s.Topology.Version {
-		return Result{RefusedVersion, s.Topology.Version}
-	}
-	if _, found := s.searchGroup(c.Group.ID); found {
-		return PlaceGroup{ID: c.Group.ID, Voters: c.Group.Voters, Learners: c.Group.Learners}.apply(s, 0)
-	}
-	r := CreateGroup{ID: c.Group.ID, Voters: c.Group.Voters, Learners: c.Group.Learners}.apply(s, 0)
-	if !r.Outcome.Refused() {
-		r.Value = s.Topology.Version
-	}
-	return r
-}
-
 func (c AssignShards) apply(s *Snapshot, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
 		return Result{RefusedVersion, s.Routing.Version}

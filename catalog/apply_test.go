@@ -141,7 +141,7 @@ func TestRemovedStaysRemoved(t *testing.T) {
 	c = open(t, path, Options{})
 	wantResults(t, apply(t, c, 1,
 		RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, ListNode{ID: 3, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeActive},
-		SetNodeState{ID: 3, State: NodeRemoved}, PutGroup{Group: Group{ID: 7, Voters: []wire.NodeID{1, 3}}}),
+		SetNodeState{ID: 3, State: NodeRemoved}, CreateGroup{ID: 7, Voters: []wire.NodeID{1, 3}}),
 		Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{Unchanged, 3}, Result{RefusedUnknown, 3})
 }
 
@@ -164,7 +164,7 @@ func TestConcurrentChanges(t *testing.T) {
 	wantResults(t, apply(t, c, 1,
 		AssignShards{all, 1}, AssignShards{half, 1}, AssignShards{half, 2}, AssignShards{half, 0},
 		SetNodeState{ID: 2, State: NodeRemoved, IfVersion: 1}, SetNodeState{ID: 3, State: NodeRemoved, IfVersion: 1},
-		PutGroup{Group{ID: 9, Voters: []wire.NodeID{1}}, 1}, PutGroup{Group{ID: 9, Voters: []wire.NodeID{1}}, 2}),
+		PlaceGroup{ID: 1, Voters: nodes(1), IfVersion: 1}, PlaceGroup{ID: 1, Voters: nodes(1), IfVersion: 2}),
 		Result{Done, 2}, Result{RefusedVersion, 2}, Result{Done, 3}, Result{Unchanged, 3},
 		Result{Done, 2}, Result{RefusedVersion, 2}, Result{RefusedVersion, 2}, Result{Done, 3})
 	s := c.View()
@@ -196,9 +196,9 @@ func TestRefusals(t *testing.T) {
 		"state 0":                 SetNodeState{ID: 2},
 		"state 9":                 SetNodeState{ID: 2, State: 9},
 		"back to listed":          SetNodeState{ID: 2, State: NodeActive},
-		"group without voters":    PutGroup{Group: Group{ID: 9, Learners: []wire.NodeID{1}}},
-		"group of strangers":      PutGroup{Group: Group{ID: 9, Voters: []wire.NodeID{8}}},
-		"voter and learner":       PutGroup{Group: Group{ID: 9, Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}}},
+		"group without voters":    CreateGroup{ID: 9, Learners: []wire.NodeID{1}},
+		"group of strangers":      CreateGroup{ID: 9, Voters: []wire.NodeID{8}},
+		"voter and learner":       CreateGroup{ID: 9, Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}},
 		"shards to metadata":      AssignShards{Claims: []Claim{{0, 1, 0}}},
 		"shards to no group":      AssignShards{Claims: []Claim{{0, 1, 9}}},
 		"no shards":               AssignShards{Claims: []Claim{{5, 5, 1}}},
@@ -218,7 +218,8 @@ func TestRefusals(t *testing.T) {
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{
-		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), kindAssignShards+1),
+		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), maxKindOfChange+1),
+		"reserved kind":         header(nil, 0, kindReserved),
 		"kind 0":                wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), 0),
 		"version of the future": append([]byte{0x93, commandVersion + 1}, bump[2:]...),
 		"one field more":        append(append([]byte{0x94}, bump[1:]...), 0),
@@ -251,7 +252,7 @@ func TestUnknownCommandStops(t *testing.T) {
 
 func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
 	for _, c := range []Change{
-		PutGroup{Group: Group{ID: 1, Voters: []wire.NodeID{2, 1}}},
+		CreateGroup{ID: 1, Voters: []wire.NodeID{2, 1}},
 		RegisterNode{ID: 1 << 63},
 		EpochBump{Term: 1 << 63},
 		AssignShards{Claims: []Claim{{0, wire.Shards + 1, 1}}},
@@ -288,7 +289,7 @@ func TestViewIsImmutable(t *testing.T) {
 	old := c.View()
 	digest := old.Digest()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 1, Generation: 1, Addr: "z:1"}, ListNode{9, "n:9"}, SetNodeState{ID: 1, State: NodeDraining},
-		PutGroup{Group: Group{ID: 1, Voters: []wire.NodeID{2}}}, AssignShards{Claims: []Claim{{0, 9, 2}}})
+		PlaceGroup{ID: 1, Voters: nodes(2)}, AssignShards{Claims: []Claim{{0, 9, 2}}})
 	if old.Digest() != digest || old.Epoch != epoch.Epoch(0) {
 		t.Error("an old view changed")
 	}

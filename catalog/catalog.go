@@ -27,8 +27,6 @@ type Options struct {
 	// FreeBytes tells the free space of the file's directory. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
 
-	// formats is the ledger to work by; nil for the real one. Tests have a future and a past.
-	formats []format
 	// beforeCommit is called within each transaction, before its commit; an error aborts it. Tests only.
 	beforeCommit func() error
 }
@@ -56,38 +54,33 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if opts.LockTimeout <= 0 {
 		opts.LockTimeout = defaultLockTimeout
 	}
-	if opts.formats == nil {
-		opts.formats = ledger
-	}
 	if opts.FreeBytes == nil {
 		opts.FreeBytes = diskspace.Free
 	}
-	if err := createFile(path, uint64(len(opts.formats))); err != nil {
+	if err := createFile(path, currentFormat); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
 	}
 	db, err := openFile(path, opts.LockTimeout, forWriting)
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", named(err, path))
 	}
-	c := &Catalog{path: path, opts: opts}
-	c.mu.db = db
-	if err := errors.Join(c.load(), removeLeftovers(path)); err != nil {
+	onDisk, s, err := readFile(db)
+	if err := errors.Join(err, removeLeftovers(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", named(err, path)), db.Close())
 	}
+	c := &Catalog{path: path, opts: opts}
+	c.mu.db, c.mu.records = db, onDisk
+	c.view.Store(s)
 	return c, nil
 }
 
-// Inspect reads the catalog at path without ever writing to it, an older format in memory only.
+// Inspect reads the catalog at path without ever writing to it.
 func Inspect(path string, lockTimeout time.Duration) (*Snapshot, error) {
 	db, err := openFile(path, lockTimeout, forReading)
 	if err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
 	}
-	_, now, err := readRecords(db, ledger)
-	var s *Snapshot
-	if err == nil {
-		s, err = parseState(now)
-	}
+	_, s, err := readFile(db)
 	if err := errors.Join(err, db.Close()); err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
 	}
@@ -107,38 +100,18 @@ func named(err error, path string) error {
 	return err
 }
 
-// readRecords returns the records on disk, and as formats' newest has them.
-func readRecords(db *bbolt.DB, formats []format) (onDisk, now records, err error) {
+// readFile returns the records of db and the state that they hold.
+func readFile(db *bbolt.DB) (r records, s *Snapshot, err error) {
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			onDisk, err = loadRecords(tx)
+			r, err = loadRecords(tx)
 			return err
 		})
 	})
 	if err == nil {
-		now, err = migrate(onDisk, formats)
+		s, err = parseState(r)
 	}
-	return onDisk, now, err
-}
-
-// load reads the file, and writes the records anew if a migration has changed them.
-func (c *Catalog) load() error {
-	onDisk, now, err := readRecords(c.mu.db, c.opts.formats)
-	if err != nil {
-		return err
-	}
-	s, err := parseState(now)
-	if err != nil {
-		return err
-	}
-	c.mu.records = onDisk
-	if string(onDisk[keyFormat]) != string(now[keyFormat]) {
-		if err := c.write(now); err != nil {
-			return fmt.Errorf("migrate: %w", err)
-		}
-	}
-	c.view.Store(s)
-	return nil
+	return r, s, err
 }
 
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
@@ -156,11 +129,15 @@ func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
 	}
-	return c.change("bootstrap catalog", func(was Snapshot) (Snapshot, error) {
+	return c.begin("bootstrap catalog", b.snapshot())
+}
+
+// begin writes the first state of a catalog. If the catalog has an identity, it refuses with ErrBorn.
+func (c *Catalog) begin(what string, s Snapshot) error {
+	return c.change(what, func(was Snapshot) (Snapshot, error) {
 		if was.Born {
 			return was, ErrBorn
 		}
-		s := b.snapshot()
 		s.Format = was.Format
 		return s, nil
 	})

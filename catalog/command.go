@@ -19,7 +19,7 @@ const (
 	kindRegisterNode = 2
 	kindListNode     = 3
 	kindSetNodeState = 4
-	kindPutGroup     = 5
+	kindReserved     = 5 // no released version proposed it
 	kindAssignShards = 6
 
 	kindAdmitNode     = 7
@@ -76,13 +76,6 @@ type SetNodeState struct {
 	IfVersion uint64
 }
 
-// PutGroup adds a group to the table or says anew where it is wanted. IfVersion is as in SetNodeState. Result.Value is
-// the topology's version, which covers the group table too. It is of format 1: CreateGroup and PlaceGroup say more.
-type PutGroup struct {
-	Group     Group
-	IfVersion uint64
-}
-
 // Claim gives the shards [From, To) to Group.
 type Claim struct {
 	From, To wire.Shard
@@ -124,11 +117,6 @@ func (c SetNodeState) Append(dst []byte) []byte {
 }
 
 // Append implements Change.
-func (c PutGroup) Append(dst []byte) []byte {
-	return wire.AppendUint(appendListedGroup(header(dst, 2, kindPutGroup), &c.Group), c.IfVersion)
-}
-
-// Append implements Change.
 func (c AssignShards) Append(dst []byte) []byte {
 	dst = wire.AppendArray(header(dst, 2, kindAssignShards), len(c.Claims))
 	for _, x := range c.Claims {
@@ -162,7 +150,7 @@ func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)
 	version, kind := r.Uint(), r.Uint()
-	if r.Err() == nil && (version != commandVersion || kind == 0 || kind > maxKindOfChange) {
+	if r.Err() == nil && (version != commandVersion || kind == 0 || kind == kindReserved || kind > maxKindOfChange) {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
 	change, want := readChange(r, kind)
@@ -190,8 +178,6 @@ func readChange(r *wire.Reader, kind uint64) (Change, int) {
 		return ListNode{ID: node(), Addr: r.String(wire.MaxEntryData)}, 2
 	case kindSetNodeState:
 		return SetNodeState{ID: node(), State: NodeState(r.UintMax(0xff)), IfVersion: r.Uint()}, 3
-	case kindPutGroup:
-		return PutGroup{Group: readListedGroup(r), IfVersion: r.Uint()}, 2
 	case kindAssignShards:
 		return AssignShards{Claims: readClaims(r), IfVersion: r.Uint()}, 2
 	}

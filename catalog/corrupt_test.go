@@ -2,12 +2,8 @@ package catalog
 
 import (
 	"bytes"
-	"compress/gzip"
-	"encoding/base64"
 	"encoding/binary"
 	"errors"
-	"io"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -206,16 +202,13 @@ func TestStateValidatedAtOpen(t *testing.T) {
 // P30: a newer format is refused by name, with what to do, whatever its other records are; the file is not touched.
 func TestNewerFormatRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
-	future := append(ledger[:len(ledger):len(ledger)], format{name: "of the future", migrate: func(r records) (records, error) { return r, nil }})
-	c, err := Open(path, Options{formats: future})
-	must(t, err)
-	must(t, c.Close())
+	must(t, createFile(path, currentFormat+1))
 	before, err := os.ReadFile(path)
 	must(t, err)
 	for range 2 {
 		_, err = Open(path, Options{})
 		var format *FormatError
-		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != uint64(len(ledger)+1) || format.Known != uint64(len(ledger)) {
+		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != uint64(currentFormat+1) || format.Known != currentFormat {
 			t.Fatalf("got %v", err)
 		}
 		if s := err.Error(); !strings.Contains(s, path) || !strings.Contains(s, "start the newer version") {
@@ -229,64 +222,20 @@ func TestNewerFormatRefused(t *testing.T) {
 	}
 }
 
-// P30: an older format is migrated step by step in one transaction; killed in it, it is migrated again.
-func TestOlderFormatMigrated(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "catalog.db")
-	c, err := Open(path, Options{})
-	must(t, err)
-	must(t, c.Bootstrap(someBirth()))
-	want := *c.View()
-	must(t, c.Close())
-
-	clone := func(r records) records {
-		out := records{}
-		maps.Copy(out, r)
-		return out
-	}
-	var steps []string
-	newer := append(ledger[:len(ledger):len(ledger)],
-		format{name: "counts incarnations twice", migrate: func(r records) (records, error) {
-			steps = append(steps, "second")
-			r = clone(r)
-			r[keyNode] = wire.AppendUint(wire.AppendArray(nil, 1), 40)
-			return r, nil
-		}},
-		format{name: "adds two", migrate: func(r records) (records, error) {
-			steps = append(steps, "third")
-			rd := wire.NewReader(r[keyNode])
-			rd.Array(1)
-			r = clone(r)
-			r[keyNode] = wire.AppendUint(wire.AppendArray(nil, 1), rd.Uint()+2)
-			return r, nil
-		}},
-	)
-	killed := errors.New("killed")
-	if _, err := Open(path, Options{formats: newer, beforeCommit: func() error { return killed }}); !errors.Is(err, killed) {
-		t.Fatalf("got %v", err)
-	}
-	steps = nil
-	c, err = Open(path, Options{formats: newer})
-	must(t, err)
-	want.Format, want.Incarnation = 5, 42
-	if diff := cmp.Diff(&want, c.View()); diff != "" || strings.Join(steps, " ") != "second third" {
-		t.Errorf("steps %v %s", steps, diff)
-	}
-	must(t, c.Close())
-	steps = nil
-	c, err = Open(path, Options{formats: newer}) // once is enough
-	must(t, err)
-	must(t, c.Close())
-	if len(steps) != 0 {
-		t.Errorf("migrated again: %v", steps)
+func TestUnreleasedFormatRefused(t *testing.T) {
+	for _, old := range []uint64{1, 2} {
+		path := filepath.Join(t.TempDir(), "catalog.db")
+		must(t, createFile(path, old))
+		_, err := Open(path, Options{})
+		e, ok := errors.AsType[*FormatError](err)
+		if !ok || e.Found != old || errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), "before the first release") {
+			t.Errorf("format %d: %v", old, err)
+		}
 	}
 }
 
-// The ledger grows at its end only. This test is edited when a format is added, never otherwise.
+// TestLedger pins the bytes of format 3. Changing them breaks existing files.
 func TestLedger(t *testing.T) {
-	if len(ledger) != 3 || formatImports != 3 || ledger[0].migrate != nil {
-		t.Fatalf("%d formats", len(ledger))
-	}
-	// The bytes of format 3: who changes them breaks the files that are out there (D81, D82).
 	s := someBirth().snapshotForTest()
 	s.Imports = []Import{{ID: 3, Kind: "q", Node: 2, Token: 0xfeed}}
 	three := "\x93\x01\x02\x03"
@@ -339,73 +288,5 @@ func TestInspect(t *testing.T) {
 	}
 	if _, err := os.Stat(missing); err == nil {
 		t.Error("inspecting made a file")
-	}
-}
-
-// P30, D81: a file that a version of format 1 wrote (commit 4f83b01: a birth, a start, and one of each kind of command).
-func TestFormat1File(t *testing.T) {
-	text, err := os.Open("testdata/format1.db.gz.base64")
-	must(t, err)
-	defer text.Close()
-	unpacked, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, text))
-	must(t, err)
-	file, err := io.ReadAll(unpacked)
-	must(t, err)
-	path := filepath.Join(t.TempDir(), "catalog.db")
-	must(t, os.WriteFile(path, file, 0o600))
-
-	b := someBirth()
-	want := b.snapshot()
-	want.Format, want.Incarnation, want.Epoch, want.EpochTerm, want.Applied = 3, 1, 1, 7, 9
-	want.Topology = Topology{Version: 8, Nodes: []Node{
-		{ID: 1, Addr: "a:1", HTTP: "a:2", Generation: 0xfeed, State: NodeActive, Version: "v1.2.3"},
-		{ID: 2, Addr: "127.0.0.1:7402", State: NodeRemoved}, // D47: the tombstone is one after the migration, too
-		{ID: 3, Addr: "c:1", Generation: 0xbeef, State: NodeDraining},
-		{ID: 4, Addr: "n:4", State: NodeListed},
-	}}
-	want.Groups[2] = Group{ID: 2, Voters: nodes(1, 3)}.Founded()
-	want.Groups = append(want.Groups, Group{ID: 5, Voters: nodes(1, 3), Learners: nodes(4)}.Founded())
-	want.Routing.Version = 2
-	for shard := range 9 {
-		want.Routing.Shards[shard] = 5
-	}
-	for _, look := range []func() (*Snapshot, error){
-		func() (*Snapshot, error) { return Inspect(path, time.Second) },
-		func() (*Snapshot, error) { return openedAt(t, path) }, // migrates
-		func() (*Snapshot, error) { return openedAt(t, path) },
-	} {
-		got, err := look()
-		must(t, err)
-		if diff := cmp.Diff(&want, got); diff != "" {
-			t.Error(diff)
-		}
-	}
-	c := open(t, path, Options{})
-	wantResults(t, apply(t, c, 8, RegisterNode{ID: 2, Generation: 9, Addr: "b:1"}, PutGroup{Group: Group{ID: 6, Voters: nodes(1)}}, DeleteGroup{ID: 6}),
-		Result{RefusedRemoved, 2}, Result{Done, 9}, Result{Done, 10})
-}
-
-// P30, D81: records with the bytes of format 1 become what they meant.
-func TestFormat1Migrated(t *testing.T) {
-	s := someBirth().snapshotForTest()
-	old := stateRecords(&s)
-	delete(old, keyTokens)
-	delete(old, keyImports)
-	old[keyFormat] = []byte("\x01")
-	old[keyGroups] = []byte("\x93\x93\x00\x93\x01\x02\x03\x90\x93\x01\x93\x01\x02\x03\x90\x93\x02\x93\x01\x02\x03\x90")
-	now, err := migrate(old, ledger)
-	must(t, err)
-	got, err := parseState(now)
-	must(t, err)
-	if diff := cmp.Diff(&s, got); diff != "" {
-		t.Errorf("migrated: %s", diff)
-	}
-	if _, err := migrate(records{keyFormat: []byte("\x01")}, ledger); err != nil {
-		t.Errorf("an empty catalog of format 1: %v", err)
-	}
-	old[keyGroups] = []byte("\x93\x93\x00")
-	var corrupt *CorruptionError
-	if _, err := migrate(old, ledger); !errors.As(err, &corrupt) || corrupt.Key != keyGroups {
-		t.Errorf("half a record: %v", err)
 	}
 }

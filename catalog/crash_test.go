@@ -78,7 +78,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 	c := open(t, path, Options{})
 	var wide []Change // enough to move records to new pages and to grow the file
 	for g := wire.GroupID(10); g < 400; g++ {
-		wide = append(wide, PutGroup{Group: Group{ID: g, Voters: []wire.NodeID{1, 2, 3}}})
+		wide = append(wide, CreateGroup{ID: g, Voters: []wire.NodeID{1, 2, 3}})
 	}
 	total := 0
 	for _, step := range []struct {

@@ -53,12 +53,21 @@ type FormatError struct {
 
 // Error names both formats and the next step.
 func (e *FormatError) Error() string {
+	if e.Found < e.Known {
+		return fmt.Sprintf("%s has format %d from before the first release, this version of flotilla reads format %d: "+
+			"start release 9afe1c3 on it once, which converts it", e.Path, e.Found, e.Known)
+	}
 	return fmt.Sprintf("%s has format %d, this version of flotilla knows formats up to %d: start the newer version that wrote it, or a newer one",
 		e.Path, e.Found, e.Known)
 }
 
-// Unwrap returns ErrNewerFormat.
-func (e *FormatError) Unwrap() error { return ErrNewerFormat }
+// Unwrap returns ErrNewerFormat, or nil for an older format.
+func (e *FormatError) Unwrap() error {
+	if e.Found < e.Known {
+		return nil
+	}
+	return ErrNewerFormat
+}
 
 // CorruptionError says that the file is not what was written. Nothing of it is served.
 type CorruptionError struct {

@@ -17,7 +17,6 @@ func someChanges() []Change {
 		RegisterNode{ID: 2, Generation: 1 << 63, Addr: "a:1", HTTP: "a:2", Version: "v1.2.3"},
 		ListNode{9, "n:9"},
 		SetNodeState{ID: 2, State: NodeDraining, IfVersion: 3},
-		PutGroup{Group{ID: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}, 0},
 		AssignShards{[]Claim{{0, 512, 1}, {512, wire.Shards, 2}}, 300},
 		AdmitNode{ID: 9, Generation: 5, Old: 4, Addr: "n:9", HTTP: "n:8", Version: "v2"},
 		CreateGroup{ID: 7, Kind: "queue", Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}, Leader: 2},

@@ -194,18 +194,6 @@ func readGroup(r *wire.Reader) Group {
 	return g
 }
 
-// A group of format 1, and of PutGroup: [id, voters, learners].
-
-func appendListedGroup(b []byte, g *Group) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 3), uint64(g.ID))
-	return wire.AppendNodes(wire.AppendNodes(b, g.Voters), g.Learners)
-}
-
-func readListedGroup(r *wire.Reader) Group {
-	r.Array(3)
-	return Group{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r)}
-}
-
 // Founded returns g as it begins: what is wanted is what is in effect.
 func (g Group) Founded() Group {
 	g.Origin = wire.Membership{Voters: g.Voters, Learners: g.Learners}

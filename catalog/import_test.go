@@ -97,21 +97,3 @@ func TestImportsAreBounded(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
-
-// P30, D81: records of format 2 get along.
-func TestFormat2Migrated(t *testing.T) {
-	s := someBirth().snapshotForTest()
-	old := stateRecords(&s)
-	delete(old, keyImports)
-	old[keyFormat] = []byte("\x02")
-	now, err := migrate(old, ledger)
-	must(t, err)
-	got, err := parseState(now)
-	must(t, err)
-	if diff := cmp.Diff(&s, got); diff != "" {
-		t.Error(diff)
-	}
-	if empty, err := migrate(records{keyFormat: []byte("\x02")}, ledger); err != nil || len(empty) != 1 {
-		t.Errorf("an empty catalog: %v", err)
-	}
-}

@@ -200,9 +200,9 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 	must(t, c.Close())
 	c = open(t, path, Options{})
 	wantResults(t, apply(t, c, 1,
-		make4, CreateGroup{Voters: nodes(1)}, PlaceGroup{ID: 4, Voters: nodes(1)}, PutGroup{Group: Group{ID: 4, Voters: nodes(1)}},
+		make4, CreateGroup{Voters: nodes(1)}, PlaceGroup{ID: 4, Voters: nodes(1)},
 		ReportMembers{ID: 4, Members: wire.Membership{Index: 9, Voters: nodes(1)}}, AssignShards{Claims: []Claim{{0, 1, 4}}}),
-		Result{RefusedInvalid, 4}, Result{Done, 5}, Result{RefusedUnknown, 4}, Result{RefusedUnknown, 4}, Result{Unchanged, 0}, Result{RefusedUnknown, 4})
+		Result{RefusedInvalid, 4}, Result{Done, 5}, Result{RefusedUnknown, 4}, Result{Unchanged, 0}, Result{RefusedUnknown, 4})
 	if g := group(t, c, 4); !cmp.Equal(g, Group{ID: 4, Deleted: true}) {
 		t.Errorf("%+v", g)
 	}

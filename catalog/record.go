@@ -68,13 +68,6 @@ func (r records) store(tx *bbolt.Tx, old records) error {
 	if err != nil {
 		return err
 	}
-	for _, key := range slices.Sorted(maps.Keys(old)) {
-		if _, kept := r[key]; !kept {
-			if err := b.Delete([]byte(key)); err != nil {
-				return err
-			}
-		}
-	}
 	for _, key := range slices.Sorted(maps.Keys(r)) {
 		if was, held := old[key]; held && slices.Equal(was, r[key]) {
 			continue
@@ -93,7 +86,8 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		return nil, &CorruptionError{Reason: "its bucket is missing"}
 	}
 	all := records{}
-	for c, k, v := firstOf(b); k != nil; k, v = c.Next() {
+	c := b.Cursor()
+	for k, v := c.First(); k != nil; k, v = c.Next() {
 		key := string(k)
 		if len(all) > maxRecords || len(key) > maxText {
 			return nil, &CorruptionError{Reason: "it holds more records than there are"}
@@ -119,10 +113,4 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		}
 	}
 	return all, nil
-}
-
-func firstOf(b *bbolt.Bucket) (*bbolt.Cursor, []byte, []byte) {
-	c := b.Cursor()
-	k, v := c.First()
-	return c, k, v
 }

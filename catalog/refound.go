@@ -21,11 +21,5 @@ func (c *Catalog) Refound(id Identity, shared *Snapshot) error {
 	if s.Epoch == 0 {
 		return fmt.Errorf("refound catalog: no epoch")
 	}
-	return c.change("refound catalog", func(was Snapshot) (Snapshot, error) {
-		if was.Born {
-			return was, ErrBorn
-		}
-		s.Format = was.Format
-		return s, nil
-	})
+	return c.begin("refound catalog", s)
 }

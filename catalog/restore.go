@@ -25,9 +25,9 @@ func (s *Snapshot) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Born, shared.Applied = true, 0
 	all := stateRecords(&shared)
-	version, keys := formatImports, sharedRecords
+	version, keys := currentFormat, sharedRecords
 	if len(s.Imports) == 0 { // as an older program reads it, too: a rolling upgrade may find one far behind
-		version, keys = formatImports-1, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
+		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
 	}
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
 	for _, key := range keys {
@@ -53,7 +53,7 @@ func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 		if !was.Born {
 			return was, ErrUnborn
 		}
-		return was.restored(at, r, c.opts.formats)
+		return was.restored(at, r)
 	})
 }
 
@@ -63,7 +63,7 @@ func (s *Snapshot) Restored(at wire.Index, state io.Reader) (Snapshot, error) {
 	if err != nil {
 		return *s, fmt.Errorf("restore metadata as of %d: %w", at, err)
 	}
-	return s.restored(at, r, ledger)
+	return s.restored(at, r)
 }
 
 // ReadState reads what WriteState wrote, of whatever format, as of index at, and validates it. It is nobody's: Born is false and there is
@@ -74,14 +74,7 @@ func ReadState(at wire.Index, state io.Reader) (*Snapshot, error) {
 		return nil, err
 	}
 	nobody := Snapshot{Born: true}
-	own := stateRecords(&nobody)
-	for _, key := range ownRecords {
-		all[key] = own[key]
-	}
-	if all, err = migrate(all, ledger); err != nil {
-		return nil, named(err, stateName)
-	}
-	s, err := understand(all)
+	s, err := understand(nobody.withOwnRecords(all))
 	if err != nil {
 		return nil, named(err, stateName)
 	}
@@ -103,7 +96,7 @@ func readState(state io.Reader) (records, error) {
 		r.Fail("state of group 0", wire.ErrLimit)
 	}
 	n, all, last := r.ArrayLen(1+2*maxRecords), records{}, ""
-	all[keyFormat] = wire.AppendUint(nil, r.Uint())
+	format := r.Uint()
 	for range (n - 1) / 2 {
 		key, body := r.String(maxText), r.Bytes()
 		if key <= last || key == keyFormat || slices.Contains(ownRecords, key) {
@@ -114,23 +107,25 @@ func readState(state io.Reader) (records, error) {
 	if n%2 == 0 {
 		r.Fail("records", wire.ErrInvalid)
 	}
+	if format == formatWithoutImports {
+		format, all[keyImports] = currentFormat, appendImports(nil, &Snapshot{})
+	}
+	all[keyFormat] = wire.AppendUint(nil, format)
 	return all, r.Done()
 }
 
-// restored takes group 0's records of any format. Migrations see that this node's own records are there, and no more of them.
-func (s *Snapshot) restored(at wire.Index, shared records, formats []format) (Snapshot, error) {
+// withOwnRecords returns group 0's records together with the records that belong to the node of s.
+func (s *Snapshot) withOwnRecords(shared records) records {
 	own, all := stateRecords(s), maps.Clone(shared)
 	for _, key := range ownRecords {
 		all[key] = own[key]
 	}
-	all, err := migrate(all, formats)
-	if err != nil {
-		return *s, named(err, stateName)
-	}
-	for _, key := range ownRecords {
-		all[key] = own[key]
-	}
-	next, err := parseState(all)
+	return all
+}
+
+// restored returns s with group 0's state replaced by shared.
+func (s *Snapshot) restored(at wire.Index, shared records) (Snapshot, error) {
+	next, err := parseState(s.withOwnRecords(shared))
 	if err != nil {
 		return *s, named(err, stateName)
 	}

@@ -49,7 +49,7 @@ func bornAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 func history(t testing.TB, c *Catalog) {
 	t.Helper()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 2, Generation: 2, Addr: "a:1", Version: "v1"}, ListNode{4, "n:4"})
-	apply(t, c, 4, EpochBump{4}, PutGroup{Group: Group{ID: 7, Voters: nodes(1, 2, 3)}}, AssignShards{Claims: []Claim{{0, 99, 7}}})
+	apply(t, c, 4, EpochBump{4}, CreateGroup{ID: 7, Voters: nodes(1, 2, 3)}, AssignShards{Claims: []Claim{{0, 99, 7}}})
 	apply(t, c, 4, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, PutToken{[32]byte{1}, 100, 10}, SetNodeState{ID: 3, State: NodeRemoved},
 		ReportMembers{ID: 7, Members: wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(9)}}, DeleteGroup{ID: 2})
 }
@@ -259,7 +259,7 @@ func TestRestoreRefuses(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	newer := bytes.Clone(state)
-	newer[1] = byte(len(ledger) + 1)
+	newer[1] = byte(currentFormat + 1)
 	if err := refused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}
@@ -275,7 +275,7 @@ func TestRestoreRefuses(t *testing.T) {
 		change(&s)
 		refused(name, bytes.NewReader(stateOf(t, &s)))
 	}
-	own := wire.AppendUint(wire.AppendArray(nil, 3), uint64(len(ledger)))
+	own := wire.AppendUint(wire.AppendArray(nil, 3), currentFormat)
 	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), appendIdentity(nil, good))
 	refused("another node's identity", bytes.NewReader(own))
 	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...) // D75
@@ -295,27 +295,6 @@ func TestStatesOfOldFormats(t *testing.T) {
 	b := someBirth()
 	b.Identity.NodeID = 2
 	now := b.snapshot()
-	one := wire.AppendUint(wire.AppendArray(nil, 11), 1)
-	for _, record := range []struct {
-		key  string
-		body []byte
-	}{
-		{keyGroups, []byte("\x93\x93\x00\x93\x01\x02\x03\x90\x93\x01\x93\x01\x02\x03\x90\x93\x02\x93\x01\x02\x03\x90")},
-		{keyProgress, appendProgress(nil, &Snapshot{})},
-		{keyRouting, appendRouting(nil, &now)},
-		{keySettings, appendSettings(nil, &now)},
-		{keyTopology, appendTopology(nil, &now)},
-	} {
-		one = wire.AppendBytes(wire.AppendString(one, record.key), record.body)
-	}
-	got, err := now.Restored(3, bytes.NewReader(one))
-	must(t, err)
-	want := now
-	want.Applied = 3
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("format 1: %s", diff)
-	}
-
 	text, err := os.ReadFile("testdata/state2.hex")
 	must(t, err)
 	two, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
@@ -325,7 +304,7 @@ func TestStatesOfOldFormats(t *testing.T) {
 	if written := stateOf(t, source.View()); !bytes.Equal(two, written) {
 		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x", written)
 	}
-	if got, err = now.Restored(99, bytes.NewReader(two)); err != nil || got.Digest() != source.View().Digest() {
+	if got, err := now.Restored(99, bytes.NewReader(two)); err != nil || got.Digest() != source.View().Digest() {
 		t.Errorf("format 2: %v", err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 // the identity and the incarnation.
 func (s *Snapshot) AppendShared(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 8)
-	dst = wire.AppendUint(dst, uint64(len(ledger)))
+	dst = wire.AppendUint(dst, currentFormat)
 	for _, part := range []func([]byte, *Snapshot) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
 		dst = part(dst, s)
 	}
@@ -25,8 +25,8 @@ func ReadShared(b []byte) (Snapshot, error) {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	r.Array(8)
-	if v := r.Uint(); r.Err() == nil && v != uint64(len(ledger)) {
-		return s, &FormatError{Found: v, Known: uint64(len(ledger))}
+	if v := r.Uint(); r.Err() == nil && v != currentFormat {
+		return s, &FormatError{Found: v, Known: currentFormat}
 	}
 	for _, part := range []func(*wire.Reader, *Snapshot){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
 		part(r, &s)
@@ -53,11 +53,5 @@ func (c *Catalog) Join(id Identity, shared *Snapshot) error {
 	if self.Generation != id.Generation || self.State == NodeRemoved {
 		return fmt.Errorf("join catalog: %w", ErrNotAdmitted)
 	}
-	return c.change("join catalog", func(was Snapshot) (Snapshot, error) {
-		if was.Born {
-			return was, ErrBorn
-		}
-		s.Format = was.Format
-		return s, nil
-	})
+	return c.begin("join catalog", s)
 }

@@ -38,6 +38,9 @@ func parseState(r records) (*Snapshot, error) {
 
 // understand reads the records of the present format.
 func understand(r records) (*Snapshot, error) {
+	if err := checkFormat(r); err != nil {
+		return nil, err
+	}
 	s := &Snapshot{}
 	parts := []struct {
 		key  string

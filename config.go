@@ -2,19 +2,24 @@ package flotilla
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"time"
+
+	"github.com/quic-go/quic-go"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/internal/abspath"
+	"flotilla/internal/guard"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
-
-	"github.com/quic-go/quic-go"
 )
 
 // Config says what a node is. Pass it by value; what is zero takes the default, or what the data
@@ -197,4 +202,47 @@ func (c Config) populated() Config {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return c
+}
+
+// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and Logger and
+// ClientConn can no longer end the process.
+func (c *Config) detach() error {
+	c.InitialCluster, c.Kinds, c.Join = maps.Clone(c.InitialCluster), maps.Clone(c.Kinds), slices.Clone(c.Join)
+	if c.Logger != nil {
+		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
+	}
+	if serve, log := c.ClientConn, c.populated().Logger; serve != nil {
+		c.ClientConn = func(conn *quic.Conn) {
+			if err := guard.Call(func() error { serve(conn); return nil }); err != nil {
+				log.Error("ClientConn did not return: its connection is closed", "error", err)
+			}
+		}
+	}
+	return abspath.Pin(&c.Dir, &c.TLSDir)
+}
+
+// guardedHandler drops a line of the log if the embedder's handler panics on it.
+type guardedHandler struct{ slog.Handler }
+
+func (h guardedHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return guarded(false, func() bool { return h.Handler.Enabled(ctx, level) })
+}
+
+func (h guardedHandler) Handle(ctx context.Context, r slog.Record) error {
+	return guard.Call(func() error { return h.Handler.Handle(ctx, r) })
+}
+
+func (h guardedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithAttrs(attrs) })}
+}
+
+func (h guardedHandler) WithGroup(name string) slog.Handler {
+	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithGroup(name) })}
+}
+
+// guarded returns the result of f, or fallback if f panics or ends its goroutine.
+func guarded[T any](fallback T, f func() T) T {
+	result := fallback
+	_ = guard.Call(func() error { result = f(); return nil }) // there is no log to report it to
+	return result
 }

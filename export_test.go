@@ -17,7 +17,7 @@ func (h *Host) MakeSnapshot(ctx context.Context, id GroupID) (wire.Snapshot, err
 }
 
 // RestoreMetadata has the machine of group 0 take over s as of index at. Nothing else must happen in the group meanwhile.
-func (h *Host) RestoreMetadata(at Index, s *catalog.Snapshot) error {
+func (h *Host) RestoreMetadata(at Index, s *catalog.View) error {
 	var state bytes.Buffer
 	if _, err := s.WriteState(&state); err != nil {
 		return err

@@ -1,245 +1,212 @@
 package flotilla_test
 
 import (
+	"bytes"
 	"context"
-	"encoding/binary"
-	"fmt"
-	"log/slog"
-	"net"
-	"path/filepath"
-	"strconv"
+	"flag"
+	"runtime/pprof"
+	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla"
-	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
+	"flotilla/internal/leak"
 )
 
-// counter adds up what it is given; its query returns the sum. Adding is not idempotent, so a command lost or
-// applied twice shows.
-type counter struct{ sum uint64 }
+// TestSingleNode: born by bootstrap, written, closed, opened again.
+func TestSingleNode(t *testing.T) {
+	c := newCluster(t, 1)
+	c.openAll()
+	if got := add(t, c.hosts[1], 1, 5); got != 5 {
+		t.Fatalf("sum %d, want 5", got)
+	}
+	c.close(1)
+	c.openAll()
+	if got := sum(t, c.hosts[1], 1); got != 5 {
+		t.Fatalf("after a restart the sum is %d, want 5", got)
+	}
+}
 
-func (c *counter) Apply(batch []flotilla.Command) ([][]byte, error) {
-	results := make([][]byte, len(batch))
-	for i, cmd := range batch {
-		n, err := strconv.ParseUint(string(cmd.Data), 10, 64)
-		if err != nil {
-			return nil, err
+// TestProposeAnywhere: each node takes proposals for each group and answers with the result (P18).
+func TestProposeAnywhere(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = 2 * time.Second } // real time: an election would leave an outcome unknown
+	c.openAll()
+	want := uint64(0)
+	for range 5 {
+		for id := range c.hosts {
+			want++
+			add(t, c.hosts[id], 2, 1)
 		}
-		c.sum += n
-		results[i] = binary.BigEndian.AppendUint64(nil, c.sum)
 	}
-	return results, nil
-}
-
-func (c *counter) Query([]byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, c.sum), nil
-}
-
-// testCluster is a set of nodes on loopback sockets with data below one directory.
-type testCluster struct {
-	t     *testing.T
-	dir   string
-	ca    *pki.Authority
-	addrs map[flotilla.NodeID]string
-	conns map[flotilla.NodeID]net.PacketConn
-	hosts map[flotilla.NodeID]*flotilla.Host
-	// sim is nil on real sockets.
-	sim  *quictest.Network
-	logs bool
-	// others counts the clusters that another has made.
-	others int
-	// change edits a node's Config before it is opened.
-	change func(*flotilla.Config)
-}
-
-func newCluster(t *testing.T, n int) *testCluster {
-	t.Helper()
-	ca, err := pki.CreateCA("test")
-	check(t, err)
-	c := &testCluster{
-		t: t, dir: t.TempDir(), ca: ca, addrs: map[flotilla.NodeID]string{}, conns: map[flotilla.NodeID]net.PacketConn{},
-		hosts: map[flotilla.NodeID]*flotilla.Host{},
-	}
-	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-		conn := quictest.Loopback(t)
-		c.conns[id], c.addrs[id] = conn, conn.LocalAddr().String()
-	}
-	t.Cleanup(c.closeAll)
-	return c
-}
-
-// simulated runs f in a bubble of fake time, with n nodes on a simulated network.
-func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 0)
-		c.sim = quictest.NewNetwork(time.Millisecond)
-		t.Cleanup(c.sim.Close) // after the clusters that another makes
-		defer c.closeAll()
-		for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-			c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
-		}
-		f(t, c)
-	})
-}
-
-// another returns a separate cluster of n nodes on the same network.
-func (c *testCluster) another(n int) *testCluster {
-	c.t.Helper()
-	if c.sim == nil {
-		return newCluster(c.t, n)
-	}
-	b := newCluster(c.t, 0)
-	b.sim = c.sim
-	c.others++
-	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-		b.addrs[id] = fmt.Sprintf("127.%d.10.%d:7400", c.others, id)
-	}
-	return b
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (c *testCluster) source(id flotilla.NodeID) *pki.Source {
-	c.t.Helper()
-	bundle, err := c.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour)
-	check(c.t, err)
-	credentials, err := bundle.Credentials()
-	check(c.t, err)
-	return pki.NewSource(credentials)
-}
-
-func (c *testCluster) dirOf(id flotilla.NodeID) string {
-	return filepath.Join(c.dir, fmt.Sprintf("node-%d", id))
-}
-
-// config is what node id is opened with.
-func (c *testCluster) config(id flotilla.NodeID) flotilla.Config {
-	cfg := flotilla.Config{
-		Dir: c.dirOf(id), NodeID: id, Cluster: "test", Listen: c.addrs[id],
-		InitialCluster: c.addrs, Groups: 2, TLS: c.source(id),
-		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
-		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },
-	}
-	if conn := c.conns[id]; conn != nil { // the first time, the socket that reserved the port
-		cfg.Conn = conn
-		delete(c.conns, id)
-	}
-	if c.sim != nil {
-		cfg.Conn = c.sim.Listen(c.t, c.addrs[id])
-	}
-	if c.logs {
-		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id)
-	}
-	if c.change != nil {
-		c.change(&cfg)
-	}
-	return cfg
-}
-
-func (c *testCluster) open(id flotilla.NodeID) *flotilla.Host {
-	c.t.Helper()
-	h, err := flotilla.Open(c.t.Context(), c.config(id))
-	check(c.t, err)
-	c.hosts[id] = h
-	return h
-}
-
-func (c *testCluster) openAll() {
-	c.t.Helper()
-	for id := range c.addrs {
-		c.open(id)
-	}
-	for id := range c.addrs {
-		c.await(id)
-	}
-}
-
-// await waits until node id is ready.
-func (c *testCluster) await(id flotilla.NodeID) {
-	c.t.Helper()
-	h := c.hosts[id]
-	select {
-	case <-h.Ready():
-	case <-h.Failed():
-		c.t.Fatalf("node %d: %v", id, h.Err())
-	case <-time.After(20 * time.Second):
-		c.t.Fatalf("node %d is not ready: %+v", id, h.Status())
-	}
-}
-
-func (c *testCluster) close(id flotilla.NodeID) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	check(c.t, c.hosts[id].Close(ctx))
-	delete(c.hosts, id)
-}
-
-func (c *testCluster) closeAll() {
 	for id := range c.hosts {
+		if got := sum(t, c.hosts[id], 2); got != want {
+			t.Fatalf("node %d reads %d, want %d", id, got, want)
+		}
+	}
+}
+
+// rounds is the size of TestReopen; a promise is shown with 200, a quick gate needs fewer.
+var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a node")
+
+// TestReopen opens and closes a node on the same directory many times in one process, by Close and by Kill in turn: each
+// time it becomes ready, holds every acknowledged write, and leaves neither a goroutine nor a file lock (P8).
+func TestReopen(t *testing.T) {
+	files := leak.Open(t)
+	c := newCluster(t, 1)
+	c.openAll()
+	c.close(1)
+	goroutines := leak.Running()
+	want := uint64(0)
+	for round := range *rounds {
+		c.openAll()
+		if got := sum(t, c.hosts[1], 1); got != want {
+			t.Fatalf("round %d: the sum is %d, want %d: a write was lost or applied twice", round, got, want)
+		}
+		want = add(t, c.hosts[1], 1, uint64(round+1))
+		if round%2 == 0 {
+			c.close(1)
+			continue
+		}
+		check(t, c.hosts[1].Kill())
+		delete(c.hosts, 1)
+	}
+	goroutines.Check(t, 20*time.Second) // QUIC's own goroutines end a moment after its Close
+	if leaked := leakedGoroutines(); leaked != "" {
+		t.Fatalf("leaked goroutines:\n%s", leaked)
+	}
+	files.Check(t)
+}
+
+// leakedGoroutines asks the runtime for goroutines that can never run again (GOEXPERIMENT=goroutineleakprofile); without
+// the experiment there is nothing to ask.
+func leakedGoroutines() string {
+	p := pprof.Lookup("goroutineleak")
+	if p == nil {
+		return ""
+	}
+	var b bytes.Buffer
+	_ = p.WriteTo(&b, 1)
+	if strings.Contains(b.String(), "flotilla") {
+		return b.String()
+	}
+	return ""
+}
+
+// TestCloseIsIdempotent: a second Close and a Kill after it change nothing; work after it is refused as stopped, and
+// what waited is answered (P7, P8).
+func TestCloseIsIdempotent(t *testing.T) {
+	c := newCluster(t, 1)
+	c.openAll()
+	h := c.hosts[1]
+	waiting := make(chan error, 1)
+	go func() { waiting <- h.Group(1).Wait(context.Background(), 1<<40) }()
+	c.close(1)
+	check(t, h.Close(t.Context()))
+	check(t, h.Kill())
+	if err := <-waiting; flotilla.CodeOf(err) != flotilla.CodeStopped {
+		t.Fatalf("the waiter got %v, want CodeStopped", err)
+	}
+	if _, err := h.Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeStopped {
+		t.Fatalf("propose after Close: %v, want CodeStopped", err)
+	}
+	if h.Serving() {
+		t.Fatal("a closed node says that it serves")
+	}
+}
+
+// TestReadyMeansApplied: whoever has seen Ready can read what was acknowledged before the restart, and a node without
+// a majority never becomes ready (P13).
+func TestReadyMeansApplied(t *testing.T) { simulated(t, 3, testReadyMeansApplied) }
+
+func testReadyMeansApplied(t *testing.T, c *testCluster) {
+	c.openAll()
+	want := add(t, c.hosts[1], 1, 7)
+	for id := range c.addrs {
 		c.close(id)
 	}
-	for _, conn := range c.conns {
-		_ = conn.Close()
-	}
-}
-
-// add proposes n to a group until it is known to be applied; an unknown outcome fails the test.
-func add(t testing.TB, h *flotilla.Host, group flotilla.GroupID, n uint64) uint64 {
-	t.Helper()
-	r, err := propose(h, group, strconv.FormatUint(n, 10))
-	if err != nil {
-		t.Fatalf("add to group %d: %v", group, err)
-	}
-	return binary.BigEndian.Uint64(r.Value)
-}
-
-// propose has a command applied; whatever refuses it for certain is asked again, as elections and epochs come and go. The
-// error is CodeUnknownOutcome, or the last refusal.
-func propose(h *flotilla.Host, group flotilla.GroupID, command string) (flotilla.Result, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	for {
-		r, err := h.Group(group).Propose(ctx, []byte(command))
-		if err == nil || flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome || ctx.Err() != nil {
-			return r, err
-		}
-		pause(ctx)
-	}
-}
-
-// pause lets a little time pass between tries.
-func pause(ctx context.Context) {
-	timer := time.NewTimer(5 * time.Millisecond)
-	defer timer.Stop()
+	lone := c.open(1)
 	select {
-	case <-timer.C:
-	case <-ctx.Done():
+	case <-lone.Ready():
+		t.Fatal("one node of three became ready alone")
+	case <-time.After(600 * time.Millisecond):
+	}
+	if lone.Serving() {
+		t.Fatal("a node that is not ready says that it serves")
+	}
+	if _, err := lone.Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err) // P18
+	}
+	c.open(2)
+	c.await(1)
+	if got := sum(t, lone, 1); got != want {
+		t.Fatalf("the sum is %d, want %d", got, want)
 	}
 }
 
-// sum reads a group's counter linearizably.
-func sum(t testing.TB, h *flotilla.Host, group flotilla.GroupID) uint64 {
+// TestTwoClustersInOneProcess: epochs, identities and data of two clusters never touch (P27).
+func TestTwoClustersInOneProcess(t *testing.T) { simulated(t, 1, testTwoClustersInOneProcess) }
+
+func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
+	b := a.another(3)
+	a.openAll()
+	b.openAll()
+	forceElections(t, a, 3)
+	add(t, a.hosts[1], 1, 1)
+	add(t, b.hosts[1], 1, 2)
+	if a.hosts[1].Epoch() == b.hosts[1].Epoch() {
+		t.Fatalf("both clusters have epoch %d although one had more elections", a.hosts[1].Epoch())
+	}
+	if a.hosts[1].Status().ClusterID == b.hosts[1].Status().ClusterID {
+		t.Fatal("both clusters have the same id")
+	}
+	if got := sum(t, b.hosts[2], 1); got != 2 {
+		t.Fatalf("cluster b has the sum %d, want 2", got)
+	}
+}
+
+// TestSwappedAddresses: a node told the addresses of another cluster's nodes is refused at the handshake, and harms
+// nobody (P27, D49).
+func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) }
+
+func testSwappedAddresses(t *testing.T, a *testCluster) {
+	b := a.another(3)
+	a.openAll()
+	b.addrs = map[flotilla.NodeID]string{1: a.addrs[1], 2: a.addrs[2], 3: b.addrs[3]}
+	stranger := b.open(3)
+	select {
+	case <-stranger.Ready():
+		t.Fatal("a node of another cluster became ready")
+	case <-time.After(600 * time.Millisecond):
+	}
+	epoch := a.hosts[1].Epoch()
+	add(t, a.hosts[2], 1, 1)
+	if now := a.hosts[1].Epoch(); now != epoch {
+		t.Fatalf("epoch went from %d to %d because of a stranger", epoch, now)
+	}
+}
+
+// forceElections makes a single-node cluster acquire the leadership of group 0 n more times.
+func forceElections(t *testing.T, c *testCluster, n int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	for {
-		answer, err := h.Group(group).Query(ctx, nil)
-		if err == nil {
-			return binary.BigEndian.Uint64(answer)
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("read group %d: %v", group, err)
-		}
-		pause(ctx)
+	for range n {
+		c.close(1)
+		c.openAll()
+	}
+}
+
+// TestCloseWhileStarting: closing a node that is still looking for its cluster is no failure.
+func TestCloseWhileStarting(t *testing.T) {
+	c := newCluster(t, 3)
+	h := c.open(2)
+	c.close(2)
+	if err := h.Err(); err != nil {
+		t.Fatalf("the closed node says it failed: %v", err)
+	}
+	select {
+	case <-h.Ready():
+		t.Fatal("the closed node says it is ready")
+	default:
 	}
 }

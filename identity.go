@@ -1,15 +1,21 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/restore"
+	"flotilla/catalog/starts"
+	"flotilla/catalog/steward"
+	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -25,7 +31,7 @@ func (h *Host) rehearse(ctx context.Context) error {
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // no first start, or something that the next steps name
 	}
-	if err := h.identify(ctx, &catalog.Snapshot{}); err != nil {
+	if err := h.identify(ctx, &catalog.View{}); err != nil {
 		return err
 	}
 	if err := h.openSocket(ctx); err != nil || len(h.cfg.Join) > 0 {
@@ -36,7 +42,7 @@ func (h *Host) rehearse(ctx context.Context) error {
 
 // identify finds out who this node is: from the catalog on a restart, where the Config must not contradict it
 // (P33), else from the Config. Either way the certificates must agree.
-func (h *Host) identify(ctx context.Context, view *catalog.Snapshot) error {
+func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.identity = view.Identity
 	switch {
 	case view.Born:
@@ -104,4 +110,193 @@ func (h *Host) bear(ctx context.Context) error {
 	}
 	h.identity = b.Identity
 	return h.catalog.Bootstrap(b)
+}
+
+// A node that is born from a list cannot tell a new cluster from an old one whose disk it has lost. Two such nodes of three would be
+// a majority, and found a second cluster over the first. So a newborn node takes no part in elections until every listed node has
+// accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
+
+// foundingReminder is how often a newborn node logs which nodes it waits for.
+const foundingReminder = 5 * time.Second
+
+// foundingGate keeps Raft messages from the engine while the node waits for listed nodes.
+type foundingGate struct {
+	quictransport.Handler
+	host *Host
+}
+
+func (g foundingGate) HandleMessages(from NodeID, msgs []wire.Message) {
+	if !g.host.founding.Load() {
+		g.Handler.HandleMessages(from, msgs)
+	}
+}
+
+// newborn reports whether the node has never taken part in group 0.
+func (h *Host) newborn() bool {
+	meta, _ := h.store.State(wire.MetadataGroup)
+	return meta.Err == nil && meta.HardState.Term == 0 && h.catalog.View().Applied == 0
+}
+
+// unmet returns the listed nodes that have never been connected to this one.
+func (h *Host) unmet() (ids []NodeID) {
+	for _, n := range h.catalog.View().Topology.Nodes {
+		if n.ID != h.identity.NodeID && h.starts.Seen(n.ID).Generation == 0 {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// awaitFounders opens the foundingGate once the generation of every listed node is on this disk.
+func (h *Host) awaitFounders() {
+	look, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(foundingReminder)
+	defer look.Stop()
+	defer remind.Stop()
+	for len(h.unmet()) > 0 || h.starts.Save() != nil {
+		select {
+		case <-look.C:
+		case <-remind.C:
+			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.unmet(),
+				"next", "start them with the same list; to enter a cluster that has run before, join it instead")
+		case <-h.life.Done():
+			return
+		}
+	}
+	h.founding.Store(false)
+}
+
+// expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a listed node has registered, it is
+// the one that the cluster was founded with: that one may have voted.
+func (h *Host) expectedGeneration(id NodeID) wire.Generation {
+	n, _ := h.catalog.View().Topology.Find(id)
+	if n.State == catalog.NodeListed && !h.founding.Load() {
+		return h.starts.Seen(id).Generation
+	}
+	return n.Generation
+}
+
+// undoBirth lets a directory join if it was born from a list and has never taken part. It replaces the catalog by an empty one.
+// That is the state which a crash during a first start leaves, and joining drops the untouched logs.
+func (h *Host) undoBirth(ctx context.Context) error {
+	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.newborn() {
+		return nil
+	}
+	if !birth.Untouched(h.store) { // a group with a single voter needs no other founder
+		h.log.Warn("join is ignored: this directory was born from a list and may hold writes", "next", "to join, use an empty directory")
+		return nil
+	}
+	h.log.Warn("this directory never took part in the cluster that it was born for: it starts over and joins")
+	if err := os.Remove(h.catalogPath()); err != nil {
+		return err
+	}
+	old := h.catalog
+	if err := h.openCatalog(ctx); err != nil {
+		h.catalog = old // for Open to close
+		return err
+	}
+	h.identity = catalog.Identity{}
+	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
+}
+
+// giveUp ends a node that cannot go on with its data directory. One that was never registered and is refused because the
+// cluster knows another one is marked to be started over: the next Open joins with it, by itself (N8).
+func (h *Host) giveUp(why error) {
+	h.givenUp.Do(func() {
+		var unsafe *UnsafeError
+		if errors.As(why, &unsafe) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
+			why = errors.Join(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded), birth.MarkSuperseded(h.cfg.Dir, h.meta.View()))
+		}
+		h.fail(why)
+	})
+}
+
+// startOver empties a directory that is marked to be started over. What it held was never known to the cluster.
+func (h *Host) startOver(context.Context) error {
+	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode { // a restart need not name them, and the catalog is about to go
+		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
+	}
+	self, members, err := birth.StartOver(h.cfg.Dir, h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
+	if len(members) > 0 {
+		h.cfg.Join, h.cfg.InitialCluster, h.cfg.Bootstrap = append(h.cfg.Join, members...), nil, false
+		h.cfg.Advertise = cmp.Or(h.cfg.Advertise, self)
+	}
+	return err
+}
+
+// entrance is this node's way into the cluster.
+func (h *Host) entrance() *steward.Entrance {
+	return &steward.Entrance{Conn: h.cfg.Conn, Joiner: steward.Joiner{
+		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
+		Version: h.cfg.Version, Members: h.cfg.Join,
+		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
+	}}
+}
+
+func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
+
+// authority is the cluster's certificate authority, where its key is kept beside this node's certificate.
+func (h *Host) authority() (*pki.Authority, error) { return pki.LoadCA(h.tlsDir()) }
+
+// handleJoin serves joiners; what they begin with carries this node's epoch (P25).
+func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
+	if !h.Serving() {
+		return nil, &wire.Error{Code: wire.CodeNoLeader, Detail: "this node does not serve yet: ask another one"}
+	}
+	return h.steward.HandleJoin(ctx, from.Name.Node, request)
+}
+
+// base is where a log of group 0 begins that starts from view.
+func (h *Host) base(view *catalog.View) (steward.Base, error) {
+	s, _ := h.engine.GroupStatus(wire.MetadataGroup) // after view was taken: changes take effect before the machine goes on
+	if s.Members.Index > view.Applied || s.Members.Joint() {
+		return steward.Base{}, errors.New("the members of group 0 are changing")
+	}
+	term, err := h.store.Term(wire.MetadataGroup, view.Applied)
+	return steward.Base{Index: view.Applied, Term: term, Members: s.Members}, err
+}
+
+// checkList checks the InitialCluster of a restart, and takes new addresses from it.
+func (h *Host) checkList() (err error) {
+	view := h.catalog.View()
+	h.move, err = h.given().Move(view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen)
+	for _, n := range view.Topology.Nodes {
+		if addr := h.move.Addr(n); addr != n.Addr {
+			h.log.Warn("the list gives a node a new address", "member", n.ID, "registered", n.Addr, "listed", addr)
+		}
+	}
+	return err
+}
+
+// finishMove tells the cluster this node's new address, if it has one, and reports whether the node goes on.
+func (h *Host) finishMove() bool {
+	if err := h.move.Announce(h.life, h.meta); err != nil {
+		if h.life.Err() == nil {
+			h.fail(err)
+		}
+		return false
+	}
+	if err := h.move.Remember(); err != nil {
+		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
+	}
+	return true
+}
+
+// catchUpElections is for how many election timeouts checkAddress is put off if the node does not catch up.
+const catchUpElections = 5
+
+// checkAddress warns if the node does not listen at its registered address. The address may have been replaced while the node
+// was down, so it first tries to bring the catalog up to date.
+func (h *Host) checkAddress() {
+	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
+	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(h.life, h.cfg.ElectionTimeout)
+	defer cancel()
+	_, _ = h.engine.Query(ctx, wire.MetadataGroup, nil) // if it fails, the catalog here is all there is to go by
+	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
+	if h.life.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
+		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
+			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
+	}
 }

@@ -1,6 +1,18 @@
 package flotilla
 
-import "io"
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/eventlog"
+	"flotilla/internal/guard"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
 
 // StateMachine is what a group replicates. It is made empty at each start and gets the group's whole log applied,
 // on every node alike: Apply depends on nothing else, no clock, no chance, nothing outside. One method runs at a time.
@@ -62,4 +74,81 @@ type Durable interface {
 	Snapshotter
 	// Applied is the index that the state on disk includes, 0 for none. It is asked once, before everything else.
 	Applied() Index
+}
+
+// kind returns the kind of machine with that name. The empty name is the Config's own.
+func (c *Config) kind(name string) (Kind, error) {
+	if name == "" {
+		return Kind{New: c.NewMachine, Vet: c.Vet}, nil
+	}
+	k, known := c.Kinds[name]
+	if !known {
+		return k, fmt.Errorf("this program has no state machine of kind %q: add it to Config.Kinds", name)
+	}
+	return k, nil
+}
+
+// makeMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine for the group.
+func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
+	k, err := h.cfg.kind(kind)
+	if err != nil {
+		return err
+	}
+	var m StateMachine
+	err = h.callMachine(c.ID, "constructor", func() (err error) {
+		switch {
+		case k.New != nil:
+			m = k.New(c.ID)
+		case kind == "":
+			m, err = h.cfg.OpenMachine(c.ID)
+		default:
+			m, err = h.cfg.OpenKind(kind, c.ID)
+		}
+		if err == nil && m == nil {
+			return errors.New("returned nil")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c.Machine, c.Vet = m, k.Vet
+	if d, durable := m.(Durable); durable {
+		return h.callMachine(c.ID, "Applied", func() error { c.Applied = d.Applied(); return nil })
+	}
+	return nil
+}
+
+// callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the log names it.
+func (h *Host) callMachine(id GroupID, method string, f func() error) error {
+	stuck := multiraft.MachineStuck{Group: id, Method: method, For: 2 * h.cfg.ElectionTimeout}
+	defer time.AfterFunc(stuck.For, func() { eventlog.Write(h.log, slog.LevelWarn, "raft", stuck) }).Stop()
+	if err := guard.Call(f); err != nil {
+		return fmt.Errorf("the state machine's %s: %w", method, err)
+	}
+	return nil
+}
+
+// groupConfig is what the engine is told of a group as the catalog has it.
+func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
+	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID)}
+	if g.ID == wire.MetadataGroup {
+		c.Machine, c.Vet, c.Applied = h.meta, catalog.VetChange, h.meta.Applied()
+		return c
+	}
+	c.Fault = h.makeMachine(&c, g.Kind)
+	if len(g.Members.Voters) == 0 {
+		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet
+	}
+	return c
+}
+
+// placed is group id as the catalog has it, or as it is being imported.
+func (h *Host) placed(id GroupID) *catalog.Group {
+	g, found := h.catalog.View().FindGroup(id)
+	if i, importing := h.catalog.View().FindImport(id); !found && importing {
+		g.Kind = i.Kind
+	}
+	g.ID = id
+	return &g
 }

@@ -2,14 +2,19 @@ package flotilla_test
 
 import (
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"flotilla"
 	"flotilla/catalog/starts"
+	"flotilla/quictransport"
+	"flotilla/quictransport/pki"
 	"flotilla/raft"
 )
 
@@ -302,6 +307,38 @@ func TestJoinKeepsWritesOfANewborn(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[2]} }
 		if got := sum(t, c.open(1), 1); got != 5 {
 			t.Errorf("sum %d, want 5", got)
+		}
+	})
+}
+
+// TestOneLiarStopsNobody: a peer with a valid certificate that tells the others that they were removed, or that their
+// disks were replaced, stops none of them.
+func TestOneLiarStopsNobody(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[1], 1, 5)
+		c.close(3)
+		conn := c.sim.Listen(t, "127.0.10.99:7400")
+		liar := &quic.Transport{Conn: conn}
+		for id, h := range c.hosts {
+			for _, reason := range []quictransport.Reason{quictransport.ReasonRemoved, quictransport.ReasonGeneration} {
+				addr, err := net.ResolveUDPAddr("udp4", c.addrs[id])
+				check(t, err)
+				addr.IP = addr.IP.To4() // as the simulated network knows it
+				qc, err := liar.Dial(t.Context(), addr, c.source(3).DialNode(pki.PeerProtocol, id), &quic.Config{})
+				check(t, err)
+				check(t, qc.CloseWithError(quic.ApplicationErrorCode(reason), "says the liar"))
+			}
+			select {
+			case <-h.Failed():
+				t.Errorf("node %d believed one peer: %v", id, h.Err())
+			case <-time.After(time.Second):
+			}
+		}
+		check(t, liar.Close())
+		check(t, conn.Close())
+		if got := add(t, c.hosts[1], 1, 1); got != 6 {
+			t.Errorf("sum %d, want 6", got)
 		}
 	})
 }

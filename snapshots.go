@@ -2,8 +2,14 @@ package flotilla
 
 import (
 	"context"
+	"errors"
+	"io"
 	"log/slog"
 
+	"flotilla/catalog"
+	"flotilla/catalog/restore"
+	"flotilla/catalog/steward"
+	"flotilla/internal/abspath"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
@@ -49,3 +55,104 @@ type Transfer = courier.Transfer
 
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
+
+// Export writes the group's state as a snapshot to w: everything that was acknowledged anywhere before the call is in it, and
+// perhaps more. Its format is docs/format.md's; a snapshotstream.Decoder reads it, package snapshotstream/archive makes a file of those of
+// all groups. It is asked of the node that leads the group, whose state machine has to be a Snapshotter. Memory is for one chunk,
+// whatever the state's size. Errors are *Error, or those of w; what was written is worth nothing then.
+// With CodeNotLeader, Error.Leader is the node to ask next.
+func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
+	if !g.local() {
+		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "no replica lives on this node, which can only guess the leader"}
+	}
+	// An entry that a majority commits after the call began, and that is applied here: so is what was acknowledged before it.
+	if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
+		return snapshotstream.Header{}, err
+	}
+	s, err := g.host.engine.MakeSnapshot(ctx, g.id)
+	if err != nil {
+		return snapshotstream.Header{}, err
+	}
+	h, err := g.host.shelf.Export(ctx, g.id, s.Index, w)
+	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
+		err = &Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "its snapshot cannot be read here"}
+	}
+	return h, err
+}
+
+// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode. A voter that does not lead knows who does.
+func (g *Group) likelyLeader() NodeID {
+	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	connected, likely := g.host.connected(), wire.NoNode
+	for _, id := range placed.Members.Voters {
+		if _, up := connected[id]; up && (likely == wire.NoNode || id == placed.Leader) {
+			likely = id
+		}
+	}
+	return likely
+}
+
+// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
+func (l loop) Knows(kind string) error {
+	_, err := l.cfg.kind(kind)
+	return err
+}
+
+func (l loop) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
+	return l.shelf.Stage(ctx, r, wire.Membership{Voters: []NodeID{l.identity.NodeID}})
+}
+
+func (l loop) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
+	c, err := l.fresh(&catalog.Group{ID: i.ID, Kind: i.Kind})
+	if err != nil {
+		return err
+	}
+	if c.Fault != nil {
+		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be made"}
+	}
+	if _, can := c.Machine.(Snapshotter); !can {
+		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine takes no state over: implement Snapshotter to import"}
+	}
+	s, err := state.Adopt(i.ID)
+	if err == nil {
+		err = l.engine.LayGroup(ctx, i.ID, s)
+	}
+	if err == nil {
+		err = l.engine.CreateGroup(ctx, c, s.Membership)
+	}
+	if made, _ := l.engine.GroupStatus(i.ID); err == nil && made.Err != nil {
+		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine does not take this state over"}
+	}
+	return err
+}
+
+func (l loop) Strays() (ids []GroupID) {
+	for _, id := range l.snapshots.Groups() {
+		if !l.Group(id).local() {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+type (
+	// RestoreConfig says which node of which new cluster gets the contents of which archive.
+	RestoreConfig = restore.Config
+	// Restored is what a data directory was made of.
+	Restored = restore.Restored
+	// NotEmptyError says that there is something in the directory that is to become a node's.
+	NotEmptyError = restore.NotEmptyError
+)
+
+// ErrUnfinished says that a Restore was cut off, and has to be run again before a node can start from its directory.
+var ErrUnfinished = restore.ErrUnfinished
+
+// Restore makes the data directory of one node of a new cluster from an archive of another one, all of it or nothing. Run at each
+// node of the list, with the same archive, list, authority and epoch, it makes the same cluster, with the contents that were
+// saved, an id of its own and an epoch above; Open then starts it without InitialCluster.
+func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
+	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
+		return Restored{}, err
+	}
+	return restore.Run(ctx, cfg)
+}

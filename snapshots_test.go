@@ -3,10 +3,13 @@ package flotilla_test
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +20,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"flotilla"
+	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
 )
 
@@ -137,4 +141,210 @@ func awaitTransfer(t *testing.T, h *flotilla.Host) flotilla.Transfer {
 		return len(found) == 1 && found[0].Done > 0
 	})
 	return found[0]
+}
+
+// TestGroup0CatchesUpBySnapshot: a node that was down while group 0's log was let go of gets its state as a whole: topology, epoch and applied
+// index in one, and serves (P22, P26).
+func TestGroup0CatchesUpBySnapshot(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		c.openAll()
+		c.lead(1, 1, 2, 3)
+		c.close(3)
+		for n := range flotilla.NodeID(100) {
+			admin, host := c.hosts[1].Admin(), fmt.Sprintf("127.0.11.%d", n)
+			check(t, admin.AddNode(t.Context(), 100+n, host+":7000"))
+			check(t, admin.MoveNode(t.Context(), 100+n, host+":8000"))
+		}
+		c.lead(2, 1, 2) // the epoch rises
+		if made := c.hosts[2].Stats().Engine.SnapshotsMade; made == 0 {
+			t.Fatal("no snapshot was made: this test would show nothing")
+		}
+		h := c.open(3)
+		select {
+		case <-h.Ready():
+		case <-h.Failed():
+			t.Fatal(h.Err())
+		case <-time.After(time.Minute):
+			t.Fatalf("node 3 is not ready: %+v", h.Status().Groups[0])
+		}
+		eventually(t, "node 3 holds the same state", func() bool { return h.View().Digest() == c.hosts[2].View().Digest() })
+		if h.Epoch() != c.hosts[2].Epoch() || h.Administrable() != nil {
+			t.Errorf("epoch %d, the others' is %d: %v", h.Epoch(), c.hosts[2].Epoch(), h.Administrable())
+		}
+		installed := h.Stats().Engine.SnapshotsInstalled
+		if installed == 0 {
+			t.Error("it came by the log: this test shows nothing")
+		}
+		c.close(3)
+		again := c.open(3)
+		c.await(3)
+		if again.View().Digest() != c.hosts[2].View().Digest() {
+			t.Error("after a restart its state is another one")
+		}
+	})
+}
+
+// TestOlderSnapshotFile: the log begins after the snapshot that is put back. The replica must not skip the entries between them.
+func TestOlderSnapshotFile(t *testing.T) {
+	for name, renamed := range map[string]bool{"under its own name": false, "under the newer name": true} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = func(cfg *flotilla.Config) {
+					cfg.SnapshotThreshold = 64 << 10
+					cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &rememberedCounter{} }
+				}
+				c.openAll()
+				want := map[flotilla.GroupID]uint64{}
+				snapshotsAfter := func(rounds int) []string {
+					for range rounds {
+						c.grow(1, want)
+					}
+					_, err := c.hosts[1].MakeSnapshot(t.Context(), 1)
+					check(t, err)
+					names, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "1", "*.snap"))
+					check(t, err)
+					return names
+				}
+				path := snapshotsAfter(1)[0]
+				older, err := os.ReadFile(path)
+				check(t, err)
+				newer := snapshotsAfter(30)
+				c.close(1)
+				for _, name := range newer {
+					check(t, os.RemoveAll(name))
+				}
+				if renamed {
+					path = newer[len(newer)-1]
+				}
+				check(t, os.WriteFile(path, older, 0o600))
+				c.open(1)
+				if s, _ := c.replica(1, 1); s.Err == nil {
+					t.Error("the replica is in service")
+				}
+				c.mended(1, 2, want)
+			})
+		})
+	}
+}
+
+// durableCounter is a counter whose state leaves it.
+type durableCounter struct{ counter }
+
+type frozenCounter struct{ *bytes.Reader }
+
+func (frozenCounter) Close() error { return nil }
+
+func (c *durableCounter) Freeze() (flotilla.Frozen, error) {
+	return frozenCounter{bytes.NewReader(binary.BigEndian.AppendUint64(nil, c.sum))}, nil
+}
+
+func (c *durableCounter) Restore(_ flotilla.Index, state io.Reader) error {
+	b, err := io.ReadAll(state)
+	if err != nil || len(b) != 8 {
+		return errors.Join(err, errors.New("not a sum"))
+	}
+	c.sum = binary.BigEndian.Uint64(b)
+	return nil
+}
+
+// TestSlowSnapshotsHaveSmallChunks: whoever takes a low rate is not cut off for the time that one chunk takes.
+func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
+	c := newDurableCluster(t, 1)
+	change := c.change
+	c.change = func(cfg *flotilla.Config) {
+		change(cfg)
+		cfg.SnapshotRate = 64 << 10
+	}
+	c.openAll()
+	var out bytes.Buffer
+	if h, _ := exportAnywhere(t, c, 1, &out); h.ChunkSize != 16<<10 {
+		t.Errorf("chunks of %d bytes at %d a second", h.ChunkSize, 64<<10)
+	}
+}
+
+// TestGroupExport: an export has everything that was acknowledged by any node before it, while writing goes on; a node that does not lead
+// names the one that does; a machine without snapshots is a plain refusal. Group 0 is exported as well.
+func TestGroupExport(t *testing.T) { simulated(t, 3, testGroupExport) }
+
+func testGroupExport(t *testing.T, c *testCluster) {
+	c.change = func(cfg *flotilla.Config) {
+		cfg.NewMachine = func(g flotilla.GroupID) flotilla.StateMachine {
+			if g == 2 {
+				return &counter{}
+			}
+			return &durableCounter{}
+		}
+	}
+	c.openAll()
+	want := uint64(0)
+	for round := range 5 {
+		var busy sync.WaitGroup
+		for id := range c.hosts {
+			want = add(t, c.hosts[id], 1, 1)
+		}
+		busy.Go(func() { add(t, c.hosts[1], 1, 0) })
+		var out bytes.Buffer
+		h, refused := exportAnywhere(t, c, 1, &out)
+		busy.Wait()
+		d, err := snapshotstream.NewDecoder(&out)
+		check(t, err)
+		state, err := io.ReadAll(d)
+		check(t, err)
+		if got := binary.BigEndian.Uint64(state); got != want || h.ID != d.Header().ID || h.Group != 1 || h.Epoch == 0 {
+			t.Fatalf("round %d: the snapshot says %d, acknowledged is %d; %+v", round, got, want, h)
+		}
+		if refused > 2 {
+			t.Fatalf("%d nodes of 3 refused", refused)
+		}
+	}
+	var out bytes.Buffer
+	if h, _ := exportAnywhere(t, c, 0, &out); h.Group != 0 || out.Len() == 0 {
+		t.Fatalf("group 0: %+v", h)
+	}
+	add(t, c.hosts[1], 2, 1)
+	for id := range c.hosts {
+		_, err := c.hosts[id].Group(2).Export(t.Context(), io.Discard)
+		if code := flotilla.CodeOf(err); code != flotilla.CodeNotLeader && code != flotilla.CodeBadRequest {
+			t.Errorf("node %d exports a machine without snapshots: %v", id, err)
+		}
+	}
+}
+
+// exportAnywhere has the node that leads export a group, and counts those that refused in its favour.
+func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.Buffer) (h snapshotstream.Header, refused int) {
+	t.Helper()
+	for range 50 {
+		refused = 0
+		for id := range c.hosts {
+			w.Reset()
+			h, err := c.hosts[id].Group(g).Export(t.Context(), w)
+			if err == nil {
+				return h, refused
+			}
+			if code := flotilla.CodeOf(err); code != flotilla.CodeNotLeader && code != flotilla.CodeNoLeader {
+				t.Fatal(err)
+			}
+			refused++
+		}
+		pause(t.Context())
+	}
+	t.Fatal("no node exports the group")
+	return h, refused
+}
+
+func TestExportWithoutAReplicaNamesAVoter(t *testing.T) {
+	simulated(t, 4, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.await(4)
+		g, _ := c.view(4).FindGroup(1)
+		if g.Members.Contains(4) {
+			t.Fatalf("node 4 has a replica: %v", g.Members)
+		}
+		eventually(t, "node 4 names a voter", func() bool {
+			var e *flotilla.Error
+			_, err := c.hosts[4].Group(1).Export(t.Context(), io.Discard)
+			return errors.As(err, &e) && e.Code == flotilla.CodeNotLeader && g.Members.Contains(e.Leader)
+		})
+	})
 }

@@ -1,15 +1,25 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"iter"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/internal/eventlog"
+	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
-	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream/courier"
 )
 
@@ -75,19 +85,10 @@ func (h *Host) Status() Status {
 func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
 
 // View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing. It is immutable.
-func (h *Host) View() *catalog.Snapshot { return h.catalog.View() }
+func (h *Host) View() *catalog.View { return h.catalog.View() }
 
 // Routing returns the shard table; it is immutable.
 func (h *Host) Routing() *catalog.Routing { return &h.catalog.View().Routing }
-
-// TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node
-// that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry (P26).
-func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
-	return g.host.Admin().TransferLeader(ctx, g.id, to)
-}
-
-// TLS is who the node is; Reload it when the files have changed (N14).
-func (h *Host) TLS() *pki.Source { return h.tls }
 
 // Stats are a node's counters since its start.
 type Stats struct {
@@ -109,4 +110,248 @@ func (h *Host) Stats() Stats {
 	}
 	s.Proposals.Applied, s.Proposals.NotApplied, s.Proposals.Unknown = h.applied.Load(), h.notApplied.Load(), h.unknown.Load()
 	return s
+}
+
+// leaderlessElections is after how many election timeouts without a leader a group is no longer taken to be electing one.
+// It leaves room for several split votes.
+const leaderlessElections = 10
+
+// Health is what is wrong with a node at present. In the zero value nothing is.
+type Health struct {
+	// Alive is not nil if the node has failed, or if its loop or its log writer does not respond.
+	Alive error
+	// Disk is not nil while the disk hangs or is full, and is ErrReverted if it went back in time.
+	Disk error
+	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
+	// Do not stop another node while there are any.
+	Rebuilding []GroupID
+	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
+	Leaderless []GroupID
+	// Awaited are the nodes of the initial cluster that a first start still waits for.
+	Awaited []NodeID
+}
+
+// Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
+func (h *Host) Health() Health {
+	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	if h.founding.Load() {
+		health.Awaited = h.unmet()
+	}
+	if missing := h.readiness.missing.Load(); missing != nil {
+		health.Rebuilding = slices.Clone(*missing)
+	}
+	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
+	for g := range h.catalog.View().Live() {
+		s, _ := h.engine.GroupStatus(g.ID)
+		if g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+			health.Leaderless = append(health.Leaderless, g.ID)
+		}
+	}
+	return health
+}
+
+// remindEvery is how often the log repeats which groups keep a node from being ready.
+const remindEvery = 30 * time.Second
+
+// readiness tells serving from being ready. A node serves once it has caught up with group 0. It is ready once its lost replicas
+// vote again too, because operators take "ready" as permission to stop the next node.
+//
+// Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
+type readiness struct {
+	// missing are the groups that lack this node's vote. The pointer is nil until the node serves.
+	missing atomic.Pointer[[]GroupID]
+}
+
+func (r *readiness) serves() bool { return r.missing.Load() != nil }
+
+// run lets h serve, closes h.ready when no vote is missing, and keeps r up to date until h closes.
+func (r *readiness) run(h *Host) {
+	look := time.NewTicker(h.cfg.Heartbeat)
+	defer look.Stop()
+	ready, reminded := false, time.Now()
+	var held map[GroupID]bool
+	for {
+		var missing []GroupID
+		missing, held = missingVotes(h.catalog.View(), h.engine.GroupStatus, func(g GroupID) bool { return !ready || held[g] })
+		r.missing.Store(&missing)
+		switch {
+		case len(missing) == 0:
+			reminded = time.Now()
+			if !ready && h.Serving() {
+				ready = true
+				close(h.ready)
+				look.Reset(h.cfg.ElectionTimeout)
+			}
+		case time.Since(reminded) >= remindEvery:
+			reminded = time.Now()
+			h.log.Warn("not ready: replicas on this node do not vote yet", "groups", len(missing), "first", missing[0],
+				"next", "keep the other nodes running; a group needs a leader to take a replica back")
+		}
+		select {
+		case <-look.C:
+		case <-h.life.Done():
+			return
+		}
+	}
+}
+
+// missingVotes returns the groups that lack the vote of view's node, and the groups in which the node holds or owes a vote. A vote is
+// missing only if owed says so. A running node owes only votes that it held: when a dead node is removed, all others get new replicas at
+// once, and they must not all turn unready.
+func missingVotes(view *catalog.View, local func(GroupID) (GroupStatus, bool), owed func(GroupID) bool) (missing []GroupID, held map[GroupID]bool) {
+	held = map[GroupID]bool{}
+	for g := range view.Live() {
+		replica, _ := local(g.ID)
+		switch {
+		case !lacksVote(view, g, &replica):
+			held[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
+		case owed(g.ID):
+			missing, held[g.ID] = append(missing, g.ID), true
+		}
+	}
+	return missing, held
+}
+
+// lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.
+// If the node has no replica, replica is the zero value.
+func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool {
+	self := view.Identity.NodeID
+	votes := g.Members.IsVoter(self)
+	switch {
+	case votes && slices.Contains(g.Lost, self):
+		return true
+	case !slices.Contains(g.Voters, self):
+		return false
+	case replica.Err != nil && !damaged(replica.Err):
+		return false // its machine failed, and waiting does not mend that
+	case !votes:
+		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.
+		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool { return slices.Contains(g.Lost, n) })
+		return len(intact) < len(g.Voters)
+	case replica.Err != nil:
+		return view.DecidesWithout(g, self, func(NodeID) bool { return true }) // otherwise it is never made anew
+	}
+	// A new replica replays old memberships, so its own word counts only from the index at which it was added.
+	since := g.SinceOf(self)
+	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
+}
+
+// The storeys below emit typed events and never log; here they become log lines.
+
+func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, levelOf(e), "log", e) }
+
+func (h *Host) engineEvent(e multiraft.Event) {
+	eventlog.Write(h.log, levelOf(e), "raft", e)
+	h.events.Tell(e)
+	switch e.(type) {
+	case multiraft.MembershipChanged, multiraft.LeaderChanged:
+		if h.steward != nil { // nil while the engine is made
+			h.steward.Wake()
+		}
+	}
+}
+
+func (h *Host) stepEvent(e steward.StepFailed) {
+	level := slog.LevelInfo
+	if refused := (*Error)(nil); errors.As(e.Err, &refused) && refused.Retryable() {
+		level = slog.LevelDebug // it is tried again, and most often only early
+	}
+	eventlog.Write(h.log, level, "placement", e)
+}
+
+// courierEvent takes in what happens to snapshots on their way.
+func (h *Host) courierEvent(e courier.Event) {
+	level := levelOf(e)
+	if ended, ok := e.(courier.TransferEnded); ok && ended.Trouble() && !h.closing.Load() {
+		level = slog.LevelWarn
+	}
+	eventlog.Write(h.log, level, "snapshots", e)
+	h.events.Tell(e)
+}
+
+// Event is something that happened on this node and ends up in its log: one of the types of the packages raft/multiraft and
+// snapshotstream/courier.
+type Event any
+
+// Events returns what happens on this node from this call on, until ctx ends or the node is closed. A loop that does not keep up loses the oldest
+// events; the second value is how many were lost right before the first.
+func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
+	return h.events.Listen(ctx, eventQueue)
+}
+
+// Topology returns the catalog as it is applied here now, and again after each change of nodes, groups or routing, until ctx
+// ends or the node is closed: each of a higher Applied than the one before, not every state there was. What it returns is immutable.
+func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
+	changes := h.views.Listen(ctx, 1)
+	return func(yield func(*catalog.View) bool) {
+		last := h.catalog.View()
+		if !yield(last) {
+			return
+		}
+		for v := range changes {
+			if v.Applied <= last.Applied { // it was told before the look above
+				continue
+			}
+			if last = v; !yield(v) {
+				return
+			}
+		}
+	}
+}
+
+// eventQueue bounds the events that wait for one listener.
+const eventQueue = 1024
+
+func levelOf(e any) slog.Level {
+	switch e.(type) {
+	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier tells of those that got anywhere
+		return slog.LevelDebug
+	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskFull,
+		multiraft.MachineStuck, multiraft.RequestPanicked,
+		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.GroupRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
+		return slog.LevelWarn
+	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}
+
+func (h *Host) transportEvent(e quictransport.Event) {
+	level := slog.LevelInfo
+	if e.Trouble() && !h.closing.Load() {
+		level = slog.LevelWarn
+	}
+	args := []any{"peer", e.Peer, "addr", e.Addr}
+	if e.Err != nil {
+		args = append(args, "error", e.Err)
+	}
+	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
+	h.heedRefusal(e)
+}
+
+// Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryLook. An unchanged warning is repeated
+// every expiryRepeat.
+const (
+	expiryLook   = time.Minute
+	expiryRepeat = 24 * time.Hour
+)
+
+// watchExpiry logs that the node's certificate or its authority is about to expire or has expired, until the node closes.
+func (h *Host) watchExpiry() {
+	var said string
+	var saidAt time.Time
+	for {
+		now, expiry := time.Now(), h.tls.Current().Expiry()
+		level, wait := slog.LevelError, expiryLook
+		if !now.After(expiry.At) {
+			level, wait = slog.LevelWarn, min(wait, expiry.At.Sub(now)+time.Millisecond)
+		}
+		if warning := expiry.Warning(now); warning != "" && (warning != said || now.Sub(saidAt) >= expiryRepeat) {
+			said, saidAt = warning, now
+			h.log.Log(h.life, level, warning, "next", expiry.Next())
+		}
+		if pause.For(h.life, wait) != nil {
+			return
+		}
+	}
 }

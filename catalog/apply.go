@@ -1,8 +1,6 @@
 package catalog
 
 import (
-	"slices"
-
 	"flotilla/internal/assert"
 	"flotilla/raft/wire"
 )
@@ -25,7 +23,7 @@ type Command struct {
 // (F17). So does wire.ErrNoSpace, after which the same call may be made again. After ErrFenced the outcome is unknown.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
-	err := c.change("apply metadata", func(s Snapshot) (next Snapshot, err error) {
+	err := c.change("apply metadata", func(s View) (next View, err error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
@@ -43,7 +41,7 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 
 // After returns what Apply makes of s, and the results; s stays as it is. It is the state machine of group 0 without
 // the file.
-func (s *Snapshot) After(through wire.Index, cmds []Command) (Snapshot, [][]byte, error) {
+func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
 		return next, results, nil
@@ -67,7 +65,7 @@ func (s *Snapshot) After(through wire.Index, cmds []Command) (Snapshot, [][]byte
 
 // apply counts a term once, and only in an entry of that term: a bump that was held up and reached the
 // log under a later leader counts nothing (P20, P21, D37).
-func (c EpochBump) apply(s *Snapshot, term wire.Term) Result {
+func (c EpochBump) apply(s *View, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}
 	}
@@ -77,101 +75,4 @@ func (c EpochBump) apply(s *Snapshot, term wire.Term) Result {
 	s.EpochTerm = c.Term
 	s.Epoch++
 	return Result{Done, uint64(s.Epoch)}
-}
-
-func (c RegisterNode) apply(s *Snapshot, _ wire.Term) Result {
-	n, found := s.Topology.Find(c.ID)
-	switch {
-	case c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
-		return Result{RefusedInvalid, uint64(c.Generation)}
-	case !found:
-		return Result{RefusedUnknown, uint64(c.ID)}
-	case n.State == NodeRemoved:
-		return Result{RefusedRemoved, uint64(c.ID)}
-	case n.Generation != 0 && n.Generation != c.Generation:
-		return Result{RefusedGeneration, uint64(n.Generation)}
-	}
-	was := n
-	n.Generation, n.Addr, n.HTTP, n.Version = c.Generation, c.Addr, c.HTTP, c.Version
-	if n.State == NodeListed { // a restart does not end a drain (F44)
-		n.State = NodeActive
-	}
-	if n == was {
-		return Result{Unchanged, uint64(n.Generation)}
-	}
-	s.Topology.put(n)
-	return Result{Done, uint64(n.Generation)}
-}
-
-func (c ListNode) apply(s *Snapshot, _ wire.Term) Result {
-	n, found := s.Topology.Find(c.ID)
-	switch {
-	case c.ID == wire.NoNode || !validText(c.Addr):
-		return Result{RefusedInvalid, s.Topology.Version}
-	case found && n.State == NodeRemoved:
-		return Result{RefusedRemoved, uint64(c.ID)}
-	case found: // a join that failed half way may be repeated (P31)
-		return Result{Unchanged, s.Topology.Version}
-	case len(s.Topology.Nodes) >= maxNodes:
-		return Result{RefusedInvalid, maxNodes}
-	}
-	s.Topology.put(Node{ID: c.ID, Addr: c.Addr, State: NodeListed})
-	return Result{Done, s.Topology.Version}
-}
-
-func (c SetNodeState) apply(s *Snapshot, _ wire.Term) Result {
-	n, found := s.Topology.Find(c.ID)
-	switch {
-	case c.IfVersion != 0 && c.IfVersion != s.Topology.Version:
-		return Result{RefusedVersion, s.Topology.Version}
-	case !found:
-		return Result{RefusedUnknown, uint64(c.ID)}
-	case n.State == c.State:
-		return Result{Unchanged, s.Topology.Version}
-	case n.State == NodeRemoved:
-		return Result{RefusedRemoved, uint64(c.ID)}
-	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
-		return Result{RefusedInvalid, uint64(n.State)}
-	}
-	if n.State = c.State; n.State == NodeRemoved { // it never comes back
-		s.endReplicas(n.ID)
-		s.endImports(n.ID)
-	}
-	s.Topology.put(n)
-	return Result{Done, s.Topology.Version}
-}
-
-func (c AssignShards) apply(s *Snapshot, _ wire.Term) Result {
-	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
-		return Result{RefusedVersion, s.Routing.Version}
-	}
-	next := s.Routing // an array: a copy
-	for _, claim := range c.Claims {
-		if i, found := s.searchGroup(claim.Group); !found || claim.Group == wire.MetadataGroup || s.Groups[i].Deleted {
-			return Result{RefusedUnknown, uint64(claim.Group)}
-		}
-		if claim.From >= claim.To || claim.To > wire.Shards {
-			return Result{RefusedInvalid, uint64(claim.From)}
-		}
-		for shard := claim.From; shard < claim.To; shard++ {
-			next.Shards[shard] = claim.Group
-		}
-	}
-	if next == s.Routing {
-		return Result{Unchanged, s.Routing.Version}
-	}
-	next.Version++
-	s.Routing = next
-	return Result{Done, s.Routing.Version}
-}
-
-// put adds n or replaces it, in a new slice, and raises the version.
-func (t *Topology) put(n Node) {
-	t.Nodes = slices.Clone(t.Nodes)
-	if i, found := t.search(n.ID); found {
-		t.Nodes[i] = n
-	} else {
-		t.Nodes = slices.Insert(t.Nodes, i, n)
-	}
-	t.Version++
 }

@@ -23,12 +23,12 @@ type Birth struct {
 
 // Validate reports every fault, joined.
 func (b *Birth) Validate() error {
-	s := b.snapshot()
+	s := b.view()
 	return s.validate()
 }
 
 // validate reports every fault of a state as it stands, joined: whatever is written, read or taken from a peer.
-func (s *Snapshot) validate() error {
+func (s *View) validate() error {
 	var errs []error
 	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	id := s.Identity
@@ -48,13 +48,13 @@ func (s *Snapshot) validate() error {
 }
 
 // validateShared is validate for what all nodes share.
-func (s *Snapshot) validateShared() error {
+func (s *View) validateShared() error {
 	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s))
 }
 
-// snapshot is the state right after birth. It shares nothing with b.
-func (b *Birth) snapshot() Snapshot {
-	s := Snapshot{
+// view is the state right after birth. It shares nothing with b.
+func (b *Birth) view() View {
+	s := View{
 		Born: true, Identity: b.Identity, Settings: b.Settings, Groups: slices.Clone(b.Groups), Routing: b.Routing,
 		Topology: Topology{Version: b.Topology.Version, Nodes: slices.Clone(b.Topology.Nodes)},
 	}
@@ -198,7 +198,7 @@ func validWanted(g *Group) error {
 }
 
 // validRouting checks that every shard goes to a data group of the table.
-func validRouting(s *Snapshot) error {
+func validRouting(s *View) error {
 	if s.Routing.Version == 0 || s.Routing.Version > wire.MaxNumber {
 		return fmt.Errorf("routing version %d", s.Routing.Version)
 	}

@@ -22,7 +22,7 @@ type Options struct {
 	LockTimeout time.Duration
 	// Changed is called after each committed change with what the catalog holds then, by the goroutine that
 	// made the change, under no lock. It must not block. Nil for none.
-	Changed func(*Snapshot)
+	Changed func(*View)
 
 	// FreeBytes tells the free space of the file's directory. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
@@ -35,7 +35,7 @@ type Options struct {
 type Catalog struct {
 	path string
 	opts Options
-	view atomic.Pointer[Snapshot]
+	view atomic.Pointer[View]
 
 	mu struct { // serialises changes; reads go by view
 		sync.Mutex
@@ -75,7 +75,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 }
 
 // Inspect reads the catalog at path without ever writing to it.
-func Inspect(path string, lockTimeout time.Duration) (*Snapshot, error) {
+func Inspect(path string, lockTimeout time.Duration) (*View, error) {
 	db, err := openFile(path, lockTimeout, forReading)
 	if err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
@@ -101,7 +101,7 @@ func named(err error, path string) error {
 }
 
 // readFile returns the records of db and the state that they hold.
-func readFile(db *bbolt.DB) (r records, s *Snapshot, err error) {
+func readFile(db *bbolt.DB) (r records, s *View, err error) {
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
 			r, err = loadRecords(tx)
@@ -115,7 +115,7 @@ func readFile(db *bbolt.DB) (r records, s *Snapshot, err error) {
 }
 
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
-func (c *Catalog) View() *Snapshot { return c.view.Load() }
+func (c *Catalog) View() *View { return c.view.Load() }
 
 // Identity returns who the node is, and whether that has been settled.
 func (c *Catalog) Identity() (Identity, bool) {
@@ -129,12 +129,12 @@ func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
 	}
-	return c.begin("bootstrap catalog", b.snapshot())
+	return c.begin("bootstrap catalog", b.view())
 }
 
 // begin writes the first state of a catalog. If the catalog has an identity, it refuses with ErrBorn.
-func (c *Catalog) begin(what string, s Snapshot) error {
-	return c.change(what, func(was Snapshot) (Snapshot, error) {
+func (c *Catalog) begin(what string, s View) error {
+	return c.change(what, func(was View) (View, error) {
 		if was.Born {
 			return was, ErrBorn
 		}
@@ -146,7 +146,7 @@ func (c *Catalog) begin(what string, s Snapshot) error {
 // NextIncarnation counts a start of the node and returns its number, durable when it returns.
 func (c *Catalog) NextIncarnation() (wire.Incarnation, error) {
 	var n wire.Incarnation
-	err := c.change("count the start", func(s Snapshot) (Snapshot, error) {
+	err := c.change("count the start", func(s View) (View, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
@@ -180,7 +180,7 @@ var errUnchanged = errors.New("unchanged")
 
 // change runs one step from state to state and makes it durable. step gets a copy whose slices are shared
 // with the view: it replaces them, never writes to them.
-func (c *Catalog) change(what string, step func(Snapshot) (Snapshot, error)) error {
+func (c *Catalog) change(what string, step func(View) (View, error)) error {
 	now, err := c.changeLocked(step)
 	switch {
 	case errors.Is(err, errUnchanged):
@@ -194,7 +194,7 @@ func (c *Catalog) change(what string, step func(Snapshot) (Snapshot, error)) err
 	return nil
 }
 
-func (c *Catalog) changeLocked(step func(Snapshot) (Snapshot, error)) (*Snapshot, error) {
+func (c *Catalog) changeLocked(step func(View) (View, error)) (*View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.db == nil {
@@ -217,7 +217,7 @@ func (c *Catalog) changeLocked(step func(Snapshot) (Snapshot, error)) (*Snapshot
 }
 
 // assertRises holds what only rises, in whatever way it is changed (P20, P32, F43).
-func assertRises(was, now *Snapshot) {
+func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version, was.Routing.Version, now.Routing.Version)
 	assert.That(now.Epoch >= was.Epoch && now.EpochTerm >= was.EpochTerm && now.Applied >= was.Applied && now.Incarnation >= was.Incarnation,

@@ -305,9 +305,9 @@ func TestRacingCreators(t *testing.T) {
 
 // Changed hears of each committed change once, in order, and may look at the catalog itself: no lock is held (29).
 func TestChanged(t *testing.T) {
-	var heard []*Snapshot
+	var heard []*View
 	var c *Catalog
-	c = open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{Changed: func(s *Snapshot) {
+	c = open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{Changed: func(s *View) {
 		if c.View() != s {
 			t.Error("called before the view shows it")
 		}
@@ -332,7 +332,7 @@ func TestConcurrentViews(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
-			var last *Snapshot
+			var last *View
 			for {
 				s := c.View()
 				if last != nil && (s.Applied < last.Applied || s.Epoch < last.Epoch || s.Topology.Version < last.Topology.Version) {

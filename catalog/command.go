@@ -45,49 +45,12 @@ type Change interface {
 	Append(dst []byte) []byte
 	// apply changes s, replacing slices rather than writing to them. It is deterministic, and decides by s
 	// and the entry's term alone.
-	apply(s *Snapshot, term wire.Term) Result
+	apply(s *View, term wire.Term) Result
 }
 
 // EpochBump counts one acquisition of leadership of group 0 (P20). The new leader proposes it with its
 // term. Result.Value is the epoch after it.
 type EpochBump struct{ Term wire.Term }
-
-// RegisterNode tells that a listed node runs from the data directory with Generation, where it is found, and which
-// Version of its program it runs (ValidVersion; for people to see, nothing is decided by it). The
-// first generation of a node wins; another one is refused (N8, D17). Result.Value is the generation that holds.
-type RegisterNode struct {
-	ID         wire.NodeID
-	Generation wire.Generation
-	Addr, HTTP string
-	Version    string
-}
-
-// ListNode adds a node to the topology, which then may register. Result.Value is the topology's version.
-type ListNode struct {
-	ID   wire.NodeID
-	Addr string
-}
-
-// SetNodeState drains a node, ends its drain, or removes it for good. IfVersion, when not 0, is the topology
-// version it was decided on; it is refused on another. Result.Value is the topology's version.
-type SetNodeState struct {
-	ID        wire.NodeID
-	State     NodeState
-	IfVersion uint64
-}
-
-// Claim gives the shards [From, To) to Group.
-type Claim struct {
-	From, To wire.Shard
-	Group    wire.GroupID
-}
-
-// AssignShards moves shards to data groups of the table. IfVersion, when not 0, is the routing version it was
-// decided on. Result.Value is the routing's version.
-type AssignShards struct {
-	Claims    []Claim
-	IfVersion uint64
-}
 
 func header(dst []byte, fields int, kind uint64) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 2+fields), commandVersion), kind)
@@ -96,34 +59,6 @@ func header(dst []byte, fields int, kind uint64) []byte {
 // Append implements Change.
 func (c EpochBump) Append(dst []byte) []byte {
 	return wire.AppendUint(header(dst, 1, kindEpochBump), uint64(c.Term))
-}
-
-// Append implements Change.
-func (c RegisterNode) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 5, kindRegisterNode), uint64(c.ID))
-	dst = wire.AppendUint(dst, uint64(c.Generation))
-	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
-}
-
-// Append implements Change.
-func (c ListNode) Append(dst []byte) []byte {
-	return wire.AppendString(wire.AppendUint(header(dst, 2, kindListNode), uint64(c.ID)), c.Addr)
-}
-
-// Append implements Change.
-func (c SetNodeState) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 3, kindSetNodeState), uint64(c.ID))
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.State)), c.IfVersion)
-}
-
-// Append implements Change.
-func (c AssignShards) Append(dst []byte) []byte {
-	dst = wire.AppendArray(header(dst, 2, kindAssignShards), len(c.Claims))
-	for _, x := range c.Claims {
-		dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(x.From))
-		dst = wire.AppendUint(wire.AppendUint(dst, uint64(x.To)), uint64(x.Group))
-	}
-	return wire.AppendUint(dst, c.IfVersion)
 }
 
 // Encode returns c's encoding, or why no node would understand it. What is committed cannot be taken back, so
@@ -166,6 +101,7 @@ func ParseChange(b []byte) (Change, error) {
 // readChange reads the fields of a kind and returns how many they are.
 func readChange(r *wire.Reader, kind uint64) (Change, int) {
 	node := func() wire.NodeID { return wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))) }
+	group := func() wire.GroupID { return wire.GroupID(r.UintMax(wire.MaxNumber)) }
 	switch kind {
 	case kindEpochBump:
 		return EpochBump{Term: wire.Term(r.UintMax(wire.MaxNumber))}, 1
@@ -180,22 +116,33 @@ func readChange(r *wire.Reader, kind uint64) (Change, int) {
 		return SetNodeState{ID: node(), State: NodeState(r.UintMax(0xff)), IfVersion: r.Uint()}, 3
 	case kindAssignShards:
 		return AssignShards{Claims: readClaims(r), IfVersion: r.Uint()}, 2
-	}
-	return readPlacement(r, kind)
-}
-
-func readClaims(r *wire.Reader) []Claim {
-	var claims []Claim
-	for range r.ArrayLen(maxClaims) {
-		r.Array(3)
-		c := Claim{
-			From: wire.Shard(r.UintMax(wire.Shards)), To: wire.Shard(r.UintMax(wire.Shards)),
-			Group: wire.GroupID(r.UintMax(wire.MaxNumber)),
+	case kindAdmitNode, kindReplaceNode:
+		c := AdmitNode{
+			ID: node(), Generation: wire.Generation(r.Uint()), Old: wire.Generation(r.Uint()),
+			Addr: r.String(wire.MaxEntryData), HTTP: r.String(wire.MaxEntryData), Version: r.String(wire.MaxEntryData),
 		}
-		if r.Err() != nil {
-			return nil
+		if kind == kindReplaceNode {
+			return ReplaceNode{c}, 6
 		}
-		claims = append(claims, c)
+		return c, 6
+	case kindCreateGroup:
+		return CreateGroup{ID: group(), Kind: r.String(wire.MaxEntryData), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node()}, 5
+	case kindDeleteGroup:
+		return DeleteGroup{ID: group()}, 1
+	case kindPlaceGroup:
+		return PlaceGroup{ID: group(), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node(), IfVersion: r.Uint()}, 5
+	case kindReportMembers:
+		return ReportMembers{ID: group(), Members: wire.ReadMembership(r)}, 2
+	case kindReplicaEnded:
+		return ReplicaEnded{ID: group(), Node: node(), Generation: wire.Generation(r.Uint()), Index: wire.Index(r.UintMax(wire.MaxNumber))}, 4
+	case kindReplicaBroken:
+		return ReplicaBroken{ID: group(), Node: node(), Generation: wire.Generation(r.Uint()), Since: wire.Index(r.UintMax(wire.MaxNumber))}, 4
+	case kindMoveNode:
+		return MoveNode{ID: node(), Addr: r.String(wire.MaxEntryData)}, 2
+	case kindPutToken, kindSpendToken:
+		return readTokenChange(r, kind)
+	case kindBeginImport, kindEndImport:
+		return readImportChange(r, kind)
 	}
-	return claims
+	return nil, 0
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // fileOf returns the bytes of a catalog with some history, and what it holds.
-func fileOf(t *testing.T) ([]byte, *Snapshot) {
+func fileOf(t *testing.T) ([]byte, *View) {
 	t.Helper()
 	c, path := born(t)
 	_, err := c.NextIncarnation()
@@ -184,11 +184,11 @@ func TestRotIsNamed(t *testing.T) {
 // Records with good checksums that make no sense are refused: the inside trusts what was opened.
 func TestStateValidatedAtOpen(t *testing.T) {
 	_, s := fileOf(t)
-	for name, damage := range map[string]func(*Snapshot){
-		"routing to nowhere": func(s *Snapshot) { s.Routing.Shards[3] = 77 },
-		"node 0":             func(s *Snapshot) { s.Identity.NodeID = 0 },
-		"no generation":      func(s *Snapshot) { s.Identity.Generation = 0 },
-		"topology version 0": func(s *Snapshot) { s.Topology.Version = 0 },
+	for name, damage := range map[string]func(*View){
+		"routing to nowhere": func(s *View) { s.Routing.Shards[3] = 77 },
+		"node 0":             func(s *View) { s.Identity.NodeID = 0 },
+		"no generation":      func(s *View) { s.Identity.Generation = 0 },
+		"topology version 0": func(s *View) { s.Topology.Version = 0 },
 	} {
 		bad := *s
 		damage(&bad)
@@ -236,7 +236,7 @@ func TestUnreleasedFormatRefused(t *testing.T) {
 
 // TestLedger pins the bytes of format 3. Changing them breaks existing files.
 func TestLedger(t *testing.T) {
-	s := someBirth().snapshotForTest()
+	s := someBirth().viewForTest()
 	s.Imports = []Import{{ID: 3, Kind: "q", Node: 2, Token: 0xfeed}}
 	three := "\x93\x01\x02\x03"
 	group := func(id string) string {
@@ -259,8 +259,8 @@ func TestLedger(t *testing.T) {
 	}
 }
 
-func (b Birth) snapshotForTest() Snapshot {
-	s := b.snapshot()
+func (b Birth) viewForTest() View {
+	s := b.view()
 	s.Format, s.Incarnation, s.Epoch, s.EpochTerm, s.Applied = 3, 2, 4, 5, 6
 	return s
 }

@@ -53,7 +53,7 @@ func images(before, after []byte) (old, new [][]byte) {
 }
 
 // opened returns what the file image is opened as.
-func opened(t *testing.T, image []byte) (*Snapshot, error) {
+func opened(t *testing.T, image []byte) (*View, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, os.WriteFile(path, image, 0o600))
@@ -61,7 +61,7 @@ func opened(t *testing.T, image []byte) (*Snapshot, error) {
 }
 
 // openedAt returns what the file at path is opened as.
-func openedAt(t *testing.T, path string) (*Snapshot, error) {
+func openedAt(t *testing.T, path string) (*View, error) {
 	t.Helper()
 	c, err := Open(path, Options{LockTimeout: time.Millisecond})
 	if err != nil {

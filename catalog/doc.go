@@ -7,7 +7,7 @@
 // its key and body, and a seal names all records there are.
 //
 // A Catalog is also the deterministic state machine of group 0: Apply takes committed commands, and nodes
-// that applied the same commands hold the same state (Snapshot.Digest).
+// that applied the same commands hold the same state (View.Digest).
 //
 // Any goroutine may call any method. Reads (View) come from memory and never block. Changes come one at a time;
 // after a commit that returned an error the catalog is fenced, as the outcome on disk is unknown. So room is asked

@@ -9,7 +9,7 @@ import (
 )
 
 // Group is one group: where placement wants its replicas, and where they are as far as group 0 was told. What is in effect
-// is in the group's own log (F14). It is immutable, as all of a Snapshot.
+// is in the group's own log (F14). It is immutable, as all of a View.
 type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
@@ -143,7 +143,7 @@ func (g Group) lose(n wire.NodeID) Group {
 }
 
 // Live returns the groups that were not deleted, by id.
-func (s *Snapshot) Live() iter.Seq[*Group] {
+func (s *View) Live() iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		for i := range s.Groups {
 			if !s.Groups[i].Deleted && !yield(&s.Groups[i]) {

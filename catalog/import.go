@@ -52,7 +52,7 @@ func readImportChange(r *wire.Reader, kind uint64) (Change, int) {
 	return EndImport{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Token: r.Uint(), Made: r.Bool()}, 3
 }
 
-func (c BeginImport) apply(s *Snapshot, _ wire.Term) Result {
+func (c BeginImport) apply(s *View, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.freeGroup()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token}
@@ -73,7 +73,7 @@ func (c BeginImport) apply(s *Snapshot, _ wire.Term) Result {
 	return Result{Done, uint64(id)}
 }
 
-func (c EndImport) apply(s *Snapshot, _ wire.Term) Result {
+func (c EndImport) apply(s *View, _ wire.Term) Result {
 	i, found := s.FindImport(c.ID)
 	if !found || i.Token != c.Token {
 		return Result{RefusedUnknown, uint64(c.ID)}
@@ -83,7 +83,7 @@ func (c EndImport) apply(s *Snapshot, _ wire.Term) Result {
 }
 
 // endImport makes a group of i, or a tombstone.
-func (s *Snapshot) endImport(i Import, made bool) {
+func (s *View) endImport(i Import, made bool) {
 	at, _ := s.searchImport(i.ID)
 	if s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1); len(s.Imports) == 0 {
 		s.Imports = nil
@@ -96,7 +96,7 @@ func (s *Snapshot) endImport(i Import, made bool) {
 }
 
 // endImports ends those of a node whose disk is gone, or which is.
-func (s *Snapshot) endImports(n wire.NodeID) {
+func (s *View) endImports(n wire.NodeID) {
 	for _, i := range s.Imports {
 		if i.Node == n {
 			s.endImport(i, false)
@@ -105,7 +105,7 @@ func (s *Snapshot) endImports(n wire.NodeID) {
 }
 
 // FindImport returns the import under way that has reserved id.
-func (s *Snapshot) FindImport(id wire.GroupID) (Import, bool) {
+func (s *View) FindImport(id wire.GroupID) (Import, bool) {
 	i, found := s.searchImport(id)
 	if !found {
 		return Import{}, false
@@ -113,7 +113,7 @@ func (s *Snapshot) FindImport(id wire.GroupID) (Import, bool) {
 	return s.Imports[i], true
 }
 
-func (s *Snapshot) searchImport(id wire.GroupID) (int, bool) {
+func (s *View) searchImport(id wire.GroupID) (int, bool) {
 	return slices.BinarySearchFunc(s.Imports, id, func(i Import, id wire.GroupID) int { return cmp.Compare(i.ID, id) })
 }
 
@@ -125,7 +125,7 @@ func validImport(i *Import) error {
 }
 
 // validImports checks that imports are sorted, and that no group has what they have reserved.
-func validImports(s *Snapshot) error {
+func validImports(s *View) error {
 	if len(s.Imports) > maxImports {
 		return fmt.Errorf("%d imports, %d at most", len(s.Imports), maxImports)
 	}
@@ -143,7 +143,7 @@ func validImports(s *Snapshot) error {
 	return nil
 }
 
-func appendImports(b []byte, s *Snapshot) []byte {
+func appendImports(b []byte, s *View) []byte {
 	b = wire.AppendArray(b, len(s.Imports))
 	for _, i := range s.Imports {
 		b = wire.AppendString(wire.AppendUint(wire.AppendArray(b, 4), uint64(i.ID)), i.Kind)
@@ -152,7 +152,7 @@ func appendImports(b []byte, s *Snapshot) []byte {
 	return b
 }
 
-func readImports(r *wire.Reader, s *Snapshot) {
+func readImports(r *wire.Reader, s *View) {
 	for range r.ArrayLen(maxImports) {
 		r.Array(4)
 		i := Import{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}

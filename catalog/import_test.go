@@ -23,11 +23,11 @@ func TestImports(t *testing.T) {
 	}
 	wantResults(t, apply(t, c, 1, CreateGroup{Voters: nodes(1)}, CreateGroup{ID: 4, Voters: nodes(1)}, AssignShards{Claims: []Claim{{0, 9, 3}}}, PlaceGroup{ID: 3, Voters: nodes(1)}),
 		Result{Done, 5}, Result{RefusedInvalid, 4}, Result{RefusedUnknown, 3}, Result{RefusedUnknown, 3})
-	for _, bytesOf := range []func(*Snapshot) (Snapshot, error){
-		func(s *Snapshot) (Snapshot, error) { return ReadShared(s.AppendShared(nil)) },
-		func(s *Snapshot) (Snapshot, error) {
+	for _, bytesOf := range []func(*View) (View, error){
+		func(s *View) (View, error) { return ReadShared(s.AppendShared(nil)) },
+		func(s *View) (View, error) {
 			b := someBirth()
-			was := b.snapshot()
+			was := b.view()
 			return was.Restored(s.Applied, bytes.NewReader(stateOf(t, s)))
 		},
 	} {

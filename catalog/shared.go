@@ -8,18 +8,18 @@ import (
 
 // AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied: everything but the file's format,
 // the identity and the incarnation.
-func (s *Snapshot) AppendShared(dst []byte) []byte {
+func (s *View) AppendShared(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 8)
 	dst = wire.AppendUint(dst, currentFormat)
-	for _, part := range []func([]byte, *Snapshot) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
+	for _, part := range []func([]byte, *View) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
 		dst = part(dst, s)
 	}
 	return dst
 }
 
 // ReadShared reads what AppendShared appends, of this version's format, and validates it.
-func ReadShared(b []byte) (Snapshot, error) {
-	var s Snapshot
+func ReadShared(b []byte) (View, error) {
+	var s View
 	r := wire.NewReader(b)
 	if len(b) > maxShared {
 		r.Fail("shared state", wire.ErrLimit)
@@ -28,7 +28,7 @@ func ReadShared(b []byte) (Snapshot, error) {
 	if v := r.Uint(); r.Err() == nil && v != currentFormat {
 		return s, &FormatError{Found: v, Known: currentFormat}
 	}
-	for _, part := range []func(*wire.Reader, *Snapshot){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
+	for _, part := range []func(*wire.Reader, *View){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
 		part(r, &s)
 	}
 	if err := r.Done(); err != nil {
@@ -43,7 +43,7 @@ func ReadShared(b []byte) (Snapshot, error) {
 // Join settles identity and group 0's state as of shared, in one transaction (P30, P31, F47). It refuses with ErrBorn if there is
 // an identity (F46), and a shared state in which the node is not admitted by id's very generation: it is another directory's,
 // or older than the admission, and nothing would be known of the replicas that this one lacks (N8).
-func (c *Catalog) Join(id Identity, shared *Snapshot) error {
+func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
 	if err := s.validate(); err != nil {
@@ -54,4 +54,24 @@ func (c *Catalog) Join(id Identity, shared *Snapshot) error {
 		return fmt.Errorf("join catalog: %w", ErrNotAdmitted)
 	}
 	return c.begin("join catalog", s)
+}
+
+// Refound settles identity and group 0's state as of shared, in one transaction (P30, F47): how a cluster that begins with the contents
+// of another one begins on a node. It refuses with ErrBorn if there is an identity (F46), and a shared state in which a node has
+// registered or that has no epoch: it is still the other cluster's.
+func (c *Catalog) Refound(id Identity, shared *View) error {
+	s := *shared
+	s.Born, s.Identity, s.Incarnation = true, id, 0
+	if err := s.validate(); err != nil {
+		return fmt.Errorf("refound catalog: %w", err)
+	}
+	for _, n := range s.Topology.Nodes {
+		if n.State != NodeListed {
+			return fmt.Errorf("refound catalog: node %d is %s", n.ID, n.State)
+		}
+	}
+	if s.Epoch == 0 {
+		return fmt.Errorf("refound catalog: no epoch")
+	}
+	return c.begin("refound catalog", s)
 }

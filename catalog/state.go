@@ -8,7 +8,7 @@ import (
 )
 
 // stateRecords returns the records of s in the present format.
-func stateRecords(s *Snapshot) records {
+func stateRecords(s *View) records {
 	r := records{keyFormat: wire.AppendUint(nil, s.Format)}
 	if !s.Born {
 		return r
@@ -26,7 +26,7 @@ func stateRecords(s *Snapshot) records {
 }
 
 // parseState reads the records of the present format and validates the whole.
-func parseState(r records) (*Snapshot, error) {
+func parseState(r records) (*View, error) {
 	s, err := understand(r)
 	if err == nil && s.Born {
 		if err := s.validate(); err != nil {
@@ -37,16 +37,16 @@ func parseState(r records) (*Snapshot, error) {
 }
 
 // understand reads the records of the present format.
-func understand(r records) (*Snapshot, error) {
+func understand(r records) (*View, error) {
 	if err := checkFormat(r); err != nil {
 		return nil, err
 	}
-	s := &Snapshot{}
+	s := &View{}
 	parts := []struct {
 		key  string
-		read func(*wire.Reader, *Snapshot)
+		read func(*wire.Reader, *View)
 	}{
-		{keyFormat, func(r *wire.Reader, s *Snapshot) { s.Format = r.Uint() }},
+		{keyFormat, func(r *wire.Reader, s *View) { s.Format = r.Uint() }},
 		{keyIdentity, readIdentity},
 		{keyNode, readNode},
 		{keySettings, readSettings},
@@ -74,7 +74,7 @@ func understand(r records) (*Snapshot, error) {
 	return s, nil
 }
 
-func appendIdentity(b []byte, s *Snapshot) []byte {
+func appendIdentity(b []byte, s *View) []byte {
 	b = wire.AppendArray(b, 4)
 	b = wire.AppendBytes(b, s.Identity.ClusterID[:])
 	b = wire.AppendString(b, s.Identity.ClusterName)
@@ -82,7 +82,7 @@ func appendIdentity(b []byte, s *Snapshot) []byte {
 	return wire.AppendUint(b, uint64(s.Identity.Generation))
 }
 
-func readIdentity(r *wire.Reader, s *Snapshot) {
+func readIdentity(r *wire.Reader, s *View) {
 	r.Array(4)
 	if n := copy(s.Identity.ClusterID[:], r.Bytes()); n != len(s.Identity.ClusterID) {
 		r.Fail("cluster id", wire.ErrInvalid)
@@ -92,22 +92,22 @@ func readIdentity(r *wire.Reader, s *Snapshot) {
 	s.Identity.Generation = wire.Generation(r.Uint())
 }
 
-func readNode(r *wire.Reader, s *Snapshot) {
+func readNode(r *wire.Reader, s *View) {
 	r.Array(1)
 	s.Incarnation = wire.Incarnation(r.UintMax(wire.MaxNumber))
 }
 
-func appendSettings(b []byte, s *Snapshot) []byte {
+func appendSettings(b []byte, s *View) []byte {
 	b = wire.AppendUint(wire.AppendArray(b, 2), s.Settings.Groups)
 	return wire.AppendUint(b, s.Settings.Replication)
 }
 
-func readSettings(r *wire.Reader, s *Snapshot) {
+func readSettings(r *wire.Reader, s *View) {
 	r.Array(2)
 	s.Settings = Settings{Groups: r.Uint(), Replication: r.Uint()}
 }
 
-func appendTopology(b []byte, s *Snapshot) []byte {
+func appendTopology(b []byte, s *View) []byte {
 	b = wire.AppendUint(wire.AppendArray(b, 2), s.Topology.Version)
 	b = wire.AppendArray(b, len(s.Topology.Nodes))
 	for _, n := range s.Topology.Nodes {
@@ -119,7 +119,7 @@ func appendTopology(b []byte, s *Snapshot) []byte {
 	return b
 }
 
-func readTopology(r *wire.Reader, s *Snapshot) {
+func readTopology(r *wire.Reader, s *View) {
 	r.Array(2)
 	s.Topology.Version = r.UintMax(wire.MaxNumber)
 	for range r.ArrayLen(maxNodes) {
@@ -135,7 +135,7 @@ func readTopology(r *wire.Reader, s *Snapshot) {
 	}
 }
 
-func appendGroups(b []byte, s *Snapshot) []byte {
+func appendGroups(b []byte, s *View) []byte {
 	b = wire.AppendArray(b, len(s.Groups))
 	for i := range s.Groups {
 		b = appendGroup(b, &s.Groups[i])
@@ -143,7 +143,7 @@ func appendGroups(b []byte, s *Snapshot) []byte {
 	return b
 }
 
-func readGroups(r *wire.Reader, s *Snapshot) {
+func readGroups(r *wire.Reader, s *View) {
 	for range r.ArrayLen(maxGroups) {
 		g := readGroup(r)
 		if r.Err() != nil {
@@ -153,7 +153,7 @@ func readGroups(r *wire.Reader, s *Snapshot) {
 	}
 }
 
-func appendRouting(b []byte, s *Snapshot) []byte {
+func appendRouting(b []byte, s *View) []byte {
 	b = wire.AppendUint(wire.AppendArray(b, 2), s.Routing.Version)
 	b = wire.AppendArray(b, wire.Shards)
 	for _, g := range s.Routing.Shards {
@@ -162,7 +162,7 @@ func appendRouting(b []byte, s *Snapshot) []byte {
 	return b
 }
 
-func readRouting(r *wire.Reader, s *Snapshot) {
+func readRouting(r *wire.Reader, s *View) {
 	r.Array(2)
 	s.Routing.Version = r.UintMax(wire.MaxNumber)
 	r.Array(wire.Shards)
@@ -171,13 +171,13 @@ func readRouting(r *wire.Reader, s *Snapshot) {
 	}
 }
 
-func appendProgress(b []byte, s *Snapshot) []byte {
+func appendProgress(b []byte, s *View) []byte {
 	b = wire.AppendUint(wire.AppendArray(b, 3), uint64(s.Epoch))
 	b = wire.AppendUint(b, uint64(s.EpochTerm))
 	return wire.AppendUint(b, uint64(s.Applied))
 }
 
-func readProgress(r *wire.Reader, s *Snapshot) {
+func readProgress(r *wire.Reader, s *View) {
 	r.Array(3)
 	s.Epoch = epoch.Epoch(r.UintMax(wire.MaxNumber))
 	s.EpochTerm = wire.Term(r.UintMax(wire.MaxNumber))

@@ -72,7 +72,7 @@ func validTokens(tokens []Token) error {
 	return nil
 }
 
-func (c PutToken) apply(s *Snapshot, _ wire.Term) Result {
+func (c PutToken) apply(s *View, _ wire.Term) Result {
 	if slices.Contains(s.Tokens, Token{Hash: c.Hash, Expires: c.Expires}) && c.Expires > c.Now {
 		return Result{Unchanged, uint64(len(s.Tokens))}
 	}
@@ -85,7 +85,7 @@ func (c PutToken) apply(s *Snapshot, _ wire.Term) Result {
 	return Result{Done, uint64(len(s.Tokens))}
 }
 
-func (c SpendToken) apply(s *Snapshot, _ wire.Term) Result {
+func (c SpendToken) apply(s *View, _ wire.Term) Result {
 	i := slices.IndexFunc(s.Tokens, func(t Token) bool { return t.Hash == c.Hash })
 	if i < 0 || s.Tokens[i].Expires <= c.Now {
 		return Result{RefusedUnknown, uint64(c.Node)}
@@ -94,7 +94,7 @@ func (c SpendToken) apply(s *Snapshot, _ wire.Term) Result {
 	return Result{Done, uint64(c.Node)}
 }
 
-func appendTokens(b []byte, s *Snapshot) []byte {
+func appendTokens(b []byte, s *View) []byte {
 	b = wire.AppendArray(b, len(s.Tokens))
 	for _, t := range s.Tokens {
 		b = wire.AppendUint(wire.AppendBytes(wire.AppendArray(b, 2), t.Hash[:]), uint64(t.Expires))
@@ -102,7 +102,7 @@ func appendTokens(b []byte, s *Snapshot) []byte {
 	return b
 }
 
-func readTokens(r *wire.Reader, s *Snapshot) {
+func readTokens(r *wire.Reader, s *View) {
 	for range r.ArrayLen(maxTokens) {
 		r.Array(2)
 		t := Token{Hash: readHash(r), Expires: readSeconds(r)}

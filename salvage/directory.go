@@ -24,7 +24,7 @@ const lockWait = 200 * time.Millisecond
 // directory is a stopped node's data directory, open for reading.
 type directory struct {
 	path      string
-	view      *catalog.Snapshot
+	view      *catalog.View
 	log       *logstore.Reader // nil if the log is gone
 	snapshots map[wire.GroupID][]snapshot
 	// older says that the directory is known to be an older copy or a clone.

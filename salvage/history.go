@@ -22,7 +22,7 @@ type history struct {
 	replicas []*replica // the intact logs
 
 	// The base is view if set (group 0 only), else snapshot if set, else the empty state.
-	view      *catalog.Snapshot
+	view      *catalog.View
 	snapshot  *snapshot
 	stretches []stretch
 

@@ -35,7 +35,7 @@ func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) err
 }
 
 // rebuildCatalog returns group 0's state at the end of h.
-func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.Snapshot, error) {
+func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, error) {
 	view := h.view
 	if view == nil {
 		err := h.snapshot.read(func(body io.Reader) (err error) {

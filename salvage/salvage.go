@@ -118,8 +118,8 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 type job struct {
 	cfg       Config
 	dirs      []*directory
-	catalog   *catalog.Snapshot // as it is saved
-	histories []*history        // in the order of report.Groups
+	catalog   *catalog.View // as it is saved
+	histories []*history    // in the order of report.Groups
 	report    Report
 }
 

@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -24,12 +24,12 @@ const listFile = "addresses"
 type Move struct {
 	dir    string
 	nodes  map[wire.NodeID]string
-	before *catalog.Snapshot
+	before *catalog.View
 }
 
 // Move checks the list given at a restart from dir. It returns nil if there is no list, or the list has acted before.
 // Errors: *ContradictionError, *ConfigError, the file system's.
-func (g *Given) Move(view *catalog.Snapshot, authority *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
+func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, authority, logs)
 	}
@@ -107,10 +107,8 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 			}
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(registerPause):
+		if err := pause.For(ctx, registerPause); err != nil {
+			return err
 		}
 	}
 }

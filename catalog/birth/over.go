@@ -26,7 +26,7 @@ const (
 const maxMark = 64 << 10
 
 // MarkSuperseded leaves the mark in dir, with the other nodes that view knows, durable when it returns.
-func MarkSuperseded(dir string, view *catalog.Snapshot) error {
+func MarkSuperseded(dir string, view *catalog.View) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	lines := []string{self.Addr}
 	for _, n := range view.Topology.Nodes {

@@ -32,7 +32,7 @@ func TestStartOver(t *testing.T) {
 	if self, members, err := StartOver(dir, catalogPath, logPath); self != "" || members != nil || err != nil || !there() {
 		t.Fatalf("not marked: %q %v %v", self, members, err)
 	}
-	view := &catalog.Snapshot{Identity: catalog.Identity{NodeID: 2}, Topology: catalog.Topology{Nodes: []catalog.Node{
+	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}, Topology: catalog.Topology{Nodes: []catalog.Node{
 		{ID: 1, Addr: "a:1"}, {ID: 2, Addr: "b:1"}, {ID: 3, Addr: "c:1", State: catalog.NodeRemoved}, {ID: 4, Addr: "d:1"},
 	}}}
 	if err := MarkSuperseded(dir, view); err != nil {

@@ -202,7 +202,7 @@ func TestCreateLogs(t *testing.T) {
 func TestRemovedNodeStaysAway(t *testing.T) {
 	p := planOf(t)
 	b := p.Of(1)
-	view := &catalog.Snapshot{Born: true, Identity: b.Identity, Settings: b.Settings, Topology: b.Topology, Groups: b.Groups}
+	view := &catalog.View{Born: true, Identity: b.Identity, Settings: b.Settings, Topology: b.Topology, Groups: b.Groups}
 	if err := (&Given{}).Check(view); err != nil {
 		t.Fatalf("a silent restart: %v", err)
 	}

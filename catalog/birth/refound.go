@@ -13,7 +13,7 @@ import (
 type Refounding struct {
 	Plan
 	// Old is group 0's state of the cluster that was; Archive tells what it comes from.
-	Old     *catalog.Snapshot
+	Old     *catalog.View
 	Archive [32]byte
 	// Epoch is what the cluster begins above: more than any that the other one gave out.
 	Epoch epoch.Epoch
@@ -28,9 +28,9 @@ const versionMargin = 1_000_000
 // Nothing of the other cluster's members is left: their ids and tombstones are not this cluster's, and they refuse each
 // other by the cluster's id. Tokens went to people who meant the other one. Groups that were deleted stay so: clients may
 // remember their ids.
-func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.Snapshot) {
+func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
-	return id, catalog.Snapshot{
+	return id, catalog.View{
 		Settings: r.Old.Settings, Groups: r.Groups(), Epoch: r.Epoch, EpochTerm: r.Old.EpochTerm, Applied: r.Old.Applied,
 		// Both rise, for clients that remember the other ones.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},

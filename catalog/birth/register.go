@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +19,7 @@ const (
 // Meta is group 0 as a registration uses it.
 type Meta interface {
 	// View is the catalog as applied here.
-	View() *catalog.Snapshot
+	View() *catalog.View
 	// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
@@ -33,16 +34,12 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		return nil
 	}
 	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr, Version: version}
-	pause := time.NewTicker(registerPause)
-	defer pause.Stop()
 	for {
 		if done, err := tryRegister(ctx, meta, c); done || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-pause.C:
+		if err := pause.For(ctx, registerPause); err != nil {
+			return err
 		}
 	}
 }

@@ -33,7 +33,7 @@ func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
 
 // Check reports everything in which g disagrees with what a node's catalog holds, joined (P33), and ErrRemoved for a
 // node that must not start.
-func (g *Given) Check(view *catalog.Snapshot) error {
+func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	compare := func(said bool, setting, given, have, next string) {
 		if said && given != have {
@@ -60,7 +60,7 @@ func (g *Given) Check(view *catalog.Snapshot) error {
 
 // CheckList compares the list of nodes given with the one the cluster was born with. The cluster's id remembers it;
 // after a change of the certificate authority, the topology has to do. The next step depends on what logs hold.
-func (g *Given) CheckList(view *catalog.Snapshot, authority *x509.Certificate, logs Logs) error {
+func (g *Given) CheckList(view *catalog.View, authority *x509.Certificate, logs Logs) error {
 	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
 	setting := "initial-cluster"
 	if g.Bootstrap {

@@ -10,7 +10,7 @@ import (
 // P33: a node stops when most of the others say that it was removed, never for the word of one of several, of a stranger,
 // or of one that was removed itself.
 func TestVerdict(t *testing.T) {
-	five := &catalog.Snapshot{}
+	five := &catalog.View{}
 	for id := wire.NodeID(1); id <= 6; id++ {
 		n := catalog.Node{ID: id, State: catalog.NodeListed}
 		if id == 6 {
@@ -18,11 +18,11 @@ func TestVerdict(t *testing.T) {
 		}
 		five.Topology.Nodes = append(five.Topology.Nodes, n)
 	}
-	two := &catalog.Snapshot{}
+	two := &catalog.View{}
 	two.Topology.Nodes = five.Topology.Nodes[:2]
 	for _, c := range []struct {
 		name string
-		view *catalog.Snapshot
+		view *catalog.View
 		by   []wire.NodeID
 		want bool
 	}{

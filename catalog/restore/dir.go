@@ -9,6 +9,7 @@ import (
 	"slices"
 	"syscall"
 
+	"flotilla/internal/atomicfile"
 	"flotilla/raft/logstore"
 )
 
@@ -125,7 +126,7 @@ func (d *directory) clear() error {
 			return err
 		}
 	}
-	if err := syncDir(d.path); err != nil {
+	if err := atomicfile.SyncDir(d.path); err != nil {
 		return err
 	}
 	names, err := namesIn(d.building)
@@ -137,12 +138,12 @@ func (d *directory) clear() error {
 
 // publish moves what was built to its places, durably: all else before the catalog, which makes it a data directory.
 func (d *directory) publish() error {
-	if err := syncDir(d.building); err != nil {
+	if err := atomicfile.SyncDir(d.building); err != nil {
 		return err
 	}
 	for _, name := range parts {
 		if name == catalogName {
-			if err := syncDir(d.path); err != nil {
+			if err := atomicfile.SyncDir(d.path); err != nil {
 				return err
 			}
 		}
@@ -151,7 +152,7 @@ func (d *directory) publish() error {
 		}
 	}
 	d.published = true
-	return errors.Join(syncDir(d.path), syncDir(d.building))
+	return errors.Join(atomicfile.SyncDir(d.path), atomicfile.SyncDir(d.building))
 }
 
 // leave removes the place to build in, and unless it was published everything else that was made.
@@ -164,14 +165,5 @@ func (d *directory) leave() error {
 	if d.made && !d.published {
 		return errors.Join(err, os.Remove(d.path))
 	}
-	return errors.Join(err, syncDir(d.path))
-}
-
-// syncDir makes names in dir durable.
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(err, atomicfile.SyncDir(d.path))
 }

@@ -1,0 +1,217 @@
+package flotilla
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/catalog/steward"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// Admin is what administrators ask of a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken; CreateGroup, ImportGroup, DeleteGroup,
+// PlaceGroup, TransferLeader. What each does and returns: go doc flotilla/catalog/steward Admin.
+type Admin = steward.Admin
+
+// How a node is removed by Admin.RemoveNode.
+const (
+	Gently = steward.Gently
+	Force  = steward.Force
+)
+
+// Admin returns what administrators may ask of the cluster through this node.
+func (h *Host) Admin() *Admin { return h.steward.Admin() }
+
+func (h *Host) newSteward() *steward.Steward {
+	return steward.New(steward.Config{
+		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
+		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
+		Silence: h.cfg.ElectionTimeout,
+	})
+}
+
+// loop is the engine as the steward sees it.
+type loop struct{ *Host }
+
+func (l loop) Replicas() []steward.Replica {
+	all := l.engine.Status()
+	out := make([]steward.Replica, len(all))
+	for i := range all {
+		s := &all[i]
+		out[i] = steward.Replica{
+			Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: damaged(s.Err), Refusing: s.Refusing,
+			Settled: s.SteadyTicks > settledElections*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
+		}
+	}
+	return out
+}
+
+// settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
+// preferences slowly, and never during an election.
+const settledElections = 3
+
+// Create implements steward.Engine.
+func (l loop) Create(ctx context.Context, g *catalog.Group) error {
+	c, err := l.fresh(g)
+	if err != nil {
+		return err
+	}
+	return l.engine.CreateGroup(ctx, c, g.Origin)
+}
+
+// fresh begins without what a machine has kept of an earlier replica: its log is gone, and only both together make sense.
+func (l loop) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
+	c := l.groupConfig(g)
+	if _, held := l.store.State(g.ID); !held && c.Applied > 0 {
+		if m, ok := c.Machine.(io.Closer); ok {
+			if err := l.callMachine(g.ID, "Close", m.Close); err != nil {
+				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)
+			}
+			c = l.groupConfig(g)
+		}
+		if c.Applied > 0 {
+			return c, fmt.Errorf("make a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
+				"and have Close remove it when a replica ends", g.ID, c.Applied)
+		}
+	}
+	return c, nil
+}
+
+func (l loop) Remove(ctx context.Context, g GroupID) error { return l.engine.RemoveGroup(ctx, g) }
+
+func (l loop) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
+	return l.engine.Change(ctx, g, set)
+}
+
+func (l loop) Barrier(ctx context.Context, g GroupID) error {
+	_, err := l.engine.Barrier(ctx, g)
+	return err
+}
+
+// Transfer asks a member where no replica here serves: administrators ask any node.
+func (l loop) Transfer(ctx context.Context, g GroupID, to NodeID) error {
+	if group := l.Group(g); !group.serves() {
+		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, l.engine.TransferLeaderAt(ctx, at, g, to) })
+		return group.confirmUnknown(ctx, err)
+	}
+	return l.engine.TransferLeader(ctx, g, to)
+}
+
+// connected returns the peers that are connected, with the generation each came with.
+func (h *Host) connected() map[NodeID]wire.Generation {
+	up := map[NodeID]wire.Generation{}
+	for _, p := range h.transport.Peers() {
+		if p.Connected {
+			up[p.ID] = p.Generation
+		}
+	}
+	return up
+}
+
+// metadata is group 0's state machine: the catalog, and what this node does when it changes. Apply is called by one
+// goroutine at a time; generation by any.
+type metadata struct{ host *Host }
+
+var _ Durable = (*metadata)(nil)
+
+// Apply implements StateMachine. The catalog's one transaction comes first (P22); only what is durable there raises
+// the fence and moves the transport.
+func (m *metadata) Apply(batch []Command) ([][]byte, error) {
+	cmds := make([]catalog.Command, len(batch))
+	for i, c := range batch {
+		cmds[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
+	}
+	before := m.host.catalog.View()
+	results, err := m.host.catalog.Apply(batch[len(batch)-1].Index, cmds)
+	if err != nil {
+		return nil, err
+	}
+	m.moved(before)
+	return results, nil
+}
+
+// Applied implements Durable.
+func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
+
+// Freeze implements Snapshotter. All of it is durable: the catalog has committed it.
+func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
+
+type frozenMetadata struct{ *catalog.View }
+
+func (f frozenMetadata) WriteTo(w io.Writer) (int64, error) { return f.WriteState(w) }
+
+func (f frozenMetadata) Close() error { return nil }
+
+// Restore implements Snapshotter, in one transaction as Apply.
+func (m *metadata) Restore(at Index, state io.Reader) error {
+	before := m.host.catalog.View()
+	if err := m.host.catalog.Restore(at, state); err != nil {
+		return err
+	}
+	m.moved(before)
+	return nil
+}
+
+// moved has this node follow what the catalog has committed since before.
+func (m *metadata) moved(before *catalog.View) {
+	now := m.host.catalog.View()
+	m.host.fence.Apply(now.Epoch)
+	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
+		m.dialPeers()
+		m.host.steward.Wake()
+		m.host.views.Tell(now)
+	}
+	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
+		m.host.fail(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
+	}
+	if now.Epoch != before.Epoch {
+		m.host.log.Info("epoch rose", "epoch", now.Epoch, "term", now.EpochTerm)
+	}
+}
+
+// Query implements StateMachine. The catalog is read through Host; a query only proves how far it has come.
+func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
+
+// dialPeers tells the transport who the peers are and where.
+func (m *metadata) dialPeers() {
+	for _, n := range m.host.catalog.View().Topology.Nodes {
+		switch {
+		case n.ID == m.host.identity.NodeID:
+		case n.State == catalog.NodeRemoved:
+			m.host.transport.RemovePeer(n.ID)
+		default:
+			m.host.transport.SetPeer(n.ID, m.host.move.Addr(n))
+		}
+	}
+}
+
+// generation returns the data directory that the cluster knows id by, 0 before it has registered (N8).
+func (m *metadata) generation(id NodeID) wire.Generation {
+	n, _ := m.host.catalog.View().Topology.Find(id)
+	return n.Generation
+}
+
+// wantsVoter says whether placement wants id to vote in group g once it has caught up (P14).
+func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
+	return placement.Promotable(m.host.catalog.View(), g, id)
+}
+
+// View is the catalog as applied here.
+func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
+
+// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here. What is agreed on and cannot be
+// waited for here has an unknown outcome: any other error of the wait would say that nothing was done.
+func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
+	meta := m.host.Group(wire.MetadataGroup)
+	result, err := meta.Propose(ctx, command)
+	if err != nil {
+		return nil, err
+	}
+	if err := meta.Wait(ctx, result.Index); err != nil {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Group: wire.MetadataGroup, Cause: err, Detail: "agreed on, but this node has not got so far"}
+	}
+	return result.Value, nil
+}

@@ -1,0 +1,278 @@
+package catalog
+
+import (
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// CreateGroup makes a group with the members that are wanted. ID 0 stands for the lowest id that never was a group's. Result.Value
+// is the group's id; an id that is or was taken by another group is refused.
+type CreateGroup struct {
+	ID               wire.GroupID
+	Kind             string
+	Voters, Learners []wire.NodeID
+	Leader           wire.NodeID
+}
+
+// DeleteGroup leaves a tombstone of a data group that nothing is routed to, or of an import. Result.Value is the topology's version.
+type DeleteGroup struct{ ID wire.GroupID }
+
+// PlaceGroup says where a group is wanted. IfVersion is as in SetNodeState. Result.Value is the topology's version.
+type PlaceGroup struct {
+	ID               wire.GroupID
+	Voters, Learners []wire.NodeID
+	Leader           wire.NodeID
+	IfVersion        uint64
+}
+
+// ReportMembers tells the membership in effect of a group, as a leader of it has applied it; it is no joint one. Memberships of a group
+// have one order, that of their indexes, so that an older report is Unchanged. Result.Value is the index that is known now.
+type ReportMembers struct {
+	ID      wire.GroupID
+	Members wire.Membership
+}
+
+// ReplicaEnded tells that the replica of a group which Node, running from the data directory with Generation, had when it was
+// taken out by the report at Index is no more, durably. Told late, of an earlier removal, it is Unchanged. Result.Value is Index.
+type ReplicaEnded struct {
+	ID         wire.GroupID
+	Node       wire.NodeID
+	Generation wire.Generation
+	Index      wire.Index
+}
+
+// Append implements Change.
+func (c ReplicaEnded) Append(dst []byte) []byte {
+	dst = wire.AppendUint(wire.AppendUint(header(dst, 4, kindReplicaEnded), uint64(c.ID)), uint64(c.Node))
+	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Index))
+}
+
+// Append implements Change.
+func (c CreateGroup) Append(dst []byte) []byte {
+	dst = wire.AppendUint(header(dst, 5, kindCreateGroup), uint64(c.ID))
+	dst = wire.AppendNodes(wire.AppendNodes(wire.AppendString(dst, c.Kind), c.Voters), c.Learners)
+	return wire.AppendUint(dst, uint64(c.Leader))
+}
+
+// Append implements Change.
+func (c DeleteGroup) Append(dst []byte) []byte {
+	return wire.AppendUint(header(dst, 1, kindDeleteGroup), uint64(c.ID))
+}
+
+// Append implements Change.
+func (c PlaceGroup) Append(dst []byte) []byte {
+	dst = wire.AppendUint(header(dst, 5, kindPlaceGroup), uint64(c.ID))
+	dst = wire.AppendNodes(wire.AppendNodes(dst, c.Voters), c.Learners)
+	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Leader)), c.IfVersion)
+}
+
+// Append implements Change.
+func (c ReportMembers) Append(dst []byte) []byte {
+	return wire.AppendMembership(wire.AppendUint(header(dst, 2, kindReportMembers), uint64(c.ID)), &c.Members)
+}
+
+func (c ReplicaEnded) apply(s *View, _ wire.Term) Result {
+	n, _ := s.Topology.Find(c.Node)
+	i, found := s.searchGroup(c.ID)
+	switch {
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case n.Generation != c.Generation:
+		return Result{RefusedGeneration, uint64(n.Generation)}
+	case c.Index == 0 || s.Groups[i].LeftAt(c.Node) != c.Index:
+		return Result{Unchanged, uint64(c.Index)}
+	}
+	s.putGroup(s.Groups[i].ended(c.Node))
+	return Result{Done, uint64(c.Index)}
+}
+
+func (c CreateGroup) apply(s *View, _ wire.Term) Result {
+	id := c.ID
+	if id == wire.MetadataGroup {
+		id = s.freeGroup()
+	}
+	g := Group{ID: id, Kind: c.Kind, Voters: c.Voters, Learners: c.Learners, Leader: c.Leader}.Founded()
+	if r, fine := s.placeable(&g); !fine {
+		return r
+	}
+	if i, found := s.searchGroup(id); found {
+		old := &s.Groups[i]
+		if !old.Deleted && old.Kind == g.Kind && old.Origin.Equal(&g.Origin) {
+			return Result{Unchanged, uint64(id)}
+		}
+		return Result{RefusedInvalid, uint64(id)}
+	}
+	if _, reserved := s.FindImport(id); reserved {
+		return Result{RefusedInvalid, uint64(id)}
+	}
+	if len(s.Groups)+len(s.Imports) >= maxGroups {
+		return Result{RefusedInvalid, maxGroups}
+	}
+	s.putGroup(g)
+	return Result{Done, uint64(id)}
+}
+
+func (c DeleteGroup) apply(s *View, _ wire.Term) Result {
+	if i, found := s.FindImport(c.ID); found {
+		s.endImport(i, false)
+		return Result{Done, s.Topology.Version}
+	}
+	i, found := s.searchGroup(c.ID)
+	switch {
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case s.Groups[i].Deleted:
+		return Result{Unchanged, s.Topology.Version}
+	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
+		return Result{RefusedInvalid, uint64(c.ID)}
+	}
+	s.putGroup(Group{ID: c.ID, Deleted: true})
+	return Result{Done, s.Topology.Version}
+}
+
+func (c PlaceGroup) apply(s *View, _ wire.Term) Result {
+	if c.IfVersion != 0 && c.IfVersion != s.Topology.Version {
+		return Result{RefusedVersion, s.Topology.Version}
+	}
+	i, found := s.searchGroup(c.ID)
+	if !found || s.Groups[i].Deleted {
+		return Result{RefusedUnknown, uint64(c.ID)}
+	}
+	g := s.Groups[i]
+	same := slices.Equal(g.Voters, c.Voters) && slices.Equal(g.Learners, c.Learners) && g.Leader == c.Leader
+	g.Voters, g.Learners, g.Leader = c.Voters, c.Learners, c.Leader
+	if r, fine := s.placeable(&g); !fine {
+		return r
+	}
+	if same {
+		return Result{Unchanged, s.Topology.Version}
+	}
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+func (c ReportMembers) apply(s *View, _ wire.Term) Result {
+	i, found := s.searchGroup(c.ID)
+	switch {
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case !settled(&c.Members):
+		return Result{RefusedInvalid, uint64(c.Members.Index)}
+	}
+	g := s.Groups[i]
+	if g.Deleted || c.Members.Index <= g.Members.Index {
+		return Result{Unchanged, uint64(g.Members.Index)}
+	}
+	g = g.report(c.Members)
+	for _, left := range g.Left { // a removed node tells nothing any more, and is never added again (D47)
+		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
+			g = g.ended(left.Node)
+		}
+	}
+	s.putGroup(g)
+	return Result{Done, uint64(c.Members.Index)}
+}
+
+// placeable says why g cannot be placed as it wants.
+func (s *View) placeable(g *Group) (Result, bool) {
+	if validWanted(g) != nil {
+		return Result{RefusedInvalid, uint64(g.ID)}, false
+	}
+	for _, id := range slices.Concat(g.Voters, g.Learners) {
+		if n, found := s.Topology.Find(id); !found || n.State == NodeRemoved {
+			return Result{RefusedUnknown, uint64(id)}, false
+		}
+	}
+	return Result{}, true
+}
+
+// freeGroup returns the lowest id that is not in the table, which keeps those that were deleted, nor reserved.
+func (s *View) freeGroup() wire.GroupID {
+	id := wire.MetadataGroup
+	imports := s.Imports
+	for i := 0; ; id++ {
+		switch {
+		case i < len(s.Groups) && s.Groups[i].ID == id:
+			i++
+		case len(imports) > 0 && imports[0].ID == id:
+			imports = imports[1:]
+		default:
+			return id
+		}
+	}
+}
+
+// putGroup adds g or replaces it, in a new slice, and raises the topology's version.
+func (s *View) putGroup(g Group) {
+	s.Groups = slices.Clone(s.Groups)
+	if i, found := s.searchGroup(g.ID); found {
+		s.Groups[i] = g
+	} else {
+		s.Groups = slices.Insert(s.Groups, i, g)
+	}
+	s.Topology.Version++
+}
+
+// Claim gives the shards [From, To) to Group.
+type Claim struct {
+	From, To wire.Shard
+	Group    wire.GroupID
+}
+
+// AssignShards moves shards to data groups of the table. IfVersion, when not 0, is the routing version it was
+// decided on. Result.Value is the routing's version.
+type AssignShards struct {
+	Claims    []Claim
+	IfVersion uint64
+}
+
+// Append implements Change.
+func (c AssignShards) Append(dst []byte) []byte {
+	dst = wire.AppendArray(header(dst, 2, kindAssignShards), len(c.Claims))
+	for _, x := range c.Claims {
+		dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(x.From))
+		dst = wire.AppendUint(wire.AppendUint(dst, uint64(x.To)), uint64(x.Group))
+	}
+	return wire.AppendUint(dst, c.IfVersion)
+}
+
+func readClaims(r *wire.Reader) []Claim {
+	var claims []Claim
+	for range r.ArrayLen(maxClaims) {
+		r.Array(3)
+		c := Claim{
+			From: wire.Shard(r.UintMax(wire.Shards)), To: wire.Shard(r.UintMax(wire.Shards)),
+			Group: wire.GroupID(r.UintMax(wire.MaxNumber)),
+		}
+		if r.Err() != nil {
+			return nil
+		}
+		claims = append(claims, c)
+	}
+	return claims
+}
+
+func (c AssignShards) apply(s *View, _ wire.Term) Result {
+	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
+		return Result{RefusedVersion, s.Routing.Version}
+	}
+	next := s.Routing // an array: a copy
+	for _, claim := range c.Claims {
+		if i, found := s.searchGroup(claim.Group); !found || claim.Group == wire.MetadataGroup || s.Groups[i].Deleted {
+			return Result{RefusedUnknown, uint64(claim.Group)}
+		}
+		if claim.From >= claim.To || claim.To > wire.Shards {
+			return Result{RefusedInvalid, uint64(claim.From)}
+		}
+		for shard := claim.From; shard < claim.To; shard++ {
+			next.Shards[shard] = claim.Group
+		}
+	}
+	if next == s.Routing {
+		return Result{Unchanged, s.Routing.Version}
+	}
+	next.Version++
+	s.Routing = next
+	return Result{Done, s.Routing.Version}
+}

@@ -1,0 +1,208 @@
+package catalog
+
+import (
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// ListNode adds a node to the topology, which then may register. Result.Value is the topology's version.
+type ListNode struct {
+	ID   wire.NodeID
+	Addr string
+}
+
+// Append implements Change.
+func (c ListNode) Append(dst []byte) []byte {
+	return wire.AppendString(wire.AppendUint(header(dst, 2, kindListNode), uint64(c.ID)), c.Addr)
+}
+
+func (c ListNode) apply(s *View, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	switch {
+	case c.ID == wire.NoNode || !validText(c.Addr):
+		return Result{RefusedInvalid, s.Topology.Version}
+	case found && n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case found: // a join that failed half way may be repeated (P31)
+		return Result{Unchanged, s.Topology.Version}
+	case len(s.Topology.Nodes) >= maxNodes:
+		return Result{RefusedInvalid, maxNodes}
+	}
+	s.Topology.put(Node{ID: c.ID, Addr: c.Addr, State: NodeListed})
+	return Result{Done, s.Topology.Version}
+}
+
+// RegisterNode tells that a listed node runs from the data directory with Generation, where it is found, and which
+// Version of its program it runs (ValidVersion; for people to see, nothing is decided by it). The
+// first generation of a node wins; another one is refused (N8, D17). Result.Value is the generation that holds.
+type RegisterNode struct {
+	ID         wire.NodeID
+	Generation wire.Generation
+	Addr, HTTP string
+	Version    string
+}
+
+// Append implements Change.
+func (c RegisterNode) Append(dst []byte) []byte {
+	dst = wire.AppendUint(header(dst, 5, kindRegisterNode), uint64(c.ID))
+	dst = wire.AppendUint(dst, uint64(c.Generation))
+	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
+}
+
+func (c RegisterNode) apply(s *View, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	switch {
+	case c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
+		return Result{RefusedInvalid, uint64(c.Generation)}
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case n.Generation != 0 && n.Generation != c.Generation:
+		return Result{RefusedGeneration, uint64(n.Generation)}
+	}
+	was := n
+	n.Generation, n.Addr, n.HTTP, n.Version = c.Generation, c.Addr, c.HTTP, c.Version
+	if n.State == NodeListed { // a restart does not end a drain (F44)
+		n.State = NodeActive
+	}
+	if n == was {
+		return Result{Unchanged, uint64(n.Generation)}
+	}
+	s.Topology.put(n)
+	return Result{Done, uint64(n.Generation)}
+}
+
+// SetNodeState drains a node, ends its drain, or removes it for good. IfVersion, when not 0, is the topology
+// version it was decided on; it is refused on another. Result.Value is the topology's version.
+type SetNodeState struct {
+	ID        wire.NodeID
+	State     NodeState
+	IfVersion uint64
+}
+
+// Append implements Change.
+func (c SetNodeState) Append(dst []byte) []byte {
+	dst = wire.AppendUint(header(dst, 3, kindSetNodeState), uint64(c.ID))
+	return wire.AppendUint(wire.AppendUint(dst, uint64(c.State)), c.IfVersion)
+}
+
+func (c SetNodeState) apply(s *View, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	switch {
+	case c.IfVersion != 0 && c.IfVersion != s.Topology.Version:
+		return Result{RefusedVersion, s.Topology.Version}
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case n.State == c.State:
+		return Result{Unchanged, s.Topology.Version}
+	case n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
+		return Result{RefusedInvalid, uint64(n.State)}
+	}
+	if n.State = c.State; n.State == NodeRemoved { // it never comes back
+		s.endReplicas(n.ID)
+		s.endImports(n.ID)
+	}
+	s.Topology.put(n)
+	return Result{Done, s.Topology.Version}
+}
+
+// AdmitNode makes the data directory with Generation that of node ID from now on: a node that joins, or one that comes back
+// with another disk than Old, which is the generation it was decided on, 0 for a node that is unknown or has never registered.
+// Whatever replicas the old disk had are lost. Result.Value is the generation that holds, or the node's id after a refusal as removed.
+type AdmitNode struct {
+	ID              wire.NodeID
+	Generation, Old wire.Generation
+	Addr, HTTP      string
+	Version         string
+}
+
+// Append implements Change.
+func (c AdmitNode) Append(dst []byte) []byte { return c.appendAs(dst, kindAdmitNode) }
+
+func (c AdmitNode) appendAs(dst []byte, kind uint64) []byte {
+	dst = wire.AppendUint(header(dst, 6, kind), uint64(c.ID))
+	dst = wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Old))
+	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
+}
+
+func (c AdmitNode) apply(s *View, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	switch {
+	case c.ID == wire.NoNode || c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
+		return Result{RefusedInvalid, uint64(c.Generation)}
+	case n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case n.Generation != 0 && n.Generation == c.Generation:
+		return Result{Unchanged, uint64(n.Generation)}
+	case n.Generation != c.Old:
+		return Result{RefusedGeneration, uint64(n.Generation)}
+	case !found && len(s.Topology.Nodes) >= maxNodes:
+		return Result{RefusedInvalid, maxNodes}
+	}
+	if !found || n.State == NodeListed {
+		n.State = NodeActive
+	}
+	n.ID, n.Generation, n.Addr, n.HTTP, n.Version = c.ID, c.Generation, c.Addr, c.HTTP, c.Version
+	s.Topology.put(n)
+	s.endReplicas(c.ID)
+	s.endImports(c.ID)
+	for i, g := range s.Groups {
+		if g.Members.Contains(c.ID) {
+			s.Groups[i] = g.lose(c.ID)
+		}
+	}
+	return Result{Done, uint64(n.Generation)}
+}
+
+// MoveNode tells that a node is dialled elsewhere from now on. Result.Value is the topology's version.
+type MoveNode struct {
+	ID   wire.NodeID
+	Addr string
+}
+
+// Append implements Change.
+func (c MoveNode) Append(dst []byte) []byte {
+	return wire.AppendString(wire.AppendUint(header(dst, 2, kindMoveNode), uint64(c.ID)), c.Addr)
+}
+
+func (c MoveNode) apply(s *View, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	switch {
+	case !validText(c.Addr):
+		return Result{RefusedInvalid, s.Topology.Version}
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case n.Addr == c.Addr:
+		return Result{Unchanged, s.Topology.Version}
+	}
+	n.Addr = c.Addr // role and state are the node's, not the address's (D46)
+	s.Topology.put(n)
+	return Result{Done, s.Topology.Version}
+}
+
+// endReplicas notes, in a new slice of groups, that the disk of n which took part in them until now does so no more.
+func (s *View) endReplicas(n wire.NodeID) {
+	s.Groups = slices.Clone(s.Groups)
+	for i, g := range s.Groups {
+		if g.LeftAt(n) != 0 {
+			s.Groups[i] = g.ended(n)
+		}
+	}
+}
+
+// put adds n or replaces it, in a new slice, and raises the version.
+func (t *Topology) put(n Node) {
+	t.Nodes = slices.Clone(t.Nodes)
+	if i, found := t.search(n.ID); found {
+		t.Nodes[i] = n
+	} else {
+		t.Nodes = slices.Insert(t.Nodes, i, n)
+	}
+	t.Version++
+}

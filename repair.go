@@ -1,0 +1,187 @@
+package flotilla
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
+	"flotilla/internal/eventlog"
+	"flotilla/internal/pause"
+	"flotilla/internal/scrub"
+	"flotilla/quictransport"
+	"flotilla/raft"
+	"flotilla/raft/logstore"
+	"flotilla/raft/multiraft"
+	"flotilla/snapshotstream"
+)
+
+// replaceWait bounds how long Open waits for the cluster to take this node in anew, when its log cannot be opened at all.
+const replaceWait = time.Minute
+
+// damaged reports whether a replica is out of service for what its disk has lost, which its peers can give it again; a machine
+// that fails would fail everywhere alike.
+func damaged(err error) bool {
+	var record *logstore.CorruptionError
+	var known *logstore.QuarantineError
+	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
+		multiraft.Outvoted(err)
+}
+
+func (h *Host) newScrubber() *scrub.Scrubber {
+	return scrub.New(scrub.Config{
+		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Busy: h.engine.Busy,
+		Damaged: func(g GroupID, err error) {
+			h.engine.Quarantine(g, err)
+			h.steward.Wake()
+		},
+		Remake: func(ctx context.Context, g GroupID) error {
+			_, err := h.engine.MakeSnapshot(ctx, g)
+			return err
+		},
+		Events: func(e scrub.Event) { eventlog.Write(h.log, levelOf(e), "scrub", e) },
+	})
+}
+
+// replaceDisk has the cluster give up the disk of this node, which has lost what it needs, and marks it: the next Open empties
+// it and joins. Nothing is changed before the cluster has agreed.
+func (h *Host) replaceDisk(ctx context.Context) error {
+	e := h.entrance()
+	if h.transport != nil {
+		e.Ask = h.transport.AskJoin
+	}
+	if err := e.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
+		return err
+	}
+	why := fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded)
+	h.givenUp.Do(func() { h.fail(why) })
+	return nil
+}
+
+// replaceUnreadable does so for a node whose log could not be opened because of why.
+func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
+	var lost *logstore.CorruptionError
+	if !errors.As(why, &lost) || !h.catalog.View().Born {
+		return why
+	}
+	h.log.Error("the log cannot be opened: the cluster is asked to take this node in anew", "error", why)
+	ctx, cancel := context.WithTimeout(ctx, replaceWait)
+	defer cancel()
+	if err := h.replaceDisk(ctx); err != nil {
+		return errors.Join(why, err)
+	}
+	return errors.Join(h.Err(), why)
+}
+
+// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
+// seen it store. It comes with an *UnsafeError if the node cannot join anew by itself.
+var ErrReverted = starts.ErrReverted
+
+// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer that misses a node dials it
+// about once a second.
+const (
+	dialWait      = 10 * time.Second
+	dialElections = 5
+)
+
+// openStarts adds this start to the directory's record, before any peer can hear of it.
+func (h *Host) openStarts(context.Context) (err error) {
+	h.starts, err = starts.Open(starts.Config{
+		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.startsTrouble,
+	})
+	if err != nil {
+		return err
+	}
+	isPeer := func(n catalog.Node) bool { return n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved }
+	if why := h.starts.Err(); why != nil && !slices.ContainsFunc(h.catalog.View().Topology.Nodes, isPeer) {
+		return errors.Join(why, &UnsafeError{
+			What: "no other node has what is missing",
+			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there", starts.FileName),
+		})
+	}
+	return nil
+}
+
+// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so Close succeeds all the same.
+func (h *Host) closeStarts(context.Context) error {
+	if err := h.starts.Save(); err != nil {
+		h.startsTrouble(err)
+	}
+	return nil
+}
+
+func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error", err) }
+
+// refusedElections is for how many election timeouts most peers must refuse the data directory before the node believes them.
+// It gives peers with a lagging catalog time to catch up.
+const refusedElections = 5
+
+// watchRefusals detects an image from before the node last joined anew. Peers keep no starts of that generation, so their
+// refusal is the only evidence. It counts only while no peer accepts this process.
+func (h *Host) watchRefusals() {
+	for refused := 0; refused <= refusedElections; {
+		if pause.For(h.life, h.cfg.ElectionTimeout) != nil {
+			return
+		}
+		refused++
+		if !h.replaced.Reached(h.identity.NodeID, h.catalog.View()) || len(h.connected()) > 0 {
+			refused = 0
+		}
+	}
+	h.starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", h.identity.NodeID))
+}
+
+// watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
+// node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+func (h *Host) watchStarts() {
+	select {
+	case <-h.starts.Reverted():
+	case <-h.life.Done():
+		return
+	}
+	why := h.starts.Err()
+	dialed := h.transport.Withdraw(why.Error())
+	h.log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
+	h.standStill(why)
+	select {
+	case <-dialed:
+		if err := h.replaceDisk(h.life); err != nil && h.life.Err() == nil {
+			h.fail(errors.Join(why, &UnsafeError{What: err.Error(), Next: "start the node with an empty directory to join anew"}))
+		}
+	case <-time.After(dialWait + dialElections*h.cfg.ElectionTimeout):
+		h.fail(errors.Join(why, &UnsafeError{
+			What: fmt.Sprintf("no peer looks for node %d at %s", h.identity.NodeID, h.cfg.Listen),
+			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
+		}))
+	case <-h.life.Done():
+	}
+}
+
+// standStill takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
+// that is out of date.
+func (h *Host) standStill(why error) {
+	h.stopSteward()
+	for _, g := range h.store.Groups() {
+		h.engine.Quarantine(g.Group, why)
+	}
+}
+
+// heedRefusal ends a node that its peers refuse for what it is: waiting would not help.
+func (h *Host) heedRefusal(e quictransport.Event) {
+	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
+	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
+		h.giveUp(birth.RefusedGeneration(self))
+	case e.Said() == quictransport.ReasonGeneration:
+		h.replaced.Note(e.Peer)
+	case e.Kind == quictransport.EventConnected:
+		h.replaced.Retract(e.Peer)
+	case e.Said() == quictransport.ReasonClone && len(h.connected()) == 0:
+		h.starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, self))
+	case e.Said() == quictransport.ReasonRemoved && h.removed.Removed(self, e.Peer, h.meta.View()):
+		h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
+	}
+}

@@ -51,7 +51,7 @@ var catalogFaults = []Mutant{
 		Name: "register-removed", Breaks: "a removed node may register again",
 		Killer: "catalog TestRemovedStaysRemoved",
 		Edits: []Edit{{
-			"catalog/apply.go",
+			"catalog/command_node.go",
 			"case n.State == NodeRemoved:\n\t\treturn Result{RefusedRemoved, uint64(c.ID)}\n\tcase n.Generation != 0",
 			"case n.State == NodeRemoved && !FAULT: return Result{RefusedRemoved, uint64(c.ID)}; case n.Generation != 0",
 		}},
@@ -78,7 +78,7 @@ var catalogFaults = []Mutant{
 		Name: "report-backwards", Breaks: "takes an older report for the membership in effect",
 		Killer: "catalog TestReportsRise",
 		Edits: []Edit{{
-			"catalog/placement.go",
+			"catalog/command_group.go",
 			"if g.Deleted || c.Members.Index <= g.Members.Index {",
 			"if g.Deleted || c.Members.Index <= g.Members.Index && !FAULT {",
 		}},
@@ -91,7 +91,7 @@ var catalogFaults = []Mutant{
 			"if i.Node == n {",
 			"if i.Node == n && !FAULT {",
 		}, {
-			"catalog/placement.go",
+			"catalog/command_node.go",
 			"if g.Members.Contains(c.ID) {",
 			"if g.Members.Contains(c.ID) && !FAULT {",
 		}},
@@ -100,7 +100,7 @@ var catalogFaults = []Mutant{
 		Name: "revive-group", Breaks: "makes a group anew under the id of a deleted one",
 		Killer: "catalog TestDeletedGroupStaysDeleted",
 		Edits: []Edit{{
-			"catalog/placement.go",
+			"catalog/command_group.go",
 			"s.searchGroup(id); found {\n\t\told :=",
 			"s.searchGroup(id); found && !(FAULT && s.Groups[i].Deleted) { old :=",
 		}},
@@ -136,7 +136,7 @@ var catalogFaults = []Mutant{
 		Name: "reserve-twice", Breaks: "gives out an id that an import has reserved",
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
-			"catalog/placement.go",
+			"catalog/command_group.go",
 			"case len(imports) > 0 && imports[0].ID == id:",
 			"case len(imports) > 0 && imports[0].ID == id && !FAULT:",
 		}},
@@ -145,7 +145,7 @@ var catalogFaults = []Mutant{
 		Name: "create-reserved", Breaks: "makes a group under an id that an import has reserved",
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
-			"catalog/placement.go",
+			"catalog/command_group.go",
 			"if _, reserved := s.FindImport(id); reserved {",
 			"if _, reserved := s.FindImport(id); reserved && !FAULT {",
 		}},

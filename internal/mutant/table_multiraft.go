@@ -69,7 +69,7 @@ var multiraftFaults = []Mutant{
 		Name: "open-founding-gate", Breaks: "takes messages while it still waits for the other founders",
 		Killer: ". TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
-			"founding.go",
+			"identity.go",
 			"if !g.host.founding.Load()",
 			"if !g.host.founding.Load() || FAULT",
 		}},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
@@ -146,4 +147,33 @@ func (c *testCluster) startBehind(t *testing.T, id int, groups []uint64) {
 		})
 	}
 	c.caughtUp(t, id)
+}
+
+// TestOlderBackupRestores saves a cluster of the older version with that version's command, and restores it with this one.
+func TestOlderBackupRestores(t *testing.T) {
+	if *oldBinary == "" {
+		t.Skip("needs an older program: run scripts/upgrade.sh")
+	}
+	old := prepareCluster(t, 1)
+	newBinary := old.bin
+	old.bin = *oldBinary
+	old.startAll(t)
+	ledger := NewLedger()
+	ledger.Fill(t.Context(), old.stores(t), 4, "saved", 200)
+	file, want := old.save(t, "backup").File, old.contents(t)
+	if err := old.Kill(); err != nil {
+		t.Fatal(err)
+	}
+
+	old.bin = newBinary
+	now := restoredFrom(t, old, file, 3)
+	if got := now.contents(t); got != want || !strings.Contains(got, "saved-") {
+		t.Errorf("restored:\n%s\nsaved:\n%s", got, want)
+	}
+	if _, err := now.Command("kv", "put", "after", "restore"); err != nil {
+		t.Error(err)
+	}
+	if err := ledger.Verify(t.Context(), now.dialAll(t)); err != nil {
+		t.Error(err)
+	}
 }

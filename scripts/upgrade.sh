@@ -1,18 +1,29 @@
 #!/usr/bin/env bash
 # Upgrades three real nodes from an older commit to the working tree by rolling restart, under load. After each step every node is
-# killed once and catches up by a snapshot. Every acknowledged write must be there at the end.
+# killed once and catches up by a snapshot. Every acknowledged write must be there at the end. Also restores a backup that the
+# older commit has saved, and runs that commit's examples against the working tree.
 #   scripts/upgrade.sh [REF]
 #     REF  the commit to upgrade from (default 9afe1c3, the last release)
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 ref=${1:-9afe1c3}
-usage() { sed -n '2,6p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
+usage() { sed -n '2,7p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 case "$ref" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 [ $# -le 1 ] || { usage >&2; exit 2; }
 git cat-file -e "$ref^{commit}" 2>/dev/null || { echo "no commit $ref here; in a shallow clone, run: git fetch --unshallow" >&2; exit 1; }
 old=$(mktemp -d)
 trap 'rm -rf "$old"' EXIT
 git archive "$ref" | tar -x -C "$old"
+
+# The examples become a module of their own, so they can import only what another program can.
+program=$old/_program
+examples=$(git ls-tree -r --name-only "$ref" | grep -E '(^|/)example[^/]*_test\.go$')
+mkdir "$program"
+xargs git archive "$ref" <<<"$examples" | tar -x -C "$program"
+cp go.mod go.sum "$program"
+go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
+go test -C "$program" -count=1 -v -run '^Example' ./...
+
 go build -C "$old" -buildvcs=false -o flotilla-old ./cmd/flotilla
-go test ./integration -count=1 -v -timeout 30m -run '^TestRollingUpgrade$' -old "$old/flotilla-old"
+go test ./integration -count=1 -v -timeout 30m -run '^(TestRollingUpgrade|TestOlderBackupRestores)$' -old "$old/flotilla-old"

@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Admin is what administrators ask of a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken; CreateGroup, ImportGroup, DeleteGroup,
-// PlaceGroup, TransferLeader. What each does and returns: go doc flotilla/catalog/steward Admin.
+// Admin administers a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken, CreateGroup, ImportGroup,
+// DeleteGroup, PlaceGroup, TransferLeader. For details: go doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.
@@ -22,7 +22,7 @@ const (
 	Force  = steward.Force
 )
 
-// Admin returns what administrators may ask of the cluster through this node.
+// Admin returns the handle for administering the cluster through this node.
 func (h *Host) Admin() *Admin { return h.steward.Admin() }
 
 func (h *Host) newSteward() *steward.Steward {
@@ -62,7 +62,8 @@ func (l loop) Create(ctx context.Context, g *catalog.Group) error {
 	return l.engine.CreateGroup(ctx, c, g.Origin)
 }
 
-// fresh begins without what a machine has kept of an earlier replica: its log is gone, and only both together make sense.
+// fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
+// and made again, because that state is useless without its log.
 func (l loop) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
 	c := l.groupConfig(g)
 	if _, held := l.store.State(g.ID); !held && c.Applied > 0 {
@@ -91,7 +92,7 @@ func (l loop) Barrier(ctx context.Context, g GroupID) error {
 	return err
 }
 
-// Transfer asks a member where no replica here serves: administrators ask any node.
+// Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
 func (l loop) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := l.Group(g); !group.serves() {
 		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, l.engine.TransferLeaderAt(ctx, at, g, to) })
@@ -111,14 +112,13 @@ func (h *Host) connected() map[NodeID]wire.Generation {
 	return up
 }
 
-// metadata is group 0's state machine: the catalog, and what this node does when it changes. Apply is called by one
-// goroutine at a time; generation by any.
+// metadata is group 0's state machine. It wraps the catalog and reacts to its changes. One goroutine at a time calls Apply; any
+// may call generation.
 type metadata struct{ host *Host }
 
 var _ Durable = (*metadata)(nil)
 
-// Apply implements StateMachine. The catalog's one transaction comes first (P22); only what is durable there raises
-// the fence and moves the transport.
+// Apply implements StateMachine. The catalog commits first, so the fence and the transport follow only durable changes.
 func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	cmds := make([]catalog.Command, len(batch))
 	for i, c := range batch {
@@ -155,7 +155,7 @@ func (m *metadata) Restore(at Index, state io.Reader) error {
 	return nil
 }
 
-// moved has this node follow what the catalog has committed since before.
+// moved updates the fence, the transport, the steward and listeners after the catalog has changed.
 func (m *metadata) moved(before *catalog.View) {
 	now := m.host.catalog.View()
 	m.host.fence.Apply(now.Epoch)
@@ -175,7 +175,7 @@ func (m *metadata) moved(before *catalog.View) {
 // Query implements StateMachine. The catalog is read through Host; a query only proves how far it has come.
 func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
-// dialPeers tells the transport who the peers are and where.
+// dialPeers gives the transport the current peers and their addresses.
 func (m *metadata) dialPeers() {
 	for _, n := range m.host.catalog.View().Topology.Nodes {
 		switch {
@@ -188,13 +188,13 @@ func (m *metadata) dialPeers() {
 	}
 }
 
-// generation returns the data directory that the cluster knows id by, 0 before it has registered (N8).
+// generation returns the data directory that the cluster knows id by, 0 before it has registered.
 func (m *metadata) generation(id NodeID) wire.Generation {
 	n, _ := m.host.catalog.View().Topology.Find(id)
 	return n.Generation
 }
 
-// wantsVoter says whether placement wants id to vote in group g once it has caught up (P14).
+// wantsVoter says whether placement wants id to vote in group g once it has caught up.
 func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 	return placement.Promotable(m.host.catalog.View(), g, id)
 }
@@ -202,8 +202,8 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
-// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here. What is agreed on and cannot be
-// waited for here has an unknown outcome: any other error of the wait would say that nothing was done.
+// ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the command is committed and the
+// wait fails, the error is CodeUnknownOutcome: any other code would claim that nothing was done.
 func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
 	meta := m.host.Group(wire.MetadataGroup)
 	result, err := meta.Propose(ctx, command)

@@ -67,8 +67,8 @@ func (c *testCluster) placed(id flotilla.NodeID, voters int) bool {
 }
 
 // TestClusterGrowsAndShrinks: one node, then three, then five, then three again, while every node is written to: each joiner becomes
-// a learner and a voter where placement wants it, with nobody's hand (P14, P31, F40, F41, F42); whoever leaves loses its replicas, is told,
-// and cannot come back (P33, D47, D48). Nothing that was acknowledged is lost.
+// a learner and a voter where placement wants it, automatically; a leaving node loses its replicas, is told,
+// and cannot come back. Nothing that was acknowledged is lost.
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	founded(t, func(t *testing.T, c *testCluster) {
 		sums := map[flotilla.GroupID]uint64{}
@@ -156,7 +156,7 @@ func (c *testCluster) placeAgain(id flotilla.NodeID) {
 }
 
 // TestWatches: an embedder ranges over what happens on a node and over the topology, whose versions only rise, while nodes join and
-// groups are made; the end of its context ends both (P32, P7).
+// groups are made; the end of its context ends both.
 func TestWatches(t *testing.T) {
 	founded(t, func(t *testing.T, c *testCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -209,7 +209,7 @@ func TestWatches(t *testing.T) {
 }
 
 // TestBehindNodeAdministersNothing: a node that has heard of an epoch which it has not applied refuses administration of every kind, and
-// takes no node in, until it has (P26).
+// takes no node in, until it has.
 func TestBehindNodeAdministersNothing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
@@ -247,7 +247,7 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 }
 
 // The log of a joiner's group 0 begins where it joined. When it leads, a member that was down since before that must still
-// catch up (P31): leadership goes to a member whose log goes back further.
+// catch up: leadership goes to a member whose log goes back further.
 func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

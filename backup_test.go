@@ -46,7 +46,7 @@ func (c *testCluster) save() (path string, epoch flotilla.Epoch) {
 	return path, epoch
 }
 
-// restoredFrom is a cluster of n nodes that were made from an archive of c, and are opened without a word on who they are with.
+// restoredFrom is a cluster of n nodes that were made from an archive of c, and are opened without an initial cluster.
 func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 	c.t.Helper()
 	b := c.another(n)
@@ -71,7 +71,7 @@ func (c *testCluster) restore(path string) {
 	}
 }
 
-// N8, P21: what was saved is on the nodes of another cluster, whatever their number, and goes on there: read at each node, written,
+// What was saved is on the nodes of another cluster, whatever their number, and goes on there: read at each node, written,
 // replicated as the settings say, still there after a restart; what came after the save is not. Its epoch is above all that
 // the old cluster has given out, and rises.
 func TestRestoredCluster(t *testing.T) { simulated(t, 3, testRestoredCluster) }
@@ -121,7 +121,7 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 	}
 }
 
-// D49, D47: a node of the cluster that was saved finds the new one at the addresses of its own, with certificates of its own authority,
+// A node of the cluster that was saved finds the new one at the addresses of its own, with certificates of its own authority,
 // and is refused: it never becomes ready, and the new cluster goes on as if nothing were there.
 func TestOldNodeIsRefused(t *testing.T) { simulated(t, 3, testOldNodeIsRefused) }
 
@@ -185,7 +185,7 @@ func (l *listener) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// P33: a directory in which a restore was cut off is not started from.
+// A directory in which a restore was cut off is not started from.
 func TestUnfinishedRestore(t *testing.T) {
 	c := newCluster(t, 1)
 	cfg := c.config(1)

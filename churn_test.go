@@ -20,7 +20,7 @@ var (
 )
 
 // TestForcedMetadataLeaders forces the leadership of group 0 from node to node: the epoch grows by exactly one each time, on every
-// node, and what each node has applied only rises (P20, P22).
+// node, and what each node has applied only rises.
 func TestForcedMetadataLeaders(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -57,7 +57,7 @@ type account struct {
 }
 
 // TestRandomRestarts restarts random nodes of five, gently or as by kill -9, under load: nothing acknowledged is lost or counted
-// twice, no lock stays held, nothing is left behind (P8, P11, D16, D80).
+// twice, no lock stays held, nothing is left behind.
 func TestRandomRestarts(t *testing.T) {
 	files, running := leak.Open(t), leak.Running()
 	defer func() {
@@ -132,7 +132,7 @@ func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *accou
 	}
 }
 
-// TestGroupsComeAndGo makes and deletes groups while the cluster runs, of a kind of its own among them, ten a second and more (D54).
+// TestGroupsComeAndGo makes and deletes groups while the cluster runs, of a kind of its own among them, ten a second and more.
 func TestGroupsComeAndGo(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -22,8 +22,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Config says what a node is. Pass it by value; what is zero takes the default, or what the data
-// directory says.
+// Config configures a node. A zero field takes its default, or the value stored in the data directory.
 type Config struct {
 	// Dir is the data directory; made with mode 0700. Required. If Dir or TLSDir is relative, Open resolves it once:
 	// the working directory may change afterwards.
@@ -41,7 +40,7 @@ type Config struct {
 	Advertise string
 	// HTTPAddr is told to the cluster, so that clients find the node's HTTP side. May be empty.
 	HTTPAddr string
-	// Version is that of the program, for the status of every node: up to 64 visible ASCII characters. May be empty.
+	// Version is the program's version, shown in every node's status: up to 64 visible ASCII characters. May be empty.
 	Version string
 
 	// InitialCluster is the fixed set of nodes a new cluster is born with, the same at each of them. Bootstrap is
@@ -49,17 +48,17 @@ type Config struct {
 	// the same nodes at other addresses moves them there (docs/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
-	// Join names members of a running cluster, one of which takes this node in at its first start from Dir: it gets
-	// what placement gives it, without a human. Later starts need it no more and ignore it. JoinToken, from Admin.JoinToken, gets
-	// the node a certificate into TLSDir when there is none.
+	// Join lists addresses of members of a running cluster. At the first start from Dir one of them admits this node, which then
+	// gets replicas automatically. Once Dir has taken part in a cluster, Join is ignored. If TLSDir has no certificate, JoinToken
+	// (from Admin.JoinToken) obtains one.
 	Join      []string
 	JoinToken string
-	// Groups and Replication count when the cluster is born: the data groups 1 to Groups, each with up to
-	// Replication voters. Defaults 4 and 3.
+	// Groups and Replication apply when the cluster is created: the data groups 1 to Groups, each with up to Replication voters.
+	// Defaults 4 and 3.
 	Groups      int
 	Replication int
 
-	// TLS is who the node is; TLSDir (default Dir/tls) is read when it is nil.
+	// TLS holds the node's certificate. If it is nil, TLSDir (default Dir/tls) is read.
 	TLS    *pki.Source
 	TLSDir string
 
@@ -68,15 +67,16 @@ type Config struct {
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 
-	// SnapshotThreshold is the bytes of log after which a group's state is written as a snapshot and the log before it let go of;
-	// default 64 MiB. It counts for machines that are a Snapshotter; others keep their whole log. Files of the log, which all groups share, are
-	// four times as large, between 16 and 256 MiB; some of them are there at any time. SnapshotChunk and
-	// SnapshotRate are bytes, and bytes per second, of writing and sending them. Defaults 256 KiB, 32 MiB/s; no chunk takes longer than a quarter
-	// of a second.
+	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and discards the log before it. Default
+	// 64 MiB. A machine that is no Snapshotter keeps its whole log. The log files, which all groups share, are four times this
+	// size, between 16 and 256 MiB; several exist at any time.
+	//
+	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. Defaults 256 KiB and 32
+	// MiB/s. The chunk is reduced so that it takes at most a quarter of a second.
 	SnapshotThreshold int64
 	SnapshotChunk     int64
 	SnapshotRate      int64
-	// ScrubInterval is how long after a pass over all files, which looks for rot, the next one begins. Default an hour; negative is never.
+	// ScrubInterval is the pause between two passes that check all files for corruption. Default an hour; negative means never.
 	ScrubInterval time.Duration
 
 	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
@@ -89,9 +89,9 @@ type Config struct {
 	// NoGoexit promises that no machine and no Vet calls runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call.
 	// Panics are still contained. If the promise is broken, groups may hang.
 	NoGoexit bool
-	// Vet, when not nil, judges each command of a data group before it is proposed; its error refuses the command. A
-	// machine that fails on what it cannot read wants one: in the log, one bad command takes the group out of
-	// service on every node. Called by any goroutine. It must neither block nor change the command. A panic refuses the command.
+	// Vet, if set, checks each command of a data group before it is proposed; an error or a panic refuses the command. Set it if
+	// Apply fails on malformed commands: once in the log, such a command takes the group out of service on every node. Any
+	// goroutine may call it. It must neither block nor change the command.
 	Vet func(command []byte) error
 	// Kinds are further kinds of machines by name, for groups made by Admin.CreateGroup. All nodes need the same.
 	Kinds map[string]Kind
@@ -105,7 +105,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is one kind of state machine, as NewMachine and Vet are the one without a name.
+// Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
 type Kind struct {
 	New func(GroupID) StateMachine
 	Vet func(command []byte) error
@@ -126,23 +126,22 @@ const (
 	// minElectionBeats keeps one lost heartbeat from costing a leadership.
 	minElectionBeats = 3
 	minHeartbeat     = time.Millisecond
-	// Bulk at this rate does not slow the control lane down (performance, known costs).
+	// Snapshots at this rate do not delay heartbeats and votes.
 	defaultRate = 32 << 20
 	minRate     = 64 << 10
-	// chunksPerSecond is how often a transfer tells that it goes on, at least: several share the rate, and silence ends them.
+	// chunksPerSecond is the least rate of chunks. Transfers share the bandwidth, and a silent one is cancelled.
 	chunksPerSecond  = 4
 	defaultThreshold = 64 << 20
 	minThreshold     = 4 << 10
-	// A file of the log holds some thresholds, so that the log on disk is in proportion to what is alive in it. It is no smaller than
-	// what is copied forward in passing, and no larger than a start can read at once.
+	// A log file holds several thresholds, so disk use stays proportional to the live entries. The lower bound leaves room for
+	// entries copied forward from older files. The upper bound keeps a file quick to read at a start.
 	thresholdsPerLogFile = 4
 	minLogFile           = 16 << 20
 	maxLogFile           = 256 << 20
 	maxElection          = time.Hour
 )
 
-// Validate reports everything that is wrong with c by itself, joined, and changes nothing. What contradicts
-// the data directory is found by Open.
+// Validate returns all faults of c, joined. It does not read the data directory; Open reports contradictions with that.
 func (c Config) Validate() error {
 	var errs []error
 	fault := func(wrong bool, format string, args ...any) {
@@ -184,8 +183,7 @@ func (c *Config) logFile() int64 {
 	return max(minLogFile, thresholdsPerLogFile*min(c.SnapshotThreshold, maxLogFile/thresholdsPerLogFile))
 }
 
-// populated returns c with the defaults that do not depend on the data directory. Cluster, Groups and
-// Replication stay as given in the catalog's check, so that silence contradicts nothing.
+// populated returns c with its defaults filled in. Compare c with the catalog first, or a default would count as a contradiction.
 func (c Config) populated() Config {
 	c.Cluster = cmp.Or(c.Cluster, defaultCluster)
 	c.Listen = cmp.Or(c.Listen, defaultListen)

@@ -5,10 +5,9 @@
 // propose commands to its StateMachine and to ask it questions. Group 0 is the metadata group, whose machine is the
 // catalog; the groups from 1 on run what Config.NewMachine makes.
 //
-// It hides how the storeys are put together, started and stopped. It guarantees that a command which Propose answered
-// without an error is never lost while a majority of the group keeps its disk, that each error says whether the
-// command was applied, that a restart from a directory is the same node or an error (P33), and that Close waits
-// for everything Open began and leaves the directory ready to be opened again in the same process (P8). Example:
+// If Propose succeeds, the command is never lost while a majority of the group keep their disks. Each error says whether the
+// command was applied. A restart from a directory gives the same node or an error. Close waits for everything that Open began, so
+// the same process can open the directory again. Example:
 //
 //	host, err := flotilla.Open(ctx, flotilla.Config{
 //		Dir: "data", NodeID: 1, Bootstrap: true, TLSDir: "tls",
@@ -19,5 +18,5 @@
 //	result, err := host.Group(1).Propose(ctx, []byte("add 2"))
 //	answer, err := host.Group(1).Query(ctx, nil)
 //
-// docs/embedding.md says who owns which slice, and what happens when a machine fails or blocks.
+// docs/embedding.md explains the ownership of slices, and what happens when a machine fails or blocks.
 package flotilla

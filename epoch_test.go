@@ -58,7 +58,7 @@ func (c *testCluster) lead(id flotilla.NodeID, listeners ...flotilla.NodeID) {
 }
 
 // TestEpochCountsAcquisitions: each acquisition of group 0's leadership raises the epoch by exactly one, at every node,
-// and a node that wins again counts again (P20, P21).
+// and a node that wins again counts again.
 func TestEpochCountsAcquisitions(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -87,7 +87,7 @@ func TestEpochCountsAcquisitions(t *testing.T) {
 }
 
 // TestEpochSurvivesKill: the applied epoch is in the catalog with group 0's applied index, so a killed node starts with
-// it and never below (P22).
+// it and never below.
 func TestEpochSurvivesKill(t *testing.T) {
 	c := newCluster(t, 1)
 	c.openAll()
@@ -104,13 +104,13 @@ func TestEpochSurvivesKill(t *testing.T) {
 			t.Fatalf("started with epoch %d after %d", h.Epoch(), at)
 		}
 		c.await(1)
-		eventually(t, "the new leadership is counted", func() bool { return h.Epoch() == at+1 }) // P20
+		eventually(t, "the new leadership is counted", func() bool { return h.Epoch() == at+1 })
 	}
 }
 
 // TestFenceAroundPartition: a node that missed a change of group 0's leader is behind: it hears of the new epoch from any
-// peer, refuses administration naming both numbers while it has not applied it (P26), goes on with its data groups, and
-// heals by itself (P24, P25).
+// peer, refuses administration naming both numbers while it has not applied it, goes on with its data groups, and
+// heals by itself.
 func TestFenceAroundPartition(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -129,7 +129,7 @@ func TestFenceAroundPartition(t *testing.T) {
 			t.Fatalf("administration at node 3: %v, want *epoch.BehindError from %d", err, before)
 		}
 		if _, err := c.hosts[3].Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeStaleEpoch {
-			t.Fatalf("a proposal forwarded without authority: %v, want CodeStaleEpoch", err) // P25
+			t.Fatalf("a proposal forwarded without authority: %v, want CodeStaleEpoch", err)
 		}
 		add(t, c.hosts[3], 2, 1) // led here: its term protects it
 		c.sim.Heal()
@@ -163,7 +163,7 @@ func handTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotilla.No
 }
 
 // TestIsolatedNodeIsFenced: a node cut off from everybody across a change of leader comes back with frames of an old
-// epoch; they are refused or it has heard the new one first, and either way it serves again without help (P24).
+// epoch; they are refused or it has heard the new one first, and either way it serves again without help.
 func TestIsolatedNodeIsFenced(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -17,7 +17,7 @@ type Group struct {
 	id   GroupID
 }
 
-// Group returns group id. Whether it exists is found when it is used.
+// Group returns a handle on group id. It does not check that the group exists.
 func (h *Host) Group(id GroupID) *Group { return &Group{host: h, id: id} }
 
 // Groups returns the ids of all groups of the cluster that were not deleted, group 0 first.
@@ -37,12 +37,12 @@ func (h *Host) GroupFor(key []byte) *Group {
 // ID is the group's id.
 func (g *Group) ID() GroupID { return g.id }
 
-// Propose has data applied by the group's machine and returns its result. It takes one hop to the leader where
-// that is another node (P18). Errors are *Error, whose code says whether data was applied (N7): only
-// CodeUnknownOutcome may have been, and is proposed again only where twice does no harm: sessions are the key-value
-// client's, a machine of your own tells repeats apart itself. Without a known leader it fails at once, with CodeNoLeader;
-// the caller owns the deadline, and tries again.
-// WaitLeader waits for a leader.
+// Propose replicates data, has the group's machine apply it and returns the result. If another node leads, the command is
+// forwarded once. If no leader is known, it fails at once with CodeNoLeader; WaitLeader waits for one. Deadline and retries are up
+// to the caller.
+//
+// Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it again only if that is harmless or
+// your machine detects repeats.
 //
 // data is copied: the caller may reuse it when Propose has returned, with whatever error. The result is the caller's.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
@@ -73,9 +73,8 @@ func (g *Group) proposed(ctx context.Context, err error) error {
 	return g.confirmUnknown(ctx, err)
 }
 
-// Query answers request linearizably: it sees everything acknowledged anywhere before the call. A replica here that was made anew
-// and has not got to where it became a member may take long to get there: another one is asked then, as where the one here is out
-// of service. request is copied, and the answer is the caller's.
+// Query answers request linearizably: it sees everything acknowledged anywhere before the call. If the replica here is missing,
+// out of service, or new and still catching up, another member answers. request is copied, and the answer is the caller's.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 	answer, err := g.query(ctx, request)
 	return answer, g.confirmUnknown(ctx, err)
@@ -89,7 +88,7 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.host.engine.QueryAt(ctx, to, g.id, request) })
 }
 
-// QueryStale answers request from whatever state this node's replica is in; without one here that serves it is Query.
+// QueryStale answers request from this node's replica, however far behind it is. If no replica serves here, it calls Query.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.serves() {
 		answer, err := g.host.engine.QueryStale(ctx, g.id, request)
@@ -98,7 +97,7 @@ func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) 
 	return g.Query(ctx, request)
 }
 
-// Wait blocks until this node's replica has applied the group's log up to index (P12). It also waits for a replica that is being made.
+// Wait blocks until this node's replica has applied the group's log up to index. It also waits for a replica that is being made.
 func (g *Group) Wait(ctx context.Context, index Index) error {
 	if err := g.awaitReplica(ctx); err != nil {
 		return err
@@ -133,9 +132,8 @@ func (g *Group) serves() bool {
 	return here && s.Err == nil
 }
 
-// elsewhere asks the group's members in turn until one answers, and follows the leader that one of them names
-// once: an error that says that nothing was applied is reason to ask the next, any other is the answer. Where nobody else is to be
-// asked, it is why the replica here does not serve.
+// elsewhere asks the other members of the group in turn, each at most once, and follows their hints at the leader. It goes on only
+// after an error that rules out an effect. If there is no other member, it returns why the replica here does not serve.
 func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (out T, err error) {
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
@@ -160,7 +158,7 @@ func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (out T, err error) 
 }
 
 // TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node
-// that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry (P26).
+// that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry.
 func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
 	return g.host.Admin().TransferLeader(ctx, g.id, to)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // TestNonMembersForward: in a cluster larger than the replication factor every node takes proposals and linearizable
-// reads for every group, by asking a member and following the leader it names once (P18, F42).
+// reads for every group, by asking a member and following the leader it names once.
 func TestNonMembersForward(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -43,7 +43,7 @@ func TestNonMembersForward(t *testing.T) {
 	})
 }
 
-// TestSixthNodeFollowsGroupZero: nodes beyond the fifth get topology and epoch as learners of group 0 (P14, P32).
+// TestSixthNodeFollowsGroupZero: nodes beyond the fifth get topology and epoch as learners of group 0.
 func TestSixthNodeFollowsGroupZero(t *testing.T) {
 	simulated(t, 7, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -105,7 +105,7 @@ func (h *held) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return h.counter.Apply(batch)
 }
 
-// A replica that was made just now and has not caught up keeps nobody from reading: who does has the answer of another member.
+// A replica that was made just now and has not caught up keeps nobody from reading: another member answers.
 func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		gate := make(chan struct{})
@@ -150,7 +150,7 @@ type broken struct{ counter }
 
 func (*broken) Apply([]flotilla.Command) ([][]byte, error) { return nil, errors.New("broken") }
 
-// TestReplicaOutOfService: a node whose own replica is out of service has the other members answer, as one that has no replica does (P4).
+// TestReplicaOutOfService: a node whose own replica is out of service has the other members answer, as one that has no replica does.
 func TestReplicaOutOfService(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -159,7 +159,7 @@ func TestReplicaOutOfService(t *testing.T) {
 			}
 		}
 		c.openAll()
-		_, _ = propose(c.hosts[1], 1, "5") // what becomes of it depends on who leads
+		_, _ = propose(c.hosts[1], 1, "5") // what becomes of it depends on the leader
 		eventually(t, "the replica on node 1 is out of service", func() bool {
 			s, here := c.replica(1, 1)
 			return here && s.Err != nil
@@ -179,7 +179,7 @@ func TestReplicaOutOfService(t *testing.T) {
 	})
 }
 
-// Administrators ask any node: one without a replica of the group passes the transfer on to those that have one (P18).
+// Administrators ask any node: one without a replica of the group passes the transfer on to those that have one.
 func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -206,7 +206,7 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 }
 
 // TestMetadataGroupTakesNoNonsense: what the catalog cannot read never enters the log of group 0, where it would take
-// the metadata group out of service on every node (F17, P4).
+// the metadata group out of service on every node.
 func TestMetadataGroupTakesNoNonsense(t *testing.T) {
 	simulated(t, 3, testMetadataGroupTakesNoNonsense)
 }

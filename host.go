@@ -29,7 +29,7 @@ import (
 	"flotilla/snapshotstream/shelf"
 )
 
-// errClosed is why what a host has under way ends when it is closed.
+// errClosed is the cause with which Close cancels the host's work.
 var errClosed = errors.New("node closed")
 
 // Host is one running node. All methods are safe for concurrent use.
@@ -58,8 +58,7 @@ type Host struct {
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
 
-	// life ends when the node closes, health when it cannot go on, each with the first reason; tasks are the
-	// goroutines that Close joins.
+	// life is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	life, health context.Context
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
@@ -74,10 +73,10 @@ type Host struct {
 	founding atomic.Bool
 	// readiness closes ready.
 	readiness readiness
-	// proposals made here, by outcome (N7).
+	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
 
-	// opened are the steps of Open that were taken; owner: whoever runs closer.
+	// opened are the completed steps of Open. After Open, only the function run by closer reads them.
 	opened []step
 	closer sync.Once
 	closed error
@@ -89,7 +88,7 @@ func (h *Host) NodeID() NodeID { return h.identity.NodeID }
 // Epoch is the epoch this node has applied.
 func (h *Host) Epoch() Epoch { return h.fence.Applied() }
 
-// Administrable returns nil when this node may act for the whole cluster, else *epoch.BehindError (P26).
+// Administrable returns nil when this node may act for the whole cluster, else *epoch.BehindError.
 func (h *Host) Administrable() error { return h.fence.Administrable() }
 
 // Addr is the UDP address the node listens on, with its real port.
@@ -145,20 +144,19 @@ func (h *Host) settle() {
 	}
 }
 
-// TLS is who the node is; Reload it when the files have changed (N14).
+// TLS returns the node's certificates. Call Reload on them when the files have changed.
 func (h *Host) TLS() *pki.Source { return h.tls }
 
-// step is one stage of Open. When a later one fails, and when the node stops, the steps taken are undone last first:
-// close with courtesy, kill without. A nil close has nothing to undo, a nil kill is the same as close.
+// step is one stage of Open. If a later step fails or the node stops, the completed steps are undone in reverse order: gracefully
+// by close, abruptly by kill. A nil close has nothing to undo. A nil kill means close.
 type step struct {
 	name        string
 	open        func(*Host, context.Context) error
 	close, kill func(*Host, context.Context) error
 }
 
-// steps take a node from a Config to a running engine. Before the log there is the catalog, because its lock is
-// the directory's; the catalog's one transaction of birth comes after the log's, so that whoever finds a catalog
-// that knows its node also finds the logs of its groups, or something was lost.
+// steps lead from a Config to a running engine. The catalog is opened before the log, because its lock guards the whole directory.
+// At a first start the logs are written before the catalog. So a catalog with an identity and no log proves a loss.
 func steps() []step {
 	type ctx = context.Context
 	return []step{
@@ -189,8 +187,8 @@ func steps() []step {
 	}
 }
 
-// Open starts a node and returns while it is still finding its cluster: wait for Ready or Failed. The end of ctx cuts
-// Open short; a node that runs ends by Close alone. When Open fails it has undone what it began, and Conn, if given, is closed.
+// Open starts a node and returns while it is still finding its cluster: wait for Ready or Failed. Cancelling ctx aborts Open, but
+// does not stop a running node. If Open fails, it undoes its work and closes cfg.Conn.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.detach(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
@@ -264,7 +262,7 @@ func (h *Host) openTransport(context.Context) (err error) {
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		ResetKey: resetKey, Events: h.transportEvent,
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
-		// A silent peer is given up when an election would be due, and dialled again well before the next (F39).
+		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10},
 	})
 	if err == nil {
@@ -288,7 +286,7 @@ func (h *Host) openSocket(context.Context) (err error) {
 func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
-		// Every start of every node draws differently, or read requests of an earlier life could be answered.
+		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
 		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
 		Log:  h.store, Transport: h.transport, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
@@ -298,7 +296,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: group 0's may be restored from a snapshot, and wakes it
+	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
 		if err := h.engine.AddGroup(h.groupConfig(h.placed(g.Group))); err != nil {
 			return errors.Join(fmt.Errorf("add group %d: %w", g.Group, err), h.engine.Close(ctx))
@@ -333,14 +331,14 @@ func (h *Host) startUp(context.Context) error {
 	return nil
 }
 
-// Close stops the node with every courtesy (architecture section 9): not ready, new work refused, leaderships handed
-// over and what is under way finished until ctx ends, peers told, goroutines joined, files closed. It is
-// idempotent; each call returns the first one's error. Afterwards the same directory can be opened at once (P8).
+// Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.
+// Then it tells the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later calls
+// return the first call's error.
 func (h *Host) Close(ctx context.Context) error {
 	return h.stop(ctx, func(s step) func(*Host, context.Context) error { return s.close })
 }
 
-// Kill stops the node without any courtesy, as kill -9 would, and closes its files. For tests.
+// Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.
 func (h *Host) Kill() error {
 	return h.stop(context.Background(), func(s step) func(*Host, context.Context) error {
 		if s.kill != nil {
@@ -350,7 +348,7 @@ func (h *Host) Kill() error {
 	})
 }
 
-// stop undoes the steps of Open that were taken, last first; the first caller's way of undoing counts.
+// stop undoes the completed steps of Open in reverse order. Only the first call has an effect.
 func (h *Host) stop(ctx context.Context, undo func(step) func(*Host, context.Context) error) error {
 	h.closer.Do(func() {
 		h.closing.Store(true)

@@ -27,7 +27,7 @@ func TestSingleNode(t *testing.T) {
 	}
 }
 
-// TestProposeAnywhere: each node takes proposals for each group and answers with the result (P18).
+// TestProposeAnywhere: each node takes proposals for each group and answers with the result.
 func TestProposeAnywhere(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -51,7 +51,7 @@ func TestProposeAnywhere(t *testing.T) {
 var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a node")
 
 // TestReopen opens and closes a node on the same directory many times in one process, by Close and by Kill in turn: each
-// time it becomes ready, holds every acknowledged write, and leaves neither a goroutine nor a file lock (P8).
+// time it becomes ready, holds every acknowledged write, and leaves neither a goroutine nor a file lock.
 func TestReopen(t *testing.T) {
 	files := leak.Open(t)
 	c := newCluster(t, 1)
@@ -95,7 +95,7 @@ func leakedGoroutines() string {
 }
 
 // TestCloseIsIdempotent: a second Close and a Kill after it change nothing; work after it is refused as stopped, and
-// what waited is answered (P7, P8).
+// what waited is answered.
 func TestCloseIsIdempotent(t *testing.T) {
 	c := newCluster(t, 1)
 	c.openAll()
@@ -116,8 +116,8 @@ func TestCloseIsIdempotent(t *testing.T) {
 	}
 }
 
-// TestReadyMeansApplied: whoever has seen Ready can read what was acknowledged before the restart, and a node without
-// a majority never becomes ready (P13).
+// TestReadyMeansApplied: a caller that has seen Ready can read what was acknowledged before the restart, and a node without
+// a majority never becomes ready.
 func TestReadyMeansApplied(t *testing.T) { simulated(t, 3, testReadyMeansApplied) }
 
 func testReadyMeansApplied(t *testing.T, c *testCluster) {
@@ -136,7 +136,7 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 		t.Fatal("a node that is not ready says that it serves")
 	}
 	if _, err := lone.Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeNoLeader {
-		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err) // P18
+		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err)
 	}
 	c.open(2)
 	c.await(1)
@@ -145,7 +145,7 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	}
 }
 
-// TestTwoClustersInOneProcess: epochs, identities and data of two clusters never touch (P27).
+// TestTwoClustersInOneProcess: epochs, identities and data of two clusters never touch.
 func TestTwoClustersInOneProcess(t *testing.T) { simulated(t, 1, testTwoClustersInOneProcess) }
 
 func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
@@ -167,7 +167,7 @@ func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
 }
 
 // TestSwappedAddresses: a node told the addresses of another cluster's nodes is refused at the handshake, and harms
-// nobody (P27, D49).
+// nobody.
 func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) }
 
 func testSwappedAddresses(t *testing.T, a *testCluster) {

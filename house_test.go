@@ -88,7 +88,7 @@ func exportedReceiver(fn *ast.FuncDecl) bool {
 	return exported
 }
 
-// TestNoSleepOutsideProcessTests: a sleep that makes a race go away is a bug waiting (style 30). Tests of a package
+// TestNoSleepOutsideProcessTests: a sleep that makes a race go away is a bug waiting. Tests of a package
 // that runs in bubbles of fake time may sleep there: it is an exact step then and not a hope.
 func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)

@@ -20,7 +20,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rehearse goes through what a first start is refused for, before there is a directory: a refusal leaves nothing behind.
+// rehearse runs the checks of a first start before the directory is made, so that a refusal leaves nothing behind.
 func (h *Host) rehearse(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
@@ -40,8 +40,8 @@ func (h *Host) rehearse(ctx context.Context) error {
 	return h.given().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
 }
 
-// identify finds out who this node is: from the catalog on a restart, where the Config must not contradict it
-// (P33), else from the Config. Either way the certificates must agree.
+// identify settles the node's id and cluster. At a restart they come from the catalog, and the Config must not contradict it. At a
+// first start they come from the Config. The certificate must match in both cases.
 func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.identity = view.Identity
 	switch {
@@ -85,8 +85,8 @@ func (h *Host) given() *birth.Given {
 	}
 }
 
-// bear makes a new cluster's part on this node: the logs of its groups, then the catalog's one transaction. A crash
-// in between leaves untouched logs, which the next start finds and replaces.
+// bear checks the directory at a restart, and joins or founds a cluster at a first start. A founder writes its logs, then the
+// catalog. A crash in between leaves untouched logs, which the next start replaces.
 func (h *Host) bear(ctx context.Context) error {
 	given, authority := h.given(), birth.AuthorityOf(h.tls.Current())
 	if h.identity.NodeID != wire.NoNode {
@@ -198,8 +198,8 @@ func (h *Host) undoBirth(ctx context.Context) error {
 	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }
 
-// giveUp ends a node that cannot go on with its data directory. One that was never registered and is refused because the
-// cluster knows another one is marked to be started over: the next Open joins with it, by itself (N8).
+// giveUp fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
+// one, it is marked, and the next Open empties it and joins.
 func (h *Host) giveUp(why error) {
 	h.givenUp.Do(func() {
 		var unsafe *UnsafeError
@@ -210,7 +210,8 @@ func (h *Host) giveUp(why error) {
 	})
 }
 
-// startOver empties a directory that is marked to be started over. What it held was never known to the cluster.
+// startOver empties a directory that is marked as superseded, and sets the Config up to join. The cluster does not count on its
+// data.
 func (h *Host) startOver(context.Context) error {
 	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode { // a restart need not name them, and the catalog is about to go
 		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
@@ -234,10 +235,10 @@ func (h *Host) entrance() *steward.Entrance {
 
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
 
-// authority is the cluster's certificate authority, where its key is kept beside this node's certificate.
+// authority loads the cluster's certificate authority. It fails unless the key lies beside this node's certificate.
 func (h *Host) authority() (*pki.Authority, error) { return pki.LoadCA(h.tlsDir()) }
 
-// handleJoin serves joiners; what they begin with carries this node's epoch (P25).
+// handleJoin answers a joining node. The state in the answer includes this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
 	if !h.Serving() {
 		return nil, &wire.Error{Code: wire.CodeNoLeader, Detail: "this node does not serve yet: ask another one"}
@@ -245,7 +246,7 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)
 }
 
-// base is where a log of group 0 begins that starts from view.
+// base returns the position at which a joiner's log of group 0 begins, if its catalog starts as view.
 func (h *Host) base(view *catalog.View) (steward.Base, error) {
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup) // after view was taken: changes take effect before the machine goes on
 	if s.Members.Index > view.Applied || s.Members.Joint() {

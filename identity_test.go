@@ -20,7 +20,7 @@ import (
 )
 
 // TestRestartContradictions: a directory that has an identity restarts from it; each flag that contradicts it is an
-// error that names both sides, and nothing is changed by the attempt (P33).
+// error that names both sides, and nothing is changed by the attempt.
 func TestRestartContradictions(t *testing.T) {
 	c := newCluster(t, 3)
 	c.open(1)
@@ -66,7 +66,7 @@ func TestRestartContradictions(t *testing.T) {
 	}
 }
 
-// silent is what an operator who gives no flags asks for.
+// silent is the Config of a restart without flags.
 func silent(cfg flotilla.Config) flotilla.Config {
 	return flotilla.Config{Dir: cfg.Dir, Listen: cfg.Listen, Conn: cfg.Conn, TLS: cfg.TLS, NewMachine: cfg.NewMachine}
 }
@@ -88,7 +88,7 @@ func moved(addrs map[flotilla.NodeID]string) map[flotilla.NodeID]string {
 }
 
 // TestWrongFirstList: as long as a node has voted for nobody and logged nothing, a wrong list costs its directory only, and
-// the error says so; afterwards it must not (P33, D17).
+// the error says so; afterwards it must not.
 func TestWrongFirstList(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -135,7 +135,7 @@ func TestDialledElsewhere(t *testing.T) {
 	}
 }
 
-// TestBirthList: a changed certificate authority changes the derived cluster id, and the list given at birth must still
+// TestRestartAfterNewAuthority: a changed certificate authority changes the derived cluster id, and the list given at birth must still
 // be accepted on a restart.
 func TestRestartAfterNewAuthority(t *testing.T) {
 	c := newCluster(t, 1)
@@ -186,7 +186,7 @@ func TestFirstStartNeeds(t *testing.T) {
 	c.await(1)
 }
 
-// TestDirectoryInUse: a second node on the same directory is told who holds it, and the first goes on (P8).
+// TestDirectoryInUse: a second node on the same directory is told which process holds it, and the first goes on.
 func TestDirectoryInUse(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -199,7 +199,7 @@ func TestDirectoryInUse(t *testing.T) {
 	add(t, c.hosts[1], 1, 1)
 }
 
-// TestLostFiles: a directory that lost a part of itself is refused, as an empty log could vote twice (D17).
+// TestLostFiles: a directory that lost a part of itself is refused, as an empty log could vote twice.
 func TestLostFiles(t *testing.T) {
 	for _, lost := range []string{"log", "catalog.db"} {
 		t.Run(lost, func(t *testing.T) {
@@ -219,7 +219,7 @@ func TestLostFiles(t *testing.T) {
 }
 
 // TestWipedNodeComesBack: a node that lost its disk and is started again with the same list does not vote under its old
-// identity, as the cluster knows its generation (N8, D17). It ends by itself, and with the next start, from the same list, it joins:
+// identity, as the cluster knows its generation. It ends by itself, and with the next start, from the same list, it joins:
 // learner first, voter again in all its groups soon, without a hand.
 func TestWipedNodeComesBack(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
@@ -307,7 +307,7 @@ func (c *countdown) Err() error {
 }
 
 // TestOpenUndoesEachStep: whichever step Open fails at, it leaves neither a lock nor a goroutine nor half a birth: the
-// next Open works at once (P8, F47).
+// next Open works at once.
 func TestOpenUndoesEachStep(t *testing.T) {
 	c := newCluster(t, 1)
 	before := leak.Running()

@@ -21,7 +21,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// notes is a machine with a large state: each command is a line, a query says how many of which bytes.
+// notes is a machine with a large state: each command is a line, a query summarises the lines.
 type notes struct {
 	lines    []string
 	restored func() // by the machine's own goroutine
@@ -273,12 +273,12 @@ func TestImportRefused(t *testing.T) {
 	}
 	id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(good))
 	check(t, err)
-	if want := flotilla.GroupID(before + 2); id != want { // D54: two tombstones
+	if want := flotilla.GroupID(before + 2); id != want { // Two tombstones
 		t.Errorf("group %d, want %d", id, want)
 	}
 }
 
-// TestImportCutOff: D54, N8. A node that stops in the middle of an import, at any of its steps, has nothing of it after the next start, or all; and
+// TestImportCutOff: a node that stops in the middle of an import, at any of its steps, has nothing of it after the next start, or all; and
 // it can be done again.
 func TestImportCutOff(t *testing.T) {
 	for _, step := range []string{"staged", "reserved", "named", "restored", "announced"} {
@@ -361,7 +361,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// TestImportGivenUp: who does not wait any longer, or whose group an operator deletes meanwhile, leaves nothing either.
+// TestImportGivenUp: an import that is cancelled, or whose group an operator deletes meanwhile, leaves nothing either.
 func TestImportGivenUp(t *testing.T) {
 	c := newCluster(t, 1)
 	var meanwhile func(flotilla.GroupID)
@@ -397,7 +397,7 @@ func TestImportGivenUp(t *testing.T) {
 	}
 	tidy(t, c, 1, live)
 	ctx, leave = context.WithCancel(t.Context())
-	meanwhile, before = nil, leave // the log is laid without anybody who waits for that
+	meanwhile, before = nil, leave // the log is laid after the caller has left
 	if id, err := h.Admin().ImportGroup(ctx, "notes", bytes.NewReader(export)); id != 0 || err == nil {
 		t.Errorf("left before the log was there: group %d, %v", id, err)
 	}

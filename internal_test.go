@@ -19,7 +19,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// D8: a data directory that the first start makes is durable under its name, at each new level: a power cut
+// A data directory that the first start makes is durable under its name, at each new level: a power cut
 // must not take the votes of a node away together with the name of its directory.
 func TestDataDirectoryIsDurable(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_DATA_DIR"); dir != "" {

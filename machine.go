@@ -14,16 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// StateMachine is what a group replicates. It is made empty at each start and gets the group's whole log applied,
-// on every node alike: Apply depends on nothing else, no clock, no chance, nothing outside. One method runs at a time.
-// The log of a plain StateMachine is kept as a whole; one that is a Snapshotter has it shortened, one that is Durable need not
-// be told everything again.
+// StateMachine is what a group replicates. At each start it is made empty and the group's log is applied to it. Apply must be
+// deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
+// Snapshotter lets the log be shortened, and a Durable machine also avoids the replay.
 //
-// An error of Apply, or a panic or runtime.Goexit in any method but a query,
-// takes the group out of service on that node until its next start (P4). As
-// all nodes apply the same log, a command that cannot be applied stops the group everywhere: answer what makes no sense
-// with a result, which goes to its caller, and have Config.Vet keep what cannot be read out of the log. If it
-// happened, a corrected program recovers the group with all that was acknowledged: it applies the log anew.
+// An error from Apply takes the group out of service on that node until its next start. So does a panic or runtime.Goexit in any
+// method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an invalid command in
+// its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
+// everything that was acknowledged.
 type StateMachine interface {
 	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be
 	// nil. Commands of one entry share its index and come in one batch. The batch is valid during the call, its commands' data for ever.
@@ -44,35 +42,35 @@ type ConcurrentQuerier interface {
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
-// Snapshotter is a StateMachine whose state can leave it and come back. A node writes the state now and then
-// (Config.SnapshotThreshold), lets go of the log before it, restores the machine from it at the next start, and sends it to nodes
-// that are too far behind. Package raft/multiraft/machinetest tries the machine's side of it.
+// Snapshotter is a StateMachine whose state can be saved and restored. A node writes a snapshot after Config.SnapshotThreshold
+// bytes of log and discards the log before it. It restores the snapshot at its next start, and sends it to nodes that are too far
+// behind. Package raft/multiraft/machinetest tests an implementation.
 type Snapshotter interface {
 	StateMachine
 	// Freeze returns the present state, to be written while Apply goes on. It must be quick: nothing is applied meanwhile.
 	Freeze() (Frozen, error)
-	// Restore replaces the whole state by the one that state holds, of all entries up to and including at. It is done when it has
-	// read io.EOF; any other error of state means that what was read before is worth nothing. An error, or a crash in between,
-	// leaves the machine as it was; the error takes the group out of service here, but ErrNoSpace has it tried again later.
+	// Restore replaces the whole state by a snapshot that includes all entries up to at. It must read state until io.EOF; after
+	// any other error the bytes read so far are invalid. An error or a crash must leave the machine as it was. After ErrNoSpace
+	// the call is repeated later. Any other error takes the group out of service on this node.
 	Restore(at Index, state io.Reader) error
 }
 
 // Durable is a Snapshotter that keeps its state on disk itself, so that a start does not depend on its size. The rules:
 //
-//   - The applied index is part of the state: it moves with what the commands up to there did, in one transaction.
+//   - The applied index is part of the state: it is stored in the same transaction as the commands' effects.
 //   - What Apply has done need not be on disk when it returns. A crash may take it back, but only from the end: what is left is
 //     the state after some earlier batch, with its index, and the node applies the rest again. So many small batches
 //     may be made durable as one.
-//   - When Freeze returns, all of the state is durable: the log that led to it may be let go of.
+//   - When Freeze returns, all of the state is durable: the log that led to it may be discarded.
 //   - Restore is one transaction with the index at, and durable when it returns.
 //   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
-//     node, and removes what it keeps; made anew, it begins at 0. It is not closed when the node is: after Host.Close whoever made
-//     it closes its files. As a machine may also be made and not be needed, the files are rather those of who makes it.
+//     node, and removes what it keeps; made anew, it begins at 0. Host.Close does not close it, and a machine may be made
+//     and never used. So the program should own the files, and close them after Host.Close.
 //
 // Package kv/ledger is an example.
 type Durable interface {
 	Snapshotter
-	// Applied is the index that the state on disk includes, 0 for none. It is asked once, before everything else.
+	// Applied returns the last index that the state on disk includes, 0 for none. It is called once, before any other method.
 	Applied() Index
 }
 
@@ -129,7 +127,7 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	return nil
 }
 
-// groupConfig is what the engine is told of a group as the catalog has it.
+// groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID)}
 	if g.ID == wire.MetadataGroup {
@@ -143,7 +141,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	return c
 }
 
-// placed is group id as the catalog has it, or as it is being imported.
+// placed returns the catalog's entry of group id. For a group that is being imported, only ID and Kind are set.
 func (h *Host) placed(id GroupID) *catalog.Group {
 	g, found := h.catalog.View().FindGroup(id)
 	if i, importing := h.catalog.View().FindImport(id); !found && importing {

@@ -212,7 +212,7 @@ func (f frozenSum) WriteTo(w io.Writer) (int64, error) {
 func (f frozenSum) Close() error { return nil }
 
 // TestDurableGoesOnWhereItIs: a machine that keeps its state is told at a start what it lacks, and no more; one that has lost the end of its
-// state gets that again; one that has lost all of it gets a snapshot (D2).
+// state gets that again; one that has lost all of it gets a snapshot.
 func TestDurableGoesOnWhereItIs(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		machines := map[flotilla.GroupID]*kept{1: {}, 2: {}}
@@ -305,8 +305,8 @@ func (m *tolerant) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return results, nil
 }
 
-// TestCorrectedMachineRecovers: one command that the machine fails on takes its group out of service, also after a restart
-// (P4); a corrected machine gets the whole log again, and the group is back with all that was acknowledged.
+// TestCorrectedMachineRecovers: one command that the machine fails on takes its group out of service, also after a restart;
+// a corrected machine gets the whole log again, and the group is back with all that was acknowledged.
 func TestCorrectedMachineRecovers(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

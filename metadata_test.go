@@ -13,7 +13,7 @@ import (
 )
 
 // TestMetadataByAnotherWay: a node that gets group 0's state as a whole does all that it does when it applies what led there: the
-// fence rises and stays up, peers are dialled, who listens is told, and its own removal ends it (P22).
+// fence rises and stays up, peers are dialled, listeners are told, and its own removal ends it.
 func TestMetadataByAnotherWay(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -92,7 +92,7 @@ func TestCatalogWithoutSpace(t *testing.T) {
 		if now := node.Epoch(); now != before || node.Err() != nil || node.Stats().Engine.Quarantined != 0 {
 			t.Errorf("without space: epoch %d, then %d; %v; %d groups quarantined", before, now, node.Err(), node.Stats().Engine.Quarantined)
 		}
-		add(t, node, 1, 5) // data groups have their own terms and go on (P26); what is forwarded to others waits (P25)
+		add(t, node, 1, 5) // data groups have their own terms and go on; what is forwarded to others waits
 		full.Store(false)
 		eventually(t, "the node has the epoch of the others", func() bool {
 			return node.Epoch() == c.hosts[1].Epoch() && node.Epoch() >= before+2
@@ -108,8 +108,8 @@ func pauseFor(t testing.TB, d time.Duration) {
 	<-ctx.Done()
 }
 
-// TestAgreedOnAndNotHere: what group 0 has agreed on may have happened, also for who asked a node that cannot take it in: told that
-// nothing was done, an administrator would ask another node, and have two groups (N7).
+// TestAgreedOnAndNotHere: what group 0 has agreed on may have happened, also for a caller of a node that cannot take it in: told that
+// nothing was done, an administrator would ask another node, and have two groups.
 func TestAgreedOnAndNotHere(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
@@ -122,7 +122,7 @@ func TestAgreedOnAndNotHere(t *testing.T) {
 		defer cancel()
 		_, err := c.hosts[3].Admin().CreateGroup(ctx, "", nil)
 		if made := len(c.hosts[1].Groups()) - before; made != 1 || flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-			t.Errorf("%d groups were made, and who asked is told %v", made, err)
+			t.Errorf("%d groups were made, and the caller is told %v", made, err)
 		}
 		full.Store(false)
 		eventually(t, "the node has heard of the group", func() bool { return len(c.hosts[3].Groups()) == before+1 })

@@ -23,8 +23,8 @@ import (
 // replaceWait bounds how long Open waits for the cluster to take this node in anew, when its log cannot be opened at all.
 const replaceWait = time.Minute
 
-// damaged reports whether a replica is out of service for what its disk has lost, which its peers can give it again; a machine
-// that fails would fail everywhere alike.
+// damaged reports whether err means that a replica has lost data, which peers can supply again. A failed machine does not count,
+// because it would fail again on the same log.
 func damaged(err error) bool {
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
@@ -47,8 +47,8 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 	})
 }
 
-// replaceDisk has the cluster give up the disk of this node, which has lost what it needs, and marks it: the next Open empties
-// it and joins. Nothing is changed before the cluster has agreed.
+// replaceDisk asks the cluster to give up this node's data, then marks the directory so that the next Open empties it and joins.
+// Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	e := h.entrance()
 	if h.transport != nil {
@@ -62,7 +62,7 @@ func (h *Host) replaceDisk(ctx context.Context) error {
 	return nil
 }
 
-// replaceUnreadable does so for a node whose log could not be opened because of why.
+// replaceUnreadable calls replaceDisk if why, the error from opening the log, is a corruption.
 func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 	var lost *logstore.CorruptionError
 	if !errors.As(why, &lost) || !h.catalog.View().Born {
@@ -170,7 +170,7 @@ func (h *Host) standStill(why error) {
 	}
 }
 
-// heedRefusal ends a node that its peers refuse for what it is: waiting would not help.
+// heedRefusal acts on refusals that concern this node's identity: it was removed, replaced or cloned.
 func (h *Host) heedRefusal(e quictransport.Event) {
 	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:

@@ -122,7 +122,7 @@ func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupI
 }
 
 // Issue 5: a bit of chance flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
-// good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned (D12).
+// good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned.
 func TestRotIsRepaired(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
@@ -197,7 +197,7 @@ func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64)
 	}
 }
 
-// D13: a node whose part of group 0 is damaged does not take its data for orphans. Alone it keeps all of it; it gives it up only after the
+// A node whose part of group 0 is damaged does not take its data for orphans. Alone it keeps all of it; it gives it up only after the
 // cluster has agreed, which every group can spare it to, and then gets all of it back.
 func TestDamagedMetadataKeepsData(t *testing.T) {
 	t.Parallel()
@@ -288,7 +288,7 @@ func (h heard) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// D12, P4: where nobody else has what was lost, it is given up for nothing: the replica stays out of service, and says why; and a log that
+// Where nobody else has what was lost, it is given up for nothing: the replica stays out of service, and says why; and a log that
 // cannot be opened is an error.
 func TestLastReplicaIsKept(t *testing.T) {
 	t.Parallel()
@@ -350,7 +350,7 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	}
 }
 
-// D12: a replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made
+// A replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made
 // anew as a learner. One that rots while the node runs is replaced by another at once.
 func TestRottenSnapshots(t *testing.T) { simulated(t, 3, testRottenSnapshots) }
 

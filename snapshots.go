@@ -16,7 +16,7 @@ import (
 	"flotilla/snapshotstream/shelf"
 )
 
-// openSnapshots finishes or removes what the last life left half done (P37).
+// openSnapshots opens the snapshot store, which finishes or removes what the previous process left half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
 	h.snapshots, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk)})
 	if err != nil {
@@ -36,7 +36,7 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 	return nil
 }
 
-// openCourier makes what carries snapshots to and from peers. Nothing comes before the transport starts.
+// openCourier makes the courier, which sends and receives snapshots. It is idle until the transport starts.
 func (h *Host) openCourier(context.Context) error {
 	h.courier = courier.New(courier.Config{
 		Store: h.snapshots, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
@@ -56,16 +56,16 @@ type Transfer = courier.Transfer
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
-// Export writes the group's state as a snapshot to w: everything that was acknowledged anywhere before the call is in it, and
-// perhaps more. Its format is docs/format.md's; a snapshotstream.Decoder reads it, package snapshotstream/archive makes a file of those of
-// all groups. It is asked of the node that leads the group, whose state machine has to be a Snapshotter. Memory is for one chunk,
-// whatever the state's size. Errors are *Error, or those of w; what was written is worth nothing then.
-// With CodeNotLeader, Error.Leader is the node to ask next.
+// Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;
+// the machine must be a Snapshotter. It holds one chunk in memory at a time. A snapshotstream.Decoder reads the output
+// (docs/format.md), and package snapshotstream/archive combines the snapshots of all groups in one file.
+//
+// Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.local() {
 		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "no replica lives on this node, which can only guess the leader"}
 	}
-	// An entry that a majority commits after the call began, and that is applied here: so is what was acknowledged before it.
+	// Once the barrier is applied here, so is everything acknowledged before the call.
 	if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
 		return snapshotstream.Header{}, err
 	}
@@ -80,7 +80,8 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	return h, err
 }
 
-// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode. A voter that does not lead knows who does.
+// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode. A voter that does not lead can
+// name the leader.
 func (g *Group) likelyLeader() NodeID {
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
 	connected, likely := g.host.connected(), wire.NoNode
@@ -136,20 +137,20 @@ func (l loop) Strays() (ids []GroupID) {
 }
 
 type (
-	// RestoreConfig says which node of which new cluster gets the contents of which archive.
+	// RestoreConfig names the archive, the new cluster and the node to restore.
 	RestoreConfig = restore.Config
-	// Restored is what a data directory was made of.
+	// Restored describes the result of a Restore.
 	Restored = restore.Restored
-	// NotEmptyError says that there is something in the directory that is to become a node's.
+	// NotEmptyError says that the target directory of a Restore is not empty.
 	NotEmptyError = restore.NotEmptyError
 )
 
 // ErrUnfinished says that a Restore was cut off, and has to be run again before a node can start from its directory.
 var ErrUnfinished = restore.ErrUnfinished
 
-// Restore makes the data directory of one node of a new cluster from an archive of another one, all of it or nothing. Run at each
-// node of the list, with the same archive, list, authority and epoch, it makes the same cluster, with the contents that were
-// saved, an id of its own and an epoch above; Open then starts it without InitialCluster.
+// Restore makes the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
+// archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
+// each node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
 	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
 		return Restored{}, err

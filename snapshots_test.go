@@ -144,7 +144,7 @@ func awaitTransfer(t *testing.T, h *flotilla.Host) flotilla.Transfer {
 }
 
 // TestGroup0CatchesUpBySnapshot: a node that was down while group 0's log was let go of gets its state as a whole: topology, epoch and applied
-// index in one, and serves (P22, P26).
+// index in one, and serves.
 func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
@@ -248,7 +248,7 @@ func (c *durableCounter) Restore(_ flotilla.Index, state io.Reader) error {
 	return nil
 }
 
-// TestSlowSnapshotsHaveSmallChunks: whoever takes a low rate is not cut off for the time that one chunk takes.
+// TestSlowSnapshotsHaveSmallChunks: a transfer at a low rate is not cut off for the time that one chunk takes.
 func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
 	c := newDurableCluster(t, 1)
 	change := c.change

@@ -45,10 +45,10 @@ type NodeStatus struct {
 	// Address is where peers and native clients find it, HTTP its HTTP side.
 	Address string
 	HTTP    string
-	// Version is that of its program as of its last start, as it said itself; may be empty.
+	// Version is the program version that the node reported at its last start; may be empty.
 	Version string
-	// State is "up" or "down" for a member by the connection to it, else what the topology says: "listed" before
-	// its first start, "draining", "removed".
+	// State is "up" or "down" for an active member, depending on this node's connection to it. Otherwise it is "listed" (before
+	// the first start), "draining", "leaving" or "removed".
 	State string
 }
 
@@ -93,7 +93,7 @@ func (h *Host) Routing() *catalog.Routing { return &h.catalog.View().Routing }
 // Stats are a node's counters since its start.
 type Stats struct {
 	Epoch epoch.Stamp
-	// Proposals made at this node, by what became of them (N7).
+	// Proposals made at this node, by what became of them.
 	Proposals struct{ Applied, NotApplied, Unknown uint64 }
 	Engine    multiraft.Stats
 	Transport quictransport.Stats
@@ -236,7 +236,7 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }
 
-// The storeys below emit typed events and never log; here they become log lines.
+// Lower packages emit typed events and never log; here they become log lines.
 
 func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, levelOf(e), "log", e) }
 
@@ -259,7 +259,7 @@ func (h *Host) stepEvent(e steward.StepFailed) {
 	eventlog.Write(h.log, level, "placement", e)
 }
 
-// courierEvent takes in what happens to snapshots on their way.
+// courierEvent logs and publishes an event of a snapshot transfer.
 func (h *Host) courierEvent(e courier.Event) {
 	level := levelOf(e)
 	if ended, ok := e.(courier.TransferEnded); ok && ended.Trouble() && !h.closing.Load() {
@@ -273,14 +273,14 @@ func (h *Host) courierEvent(e courier.Event) {
 // snapshotstream/courier.
 type Event any
 
-// Events returns what happens on this node from this call on, until ctx ends or the node is closed. A loop that does not keep up loses the oldest
-// events; the second value is how many were lost right before the first.
+// Events yields this node's events from this call on, until ctx ends or the node closes. A slow consumer loses the oldest events.
+// The second value counts the events lost right before the one yielded.
 func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
 	return h.events.Listen(ctx, eventQueue)
 }
 
-// Topology returns the catalog as it is applied here now, and again after each change of nodes, groups or routing, until ctx
-// ends or the node is closed: each of a higher Applied than the one before, not every state there was. What it returns is immutable.
+// Topology yields the current catalog, and a newer one after each change of nodes, groups or routing, until ctx ends or the node
+// closes. Applied rises with each view, but views may be skipped. They are immutable.
 func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 	changes := h.views.Listen(ctx, 1)
 	return func(yield func(*catalog.View) bool) {
@@ -289,7 +289,7 @@ func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 			return
 		}
 		for v := range changes {
-			if v.Applied <= last.Applied { // it was told before the look above
+			if v.Applied <= last.Applied { // published before the first view was taken
 				continue
 			}
 			if last = v; !yield(v) {
@@ -304,7 +304,7 @@ const eventQueue = 1024
 
 func levelOf(e any) slog.Level {
 	switch e.(type) {
-	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier tells of those that got anywhere
+	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
 		return slog.LevelDebug
 	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskFull,
 		multiraft.MachineStuck, multiraft.RequestPanicked,

@@ -130,7 +130,7 @@ func TestTopologyOnlyRises(t *testing.T) {
 	})
 }
 
-// Whoever listens to a node is told when it is closed: no loop waits for a context that its owner has forgotten.
+// Listeners end when the node closes: no loop waits for a context that its owner has forgotten.
 func TestListeningEndsWithTheNode(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()

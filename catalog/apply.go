@@ -15,12 +15,12 @@ type Command struct {
 }
 
 // Apply applies commands in log order and moves the applied index to through, at least the last one's index, all
-// in one transaction (P11, P22, D2). It returns one Result in bytes for each. Commands at or below the applied
+// in one transaction. It returns one Result in bytes for each. Commands at or below the applied
 // index have been applied before: they are skipped with a nil result, so replay is harmless; all
 // commands of one entry must come in one call.
 //
-// One command that cannot be understood fails the whole call with a *CommandError, and nothing of it is applied
-// (F17). So does wire.ErrNoSpace, after which the same call may be made again. After ErrFenced the outcome is unknown.
+// One command that cannot be understood fails the whole call with a *CommandError, and nothing of it is applied.
+// So does wire.ErrNoSpace, after which the same call may be made again. After ErrFenced the outcome is unknown.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
 	err := c.change("apply metadata", func(s View) (next View, err error) {
@@ -39,8 +39,7 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	return results, nil
 }
 
-// After returns what Apply makes of s, and the results; s stays as it is. It is the state machine of group 0 without
-// the file.
+// After returns the view and the results that Apply would produce. It changes neither s nor any file.
 func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
@@ -63,8 +62,7 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 	return next, results, nil
 }
 
-// apply counts a term once, and only in an entry of that term: a bump that was held up and reached the
-// log under a later leader counts nothing (P20, P21, D37).
+// apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term is refused.
 func (c EpochBump) apply(s *View, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}

@@ -42,7 +42,7 @@ func wantResults(t *testing.T, got []Result, want ...Result) {
 	}
 }
 
-// P20, P21: a term counts once, terms that win again count again, and a bump that reaches the log in
+// A term counts once, terms that win again count again, and a bump that reaches the log in
 // another term than it was meant for counts nothing.
 func TestEpochCountsTerms(t *testing.T) {
 	c, _ := born(t)
@@ -55,7 +55,7 @@ func TestEpochCountsTerms(t *testing.T) {
 	}
 }
 
-// P20: as many epochs as acquisitions, over restarts.
+// As many epochs as acquisitions, over restarts.
 func TestEpochEqualsAcquisitions(t *testing.T) {
 	c, path := born(t)
 	for term := wire.Term(1); term <= 100; term++ {
@@ -70,7 +70,7 @@ func TestEpochEqualsAcquisitions(t *testing.T) {
 	}
 }
 
-// P11, F31, D16: what has been applied is not applied again, whole or in part.
+// What has been applied is not applied again, whole or in part.
 func TestReplayIsIdempotent(t *testing.T) {
 	c, path := born(t)
 	var cmds []Command
@@ -104,7 +104,7 @@ func TestReplayIsIdempotent(t *testing.T) {
 	}
 }
 
-// F32: entries without commands for this machine move the applied index too.
+// Entries without commands for this machine move the applied index too.
 func TestAppliedMovesWithoutCommands(t *testing.T) {
 	c, path := born(t)
 	_, err := c.Apply(12, nil)
@@ -115,7 +115,7 @@ func TestAppliedMovesWithoutCommands(t *testing.T) {
 	}
 }
 
-// N8, D17, F46: the first generation of a node wins, whatever is tried later; the same one may come back with
+// The first generation of a node wins, whatever is tried later; the same one may come back with
 // another address.
 func TestFirstGenerationWins(t *testing.T) {
 	c, _ := born(t)
@@ -133,7 +133,7 @@ func TestFirstGenerationWins(t *testing.T) {
 	}
 }
 
-// D47, P33: a removed node stays removed: its id cannot register, be listed, drained or be given a group.
+// A removed node stays removed: its id cannot register, be listed, drained or be given a group.
 func TestRemovedStaysRemoved(t *testing.T) {
 	c, path := born(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeRemoved})
@@ -145,7 +145,7 @@ func TestRemovedStaysRemoved(t *testing.T) {
 		Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{Unchanged, 3}, Result{RefusedUnknown, 3})
 }
 
-// F44: a restart of a draining node does not end the drain.
+// A restart of a draining node does not end the drain.
 func TestRegisteringKeepsDrain(t *testing.T) {
 	c, _ := born(t)
 	reg := RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}
@@ -156,7 +156,7 @@ func TestRegisteringKeepsDrain(t *testing.T) {
 	}
 }
 
-// P32: of two changes decided on one version the second is refused; versions rise by one.
+// Of two changes decided on one version the second is refused; versions rise by one.
 func TestConcurrentChanges(t *testing.T) {
 	c, _ := born(t)
 	all := []Claim{{0, wire.Shards, 1}}
@@ -171,8 +171,8 @@ func TestConcurrentChanges(t *testing.T) {
 	if s.Routing.Shards[511] != 2 || s.Routing.Shards[512] != 1 || s.Routing.Version != 3 {
 		t.Errorf("routing version %d", s.Routing.Version)
 	}
-	if g, ok := s.FindGroup(9); !ok || !slices.Equal(g.Voters, []wire.NodeID{1}) {
-		t.Errorf("group 9: %+v, %v", g, ok)
+	if g, ok := s.FindGroup(1); !ok || !slices.Equal(g.Voters, []wire.NodeID{1}) {
+		t.Errorf("group 1: %+v, %v", g, ok)
 	}
 }
 
@@ -213,7 +213,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// F17: what a version does not know stops it, before anything of the batch is applied, so that it can go
+// What a version does not know stops it, before anything of the batch is applied, so that it can go
 // on from there when a version that knows it is started.
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)

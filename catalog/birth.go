@@ -9,13 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Birth is what a node is told at its first start: who it is and the cluster's state as it joins it. For a
-// new cluster every node must be given the same Settings, Topology, Groups and Routing, as group 0's log begins
-// on top of them.
+// Birth is a node's identity and the cluster's initial state. All nodes of a new cluster must get the same Settings, Topology,
+// Groups and Routing, because group 0's log is applied on top of them.
 type Birth struct {
 	Identity Identity
 	Settings Settings
-	// Topology and Routing keep the versions they come with, at least 1 (F43).
+	// Topology and Routing keep the versions they come with, at least 1.
 	Topology Topology
 	Groups   []Group
 	Routing  Routing
@@ -27,7 +26,7 @@ func (b *Birth) Validate() error {
 	return s.validate()
 }
 
-// validate reports every fault of a state as it stands, joined: whatever is written, read or taken from a peer.
+// validate returns all faults of s, joined.
 func (s *View) validate() error {
 	var errs []error
 	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -71,8 +70,8 @@ func (b *Birth) view() View {
 
 func validText(s string) bool { return s != "" && len(s) <= maxText }
 
-// ValidVersion reports whether v may be the version of a node's program: up to 64 visible ASCII characters, so that
-// what one node says of itself upsets nobody's terminal.
+// ValidVersion reports whether v is up to 64 visible ASCII characters. Versions come from other nodes and are printed to
+// terminals.
 func ValidVersion(v string) bool { return len(v) <= maxVersion && Visible(v) }
 
 // Visible reports whether s is of visible ASCII characters alone.
@@ -162,14 +161,14 @@ func validGroup(g *Group) error {
 	return nil
 }
 
-// bare reports whether g is an id and nothing else but perhaps a tombstone.
+// bare reports whether all fields of g but ID and Deleted are empty.
 func (g *Group) bare() bool {
 	nobody := func(m *wire.Membership) bool { return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0 }
 	return g.Kind == "" && g.Leader == wire.NoNode && len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
 		nobody(&g.Origin) && nobody(&g.Members)
 }
 
-// settled reports whether m can decide, and is no joint configuration: groups begin with such, and report no other.
+// settled reports whether m is well formed, has voters and is not joint. The catalog stores no other memberships.
 func settled(m *wire.Membership) bool { return m.WellFormed() && !m.Joint() && len(m.Voters) > 0 }
 
 // validWanted checks what placement says of a group.

@@ -117,14 +117,14 @@ func readFile(db *bbolt.DB) (r records, s *View, err error) {
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Identity returns who the node is, and whether that has been settled.
+// Identity returns the node's identity, and whether it has one yet.
 func (c *Catalog) Identity() (Identity, bool) {
 	s := c.View()
 	return s.Identity, s.Born
 }
 
-// Bootstrap settles identity, settings, topology, groups and routing in one transaction (P30, F47). It
-// refuses with ErrBorn if there is an identity (F46).
+// Bootstrap settles identity, settings, topology, groups and routing in one transaction. It
+// refuses with ErrBorn if there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
@@ -216,7 +216,7 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) (*View, error) {
 	return &now, nil
 }
 
-// assertRises holds what only rises, in whatever way it is changed (P20, P32, F43).
+// assertRises asserts that no version, epoch, index or incarnation falls, and that the identity stays.
 func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version, was.Routing.Version, now.Routing.Version)
@@ -226,7 +226,7 @@ func assertRises(was, now *View) {
 	assert.That(!was.Born || now.Identity == was.Identity, "catalog: node %d changes its identity", was.Identity.NodeID)
 }
 
-// checkSpace refuses with wire.ErrNoSpace what the disk may have no room for, before anything is attempted.
+// checkSpace returns wire.ErrNoSpace if the disk may be too full to write r.
 func (c *Catalog) checkSpace(r records) error {
 	need := int64(reserveBytes)
 	for _, body := range r {

@@ -83,7 +83,7 @@ func checkFile(t testing.TB, path string) {
 	must(t, db.Close())
 }
 
-// P30, F47: all that a birth settles is there after a restart, to the last byte.
+// All that a birth settles is there after a restart, to the last byte.
 func TestBootstrapSurvivesRestart(t *testing.T) {
 	c, path := born(t)
 	if n, err := c.NextIncarnation(); n != 1 || err != nil {
@@ -100,12 +100,12 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	if b := someBirth(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
 		t.Errorf("identity %+v, %v", id, ok)
 	}
-	if n, err := again.NextIncarnation(); n != 2 || err != nil { // F36: it never starts again from 1
+	if n, err := again.NextIncarnation(); n != 2 || err != nil { // It never starts again from 1
 		t.Errorf("incarnation %d, %v", n, err)
 	}
 }
 
-// F46: a directory that belongs to a cluster never founds or joins another one.
+// A directory that belongs to a cluster never founds or joins another one.
 func TestSecondBirthRefused(t *testing.T) {
 	c, _ := born(t)
 	other := someBirth()
@@ -167,7 +167,7 @@ func TestBirthValidated(t *testing.T) {
 	}
 }
 
-// F43: versions that a node is given when it joins are kept, not begun anew.
+// Versions that a node is given when it joins are kept, not begun anew.
 func TestVersionsKeptAtBirth(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
@@ -179,8 +179,8 @@ func TestVersionsKeptAtBirth(t *testing.T) {
 	}
 }
 
-// The second handle says who holds the file, within a bounded wait; once it is closed the next one works at
-// once (P8).
+// The second handle names the process that holds the file, within a bounded wait; once it is closed the next one works at
+// once.
 func TestInUse(t *testing.T) {
 	c, path := born(t)
 	start := time.Now()
@@ -231,7 +231,7 @@ func TestInUseByAnotherProcess(t *testing.T) {
 	open(t, path, Options{})
 }
 
-// P8: 200 restarts on one file in one process, each counted.
+// 200 restarts on one file in one process, each counted.
 func TestManyRestarts(t *testing.T) {
 	c, path := born(t)
 	must(t, c.Close())
@@ -303,7 +303,7 @@ func TestRacingCreators(t *testing.T) {
 	checkFile(t, path)
 }
 
-// Changed hears of each committed change once, in order, and may look at the catalog itself: no lock is held (29).
+// Changed hears of each committed change once, in order, and may look at the catalog itself: no lock is held.
 func TestChanged(t *testing.T) {
 	var heard []*View
 	var c *Catalog
@@ -325,7 +325,7 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// P3: views are immutable and never wait for a change on its way to disk. Run with -race.
+// Views are immutable and never wait for a change on its way to disk. Run with -race.
 func TestConcurrentViews(t *testing.T) {
 	c, _ := born(t)
 	stop := make(chan struct{})

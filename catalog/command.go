@@ -48,7 +48,7 @@ type Change interface {
 	apply(s *View, term wire.Term) Result
 }
 
-// EpochBump counts one acquisition of leadership of group 0 (P20). The new leader proposes it with its
+// EpochBump counts one acquisition of leadership of group 0. The new leader proposes it with its
 // term. Result.Value is the epoch after it.
 type EpochBump struct{ Term wire.Term }
 
@@ -61,8 +61,8 @@ func (c EpochBump) Append(dst []byte) []byte {
 	return wire.AppendUint(header(dst, 1, kindEpochBump), uint64(c.Term))
 }
 
-// Encode returns c's encoding, or why no node would understand it. What is committed cannot be taken back, so
-// proposers encode with it, and whoever takes a command from elsewhere tries ParseChange before proposing it.
+// Encode returns c's encoding, or an error if ParseChange would reject it. An unreadable command in the log stops group 0, so
+// check every command with Encode or ParseChange before proposing it.
 func Encode(c Change) ([]byte, error) {
 	b := c.Append(nil)
 	if _, err := ParseChange(b); err != nil {
@@ -71,7 +71,7 @@ func Encode(c Change) ([]byte, error) {
 	return b, nil
 }
 
-// VetChange refuses what is no command of group 0, most likely one that an application meant for a group of its own.
+// VetChange rejects bytes that are not a command of group 0. Most likely an application meant them for a data group.
 func VetChange(command []byte) error {
 	if _, err := ParseChange(command); err != nil {
 		return fmt.Errorf("group 0 is the cluster's own, data groups begin at 1: %w", err)
@@ -80,7 +80,7 @@ func VetChange(command []byte) error {
 }
 
 // ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would make
-// replicas differ (F17).
+// replicas differ.
 func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)

@@ -15,7 +15,8 @@ type CreateGroup struct {
 	Leader           wire.NodeID
 }
 
-// DeleteGroup leaves a tombstone of a data group that nothing is routed to, or of an import. Result.Value is the topology's version.
+// DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are routed to the group. Result.Value
+// is the topology's version.
 type DeleteGroup struct{ ID wire.GroupID }
 
 // PlaceGroup says where a group is wanted. IfVersion is as in SetNodeState. Result.Value is the topology's version.
@@ -26,15 +27,15 @@ type PlaceGroup struct {
 	IfVersion        uint64
 }
 
-// ReportMembers tells the membership in effect of a group, as a leader of it has applied it; it is no joint one. Memberships of a group
-// have one order, that of their indexes, so that an older report is Unchanged. Result.Value is the index that is known now.
+// ReportMembers records the membership that a group's leader has applied. It must not be joint. A report with an index that is not
+// higher than the known one is Unchanged. Result.Value is the index known afterwards.
 type ReportMembers struct {
 	ID      wire.GroupID
 	Members wire.Membership
 }
 
-// ReplicaEnded tells that the replica of a group which Node, running from the data directory with Generation, had when it was
-// taken out by the report at Index is no more, durably. Told late, of an earlier removal, it is Unchanged. Result.Value is Index.
+// ReplicaEnded records that Node has durably deleted its replica of a group. Generation is the node's data directory. Index
+// identifies the removal (Group.LeftAt); a late command about an earlier removal is Unchanged. Result.Value is Index.
 type ReplicaEnded struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -165,7 +166,7 @@ func (c ReportMembers) apply(s *View, _ wire.Term) Result {
 		return Result{Unchanged, uint64(g.Members.Index)}
 	}
 	g = g.report(c.Members)
-	for _, left := range g.Left { // a removed node tells nothing any more, and is never added again (D47)
+	for _, left := range g.Left { // a removed node tells nothing any more, and is never added again
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
 			g = g.ended(left.Node)
 		}
@@ -174,7 +175,7 @@ func (c ReportMembers) apply(s *View, _ wire.Term) Result {
 	return Result{Done, uint64(c.Members.Index)}
 }
 
-// placeable says why g cannot be placed as it wants.
+// placeable reports whether g's wanted placement is valid. If not, it returns the refusal.
 func (s *View) placeable(g *Group) (Result, bool) {
 	if validWanted(g) != nil {
 		return Result{RefusedInvalid, uint64(g.ID)}, false
@@ -187,7 +188,7 @@ func (s *View) placeable(g *Group) (Result, bool) {
 	return Result{}, true
 }
 
-// freeGroup returns the lowest id that is not in the table, which keeps those that were deleted, nor reserved.
+// freeGroup returns the lowest id that no group, tombstone or import has.
 func (s *View) freeGroup() wire.GroupID {
 	id := wire.MetadataGroup
 	imports := s.Imports

@@ -24,7 +24,7 @@ func (c ListNode) apply(s *View, _ wire.Term) Result {
 		return Result{RefusedInvalid, s.Topology.Version}
 	case found && n.State == NodeRemoved:
 		return Result{RefusedRemoved, uint64(c.ID)}
-	case found: // a join that failed half way may be repeated (P31)
+	case found: // a join that failed half way may be repeated
 		return Result{Unchanged, s.Topology.Version}
 	case len(s.Topology.Nodes) >= maxNodes:
 		return Result{RefusedInvalid, maxNodes}
@@ -33,9 +33,8 @@ func (c ListNode) apply(s *View, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// RegisterNode tells that a listed node runs from the data directory with Generation, where it is found, and which
-// Version of its program it runs (ValidVersion; for people to see, nothing is decided by it). The
-// first generation of a node wins; another one is refused (N8, D17). Result.Value is the generation that holds.
+// RegisterNode records a listed node's data directory (Generation), addresses and program version. Version is for display only and
+// must pass ValidVersion. The first generation to register wins; others are refused. Result.Value is the registered generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -64,7 +63,7 @@ func (c RegisterNode) apply(s *View, _ wire.Term) Result {
 	}
 	was := n
 	n.Generation, n.Addr, n.HTTP, n.Version = c.Generation, c.Addr, c.HTTP, c.Version
-	if n.State == NodeListed { // a restart does not end a drain (F44)
+	if n.State == NodeListed { // a restart does not end a drain
 		n.State = NodeActive
 	}
 	if n == was {
@@ -110,9 +109,8 @@ func (c SetNodeState) apply(s *View, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// AdmitNode makes the data directory with Generation that of node ID from now on: a node that joins, or one that comes back
-// with another disk than Old, which is the generation it was decided on, 0 for a node that is unknown or has never registered.
-// Whatever replicas the old disk had are lost. Result.Value is the generation that holds, or the node's id after a refusal as removed.
+// AdmitNode registers a joining data directory as node ID. Old must be the generation registered so far, 0 if there is none. All
+// replicas of the old directory count as lost. Result.Value is the registered generation, or the node's id with RefusedRemoved.
 type AdmitNode struct {
 	ID              wire.NodeID
 	Generation, Old wire.Generation
@@ -158,7 +156,7 @@ func (c AdmitNode) apply(s *View, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// MoveNode tells that a node is dialled elsewhere from now on. Result.Value is the topology's version.
+// MoveNode changes a node's address. Result.Value is the topology's version.
 type MoveNode struct {
 	ID   wire.NodeID
 	Addr string
@@ -181,12 +179,12 @@ func (c MoveNode) apply(s *View, _ wire.Term) Result {
 	case n.Addr == c.Addr:
 		return Result{Unchanged, s.Topology.Version}
 	}
-	n.Addr = c.Addr // role and state are the node's, not the address's (D46)
+	n.Addr = c.Addr // the node keeps its roles and its state
 	s.Topology.put(n)
 	return Result{Done, s.Topology.Version}
 }
 
-// endReplicas notes, in a new slice of groups, that the disk of n which took part in them until now does so no more.
+// endReplicas removes n from every group's Left, because its disk is gone. It clones s.Groups.
 func (s *View) endReplicas(n wire.NodeID) {
 	s.Groups = slices.Clone(s.Groups)
 	for i, g := range s.Groups {

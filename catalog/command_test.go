@@ -22,7 +22,7 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 	return g
 }
 
-// N8, D17: a node that comes back with another disk is admitted by the generation it was known by, once; all its replicas count as lost
+// A node that comes back with another disk is admitted by the generation it was known by, once; all its replicas count as lost
 // until a report says that they were taken out, and none of the reports before does.
 func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
 	c, _ := born(t)
@@ -53,7 +53,7 @@ func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
 	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}), Result{RefusedGeneration, 78})
 }
 
-// D47: a node that was removed by force before it was taken out of its groups has no replica that anybody waits for.
+// A node that was removed by force before it was taken out of its groups has no replica that anybody waits for.
 func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	c, _ := born(t)
 	without := ReportMembers{ID: 1, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}}
@@ -64,7 +64,7 @@ func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	}
 }
 
-// P31, D57: a new node is admitted as often as it asks, and is active at once; a second one under its id is refused.
+// A new node is admitted as often as it asks, and is active at once; a second one under its id is refused.
 func TestAdmitNewNode(t *testing.T) {
 	c, _ := born(t)
 	join := AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}
@@ -83,7 +83,7 @@ func TestAdmitNewNode(t *testing.T) {
 		Result{RefusedRemoved, 9}, Result{RefusedInvalid, 0})
 }
 
-// F44: coming back with another disk ends neither a drain nor a departure.
+// Coming back with another disk ends neither a drain nor a departure.
 func TestAdmittingKeepsDrain(t *testing.T) {
 	c, _ := born(t)
 	for i, state := range []NodeState{NodeDraining, NodeLeaving} {
@@ -96,7 +96,7 @@ func TestAdmittingKeepsDrain(t *testing.T) {
 	}
 }
 
-// P32: reports come in any order; the membership of the highest index is the one that is known.
+// Reports come in any order; the membership of the highest index is the one that is known.
 func TestReportsRise(t *testing.T) {
 	c, _ := born(t)
 	at := func(i wire.Index, voters ...wire.NodeID) ReportMembers {
@@ -111,7 +111,7 @@ func TestReportsRise(t *testing.T) {
 	}
 }
 
-// N8: a member that was taken out is not at home again before it has ended the replica that it had, whatever groups report and
+// A member that was taken out is not at home again before it has ended the replica that it had, whatever groups report and
 // however late that is told.
 func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	c, _ := born(t)
@@ -157,7 +157,7 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	}
 }
 
-// N8: a replica made anew that is to be ended before it has learned anything is forgotten in the list of members. Started once more before
+// A replica made anew that is to be ended before it has learned anything is forgotten in the list of members. Started once more before
 // it is ended, it must not count for more than before.
 func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
 	c, _ := born(t)
@@ -188,7 +188,7 @@ func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
 	}
 }
 
-// D54: the id of a deleted group never comes back, whoever reports, places or creates.
+// The id of a deleted group never comes back by a report, a placement or a creation.
 func TestDeletedGroupStaysDeleted(t *testing.T) {
 	c, path := born(t)
 	make4 := CreateGroup{ID: 4, Kind: "queue", Voters: nodes(1, 2)}
@@ -208,7 +208,7 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 	}
 }
 
-// An id that was skipped is taken before those above it, and whoever takes the last one there is leaves others to be taken.
+// An id that was skipped is taken before those above it, and taking the highest id leaves the lower ones free.
 func TestNextGroup(t *testing.T) {
 	c, _ := born(t)
 	anywhere := CreateGroup{Voters: nodes(1)}
@@ -293,7 +293,7 @@ func TestSharedHasRoom(t *testing.T) {
 	}
 }
 
-// D46: another address changes neither role nor state.
+// Another address changes neither role nor state.
 func TestMoveNodeKeepsItsState(t *testing.T) {
 	c, _ := born(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeLeaving})
@@ -323,7 +323,7 @@ func TestTokens(t *testing.T) {
 	wantResults(t, apply(t, c, 1, SpendToken{hash(10), 999, 7}, SpendToken{hash(11), 1000, 7}), Result{Done, 7}, Result{RefusedUnknown, 7})
 }
 
-// P31, F47: a joiner begins with all of group 0's state, in one transaction, and never twice.
+// A joiner begins with all of group 0's state, in one transaction, and never twice.
 func TestJoin(t *testing.T) {
 	c, _ := born(t)
 	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, CreateGroup{Voters: nodes(1)}, PutToken{[32]byte{1}, 100, 10},
@@ -386,7 +386,7 @@ func FuzzReadShared(f *testing.F) {
 	})
 }
 
-// N8: a damaged replica is lost, and to be ended before its node is a member again; what is told of another one, or late, changes nothing; and
+// A damaged replica is lost, and to be ended before its node is a member again; what is told of another one, or late, changes nothing; and
 // where the others decide nothing it is kept.
 func TestBrokenReplica(t *testing.T) {
 	c, path := born(t)

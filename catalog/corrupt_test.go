@@ -37,7 +37,7 @@ func corrupt(err error) bool {
 	return errors.As(err, &bad) && bad.File != ""
 }
 
-// P30, D12, reliability "bit rot": any flipped bit is found, or lies where nothing is. It never kills the process,
+// Any flipped bit is found, or lies where nothing is. It never kills the process,
 // and never yields another state, an earlier one included.
 func TestFlippedBits(t *testing.T) {
 	file, want := fileOf(t)
@@ -86,7 +86,7 @@ func TestFlippedBits(t *testing.T) {
 	t.Logf("%d flips, %d found, the others harmless", tries, found)
 }
 
-// D26: a file cut anywhere is refused, not mapped; the empty one too, for it once had an identity (F46).
+// A file cut anywhere is refused, not mapped; the empty one too, for it once had an identity.
 func TestTruncated(t *testing.T) {
 	file, want := fileOf(t)
 	for n := 0; n < len(file); n += 512 {
@@ -158,7 +158,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// All of it gone must not look like a new node (F46).
+	// All of it gone must not look like a new node.
 	if _, err := opened(t, edit(t, file, func(b *bbolt.Bucket) {
 		must(t, b.ForEach(func(k, _ []byte) error { return b.Delete(bytes.Clone(k)) }))
 	})); !corrupt(err) {
@@ -166,7 +166,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 	}
 }
 
-// What is found is named: the record, and both checksums (architecture section 4).
+// What is found is named: the record, and both checksums.
 func TestRotIsNamed(t *testing.T) {
 	file, _ := fileOf(t)
 	for name, value := range map[string][]byte{
@@ -199,7 +199,7 @@ func TestStateValidatedAtOpen(t *testing.T) {
 	}
 }
 
-// P30: a newer format is refused by name, with what to do, whatever its other records are; the file is not touched.
+// A newer format is refused by name, with what to do, whatever its other records are; the file is not touched.
 func TestNewerFormatRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, createFile(path, currentFormat+1))

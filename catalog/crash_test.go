@@ -71,7 +71,7 @@ func openedAt(t *testing.T, path string) (*View, error) {
 	return c.View(), nil
 }
 
-// P22, P30, F47, D1, D2, D16: killed at any write of any commit, the catalog opens as it was before the
+// Killed at any write of any commit, the catalog opens as it was before the
 // change or after it, never between: identity with topology and routing, epoch with applied index.
 func TestKillAtEveryWrite(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
@@ -122,7 +122,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 	t.Logf("%d kills", total)
 }
 
-// P30, P31 (part): a birth that was killed can be repeated and ends in the same state.
+// A birth that was killed can be repeated and ends in the same state.
 func TestBirthRepeatedAfterKill(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	killed := errors.New("killed")
@@ -139,7 +139,7 @@ func TestBirthRepeatedAfterKill(t *testing.T) {
 	must(t, c.Bootstrap(someBirth()))
 }
 
-// P30, P31, F47: killed at any write of a join, the catalog is unborn or has all of it; an unborn one joins again, with
+// Killed at any write of a join, the catalog is unborn or has all of it; an unborn one joins again, with
 // what the cluster's state is by then, and ends where it would have without the kill.
 func TestJoinKilledAtEveryWrite(t *testing.T) {
 	c, _ := born(t)
@@ -184,7 +184,7 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	}
 }
 
-// F10, reliability "EIO": after a commit that failed nothing more is taken, memory shows what was known to be on
+// After a commit that failed nothing more is taken, memory shows what was known to be on
 // disk, and a restart goes on from there.
 func TestFencedAfterFailedCommit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")

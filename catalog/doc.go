@@ -1,10 +1,9 @@
-// Package catalog is a node's small durable memory, the bbolt file catalog.db: who the node is, how often it
-// has started, and what group 0 has agreed on: settings, topology, group table, routing, epoch, applied index.
+// Package catalog is a node's small durable memory, the bbolt file catalog.db: the node's identity, its count of starts, and what
+// group 0 has agreed on: settings, topology, group table, routing, epoch, applied index.
 //
-// It hides bbolt, the file's records, their checksums and the format's history. It guarantees that every
-// change is one transaction (P22, P30), that versions, epoch, incarnation and applied index only rise (P32), and
-// that what it hands out was read whole: bbolt guards none of its data pages, so each record has a CRC32C over
-// its key and body, and a seal names all records there are.
+// It hides bbolt and the file's records. Every change is one transaction. Versions, epoch, incarnation and applied index only
+// rise. bbolt has no checksums on data pages, so each record has a CRC32C over its key and body, and a seal record lists all
+// others.
 //
 // A Catalog is also the deterministic state machine of group 0: Apply takes committed commands, and nodes
 // that applied the same commands hold the same state (View.Digest).

@@ -12,7 +12,7 @@ var (
 	ErrInUse = errors.New("catalog in use")
 	// ErrNewerFormat says that a newer version wrote the file; the error is a *FormatError.
 	ErrNewerFormat = errors.New("catalog format is newer than this version")
-	// ErrBorn says that the catalog has an identity already: the flags of a first start do not apply (P33).
+	// ErrBorn says that the catalog has an identity already: the flags of a first start do not apply.
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
 	// ErrUnborn says that the catalog has no identity yet.
 	ErrUnborn = errors.New("data directory belongs to no cluster yet: bootstrap or join first")
@@ -20,13 +20,13 @@ var (
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
 	// ErrFenced says that an earlier commit failed with unknown outcome. Restart the node to find out.
 	ErrFenced = errors.New("catalog fenced after a failed commit: check the disk, then restart the node")
-	// ErrOlder says that a state from a snapshot is not ahead of the present one in all that only rises. Nothing was changed.
+	// ErrOlder says that a snapshot's state is not newer than the present one. Nothing was changed.
 	ErrOlder = errors.New("the state is older than the one this node holds")
 	// ErrClosed says that Close was called.
 	ErrClosed = errors.New("catalog closed")
 )
 
-// InUseError names who holds the file, as far as the operating system tells.
+// InUseError names the process that holds the file, as far as the operating system tells.
 type InUseError struct {
 	Path string
 	// PID is the process that holds the lock, 0 when unknown. It may be this one.
@@ -101,7 +101,7 @@ func (e *CorruptionError) Error() string {
 func (e *CorruptionError) Unwrap() error { return e.Cause }
 
 // CommandError says that a committed command cannot be understood. Skipping it would make replicas differ by
-// version (F17), so the group is quarantined here until a version that knows the command is started.
+// version, so the group is quarantined here until a version that knows the command is started.
 type CommandError struct {
 	Index wire.Index
 	Cause error

@@ -54,7 +54,7 @@ func FuzzParseChange(f *testing.F) {
 			flipped := bytes.Clone(b)
 			flipped[i] ^= 0x80
 			f.Add(flipped)
-			f.Add(append(bytes.Clone(b[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff)) // D75
+			f.Add(append(bytes.Clone(b[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 		}
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is one group: where placement wants its replicas, and where they are as far as group 0 was told. What is in effect
-// is in the group's own log (F14). It is immutable, as all of a View.
+// Group holds the wanted placement of a group and its last reported membership. The membership in effect is in the group's own
+// log. It is immutable, like all of a View.
 type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
@@ -21,17 +21,16 @@ type Group struct {
 	Origin wire.Membership
 	// Members are those in effect as the group's leader reported last; Origin before the first report.
 	Members wire.Membership
-	// Since says of the members that a change has added up to which index of the log they were reported first, sorted by
-	// node. Members that are not in it are of Origin.
+	// Since has, for each member added after Origin, the index of the first reported membership that included it. Sorted by node.
 	Since []Since
-	// Lost are members whose disk is gone, sorted: they are taken out before they are placed again (N8).
+	// Lost are members whose disk is gone, sorted: they are taken out before they are placed again.
 	Lost []wire.NodeID
-	// Left are members no more, or lost by damage (ReplicaBroken), and each may still have its replica: Index is that of the report which said so, sorted by
-	// node. They are not added again before they have ended it (ReplicaEnded). Else a node that hears late of both its
-	// removal and its return would end a replica that votes, and make one that knows of no vote (N8). Group 0, whose
-	// replicas are never ended, has none.
+	// Left are nodes that were removed or reported damage (ReplicaBroken) and may still hold their old replica, sorted by node.
+	// Index is that of the reported membership. A node is not added again before it has deleted that replica (ReplicaEnded).
+	// Otherwise it could hear of its removal late, delete a replica that has voted since its return, and vote again with a new
+	// one. Left is empty for group 0, whose replicas are never deleted.
 	Left []Since
-	// Deleted is a tombstone: the id never comes back (D54). All other fields are zero then.
+	// Deleted is a tombstone: the id never comes back. All other fields are zero then.
 	Deleted bool
 }
 
@@ -46,17 +45,18 @@ func (g *Group) Wants(n wire.NodeID) bool {
 	return slices.Contains(g.Voters, n) || slices.Contains(g.Learners, n)
 }
 
-// Hosted reports whether node n is to have a replica now: it is a member, and was so with the disk that it has.
+// Hosted reports whether node n should hold a replica now: it is a member and its replica is not lost.
 func (g *Group) Hosted(n wire.NodeID) bool {
 	return !g.Deleted && g.Members.Contains(n) && !slices.Contains(g.Lost, n)
 }
 
-// SinceOf returns the index of the log up to which n's replica must not stand for election, nor be counted: it may not know
-// yet that it was a member before, and what has been decided since (ADR 0006). 0 for a member of Origin.
+// SinceOf returns the index that n's replica must reach before it may stand for election or be counted; 0 for a member of Origin.
+// For example, n is removed at index 10 and added again at 20. At index 5 its new replica would take itself for a voter of the old
+// membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
-// ReplicaSince is what raft.Config.Since is to be of the replica that n has. One that is about to be ended may have been made
-// anew and have learned nothing yet; at which index it was, nobody remembers. It is never needed again, so it never counts.
+// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the catalog no longer has its index,
+// and it may not have caught up. It then gets the highest index, so it never counts.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	known := g.Deleted || len(g.Members.Voters) > 0
 	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) {
@@ -65,7 +65,7 @@ func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	return g.SinceOf(n)
 }
 
-// LeftAt returns the index of the report by which n was taken out, 0 when it can have no replica of that time any more.
+// LeftAt returns the index of the report that removed n, or 0 if n is not in Left.
 func (g *Group) LeftAt(n wire.NodeID) wire.Index { return indexOf(g.Left, n) }
 
 func indexOf(list []Since, n wire.NodeID) wire.Index {
@@ -108,7 +108,7 @@ func (g Group) report(members wire.Membership) Group {
 	return g
 }
 
-// leave returns g after those that are not in members have left. Who is lost has no replica on the disk that it has.
+// leave returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
 func (g Group) leave(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
@@ -125,7 +125,7 @@ func insertSince(list []Since, s Since) []Since {
 	return list
 }
 
-// ended returns g after n can have no replica any more of the time before it left.
+// ended returns g without n in Left.
 func (g Group) ended(n wire.NodeID) Group {
 	g.Left = slices.DeleteFunc(slices.Clone(g.Left), func(s Since) bool { return s.Node == n })
 	if len(g.Left) == 0 {
@@ -134,7 +134,7 @@ func (g Group) ended(n wire.NodeID) Group {
 	return g
 }
 
-// lose returns g after the disk of n, a member, is gone.
+// lose returns g with the member n in Lost.
 func (g Group) lose(n wire.NodeID) Group {
 	if i, found := slices.BinarySearch(g.Lost, n); !found {
 		g.Lost = slices.Insert(slices.Clone(g.Lost), i, n)
@@ -194,7 +194,7 @@ func readGroup(r *wire.Reader) Group {
 	return g
 }
 
-// Founded returns g as it begins: what is wanted is what is in effect.
+// Founded returns g with Origin and Members set to the wanted placement.
 func (g Group) Founded() Group {
 	g.Origin = wire.Membership{Voters: g.Voters, Learners: g.Learners}
 	g.Members = g.Origin

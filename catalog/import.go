@@ -8,13 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Import is a group that does not exist yet: Node makes a replica of it from a state that left its machine. Nothing is placed, routed or
-// told to anybody before that is done; if it never is, a tombstone is left.
+// Import reserves a group id while Node builds the first replica from an exported state. Until then the group is neither placed
+// nor routed to. An abandoned import leaves a tombstone.
 type Import struct {
 	ID   wire.GroupID
 	Kind string
 	Node wire.NodeID
-	// Token is who works on it: a process that does not know it is a later one, and ends it.
+	// Token identifies the attempt. After a restart the node no longer knows it, and ends the import.
 	Token uint64
 }
 
@@ -25,8 +25,8 @@ type BeginImport struct {
 	Token uint64
 }
 
-// EndImport ends an import, once: Made says that the replica on its node is durable and begins with the whole state, so that the group is
-// there from now on, with that node as its only voter. Otherwise a tombstone is left. Result.Value is the topology's version.
+// EndImport ends an import. Made says that the replica is durable and has the whole state. The group then exists, with the
+// importing node as its only voter. Otherwise a tombstone is left. Result.Value is the topology's version.
 type EndImport struct {
 	ID    wire.GroupID
 	Token uint64
@@ -95,7 +95,7 @@ func (s *View) endImport(i Import, made bool) {
 	s.putGroup(g)
 }
 
-// endImports ends those of a node whose disk is gone, or which is.
+// endImports abandons the imports of a node that was removed or lost its disk.
 func (s *View) endImports(n wire.NodeID) {
 	for _, i := range s.Imports {
 		if i.Node == n {

@@ -2,8 +2,8 @@ package catalog
 
 import "time"
 
-// Limits of what the catalog holds and of the commands that change it. A command beyond them is refused
-// as a result (it is well understood, only not wanted); bytes beyond them are not understood at all.
+// Limits of the catalog. A well-formed command that exceeds one gets a refusal as its result. An encoding that exceeds one fails
+// to parse.
 const (
 	// maxText bounds names and addresses: a DNS name has 253 bytes at most, a port adds six.
 	maxText = 512
@@ -18,20 +18,19 @@ const (
 	maxNodes = 4096
 	// maxGroups bounds the group table, tombstones of deleted groups included: 10,000 groups are tested.
 	maxGroups = 1 << 14
-	// maxImports bounds the imports under way at a time: each is somebody's call that waits.
+	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
 	// maxShared bounds what a joiner is told of group 0's state. 10,000 groups of seven on 64 nodes take a fifth of it
 	// (TestSharedHasRoom); a transport's reply has to hold it and a little more.
 	maxShared = 8 << 20
-	// MaxState bounds group 0's state in a snapshot, which is read whole before it is believed: several times maxShared, as what
-	// cannot be restored must not be written.
+	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
+	// that every snapshot can be restored.
 	MaxState = 64 << 20
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
-	// reserveBytes of free disk space are left alone: below it changes are refused with wire.ErrNoSpace, so that one that was
-	// begun does not meet ENOSPC, which would fence the catalog. It is less than the log's reserve (64 MiB): what
-	// the log took before it ran out can be applied.
+	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would fence the
+	// catalog. It is less than the log's reserve (64 MiB), so entries that the log accepted can still be applied.
 	reserveBytes = 16 << 20
 	// copiesPerCommit is how often bbolt writes the records at worst within one commit, rounding to pages included.
 	copiesPerCommit = 2

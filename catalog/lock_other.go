@@ -4,7 +4,7 @@ package catalog
 
 import "os"
 
-// holderOf returns 0: this system does not tell who holds a lock.
+// holderOf returns 0: this system does not tell which process holds a lock.
 func holderOf(string) int { return 0 }
 
 // unlock leaves the lock to the end of the process.

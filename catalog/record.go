@@ -50,8 +50,7 @@ func frame(key string, body []byte) []byte {
 	return append(b, body...)
 }
 
-// seal is the body of the record that names all others with their checksums: a record that was lost, or one
-// that is older than the rest, is found by it.
+// seal returns the body of the record that lists all others with their checksums. It exposes a missing or outdated record.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
 	for _, key := range slices.Sorted(maps.Keys(r)) {

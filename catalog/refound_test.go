@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P30, F46, F47: a catalog that begins with the state of another cluster holds all of it, now and after a restart; one that has an identity,
+// A catalog that begins with the state of another cluster holds all of it, now and after a restart; one that has an identity,
 // and a state that is still the other cluster's, are refused.
 func TestRefound(t *testing.T) {
 	source, _ := born(t)

@@ -40,9 +40,8 @@ func ReadShared(b []byte) (View, error) {
 	return s, nil
 }
 
-// Join settles identity and group 0's state as of shared, in one transaction (P30, P31, F47). It refuses with ErrBorn if there is
-// an identity (F46), and a shared state in which the node is not admitted by id's very generation: it is another directory's,
-// or older than the admission, and nothing would be known of the replicas that this one lacks (N8).
+// Join stores a joiner's identity and group 0's state in one transaction. If there is an identity, it returns ErrBorn. If shared
+// has not admitted id's generation, it returns ErrNotAdmitted: such a state would not show which replicas this directory lacks.
 func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
@@ -56,9 +55,8 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	return c.begin("join catalog", s)
 }
 
-// Refound settles identity and group 0's state as of shared, in one transaction (P30, F47): how a cluster that begins with the contents
-// of another one begins on a node. It refuses with ErrBorn if there is an identity (F46), and a shared state in which a node has
-// registered or that has no epoch: it is still the other cluster's.
+// Refound stores the identity and group 0's state of a node of a restored cluster, in one transaction. If there is an identity, it
+// returns ErrBorn. It refuses a state with a registered node or without an epoch, which was not prepared for a new cluster.
 func (c *Catalog) Refound(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0

@@ -18,15 +18,14 @@ var (
 // stateName is what errors call a state that comes from a snapshot.
 const stateName = "group 0's state in a snapshot"
 
-// WriteState writes group 0's part of s but for the applied index, as a snapshot of group 0 holds it: docs/format.md, "group 0's
-// state". The snapshot's own index says what is applied; in here, it would differ between nodes by how each counts entries that
-// are no commands. It is of the oldest format that can say it, and equal states are equal bytes.
+// WriteState writes group 0's part of s as the body of a snapshot (docs/format.md, "group 0's state"). Equal states give equal
+// bytes. The applied index is left out: the snapshot's header has it, and nodes differ in how they count entries without commands.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Born, shared.Applied = true, 0
 	all := stateRecords(&shared)
 	version, keys := currentFormat, sharedRecords
-	if len(s.Imports) == 0 { // as an older program reads it, too: a rolling upgrade may find one far behind
+	if len(s.Imports) == 0 { // released nodes write the same bytes
 		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
 	}
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
@@ -40,10 +39,9 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Restore replaces group 0's state by the one that state holds, of all entries up to and including at, together with the applied
-// index and in one transaction (P22, D2); this node's identity and incarnation stay. It refuses what is not ahead of the present
-// state with ErrOlder, a newer version's with a *FormatError, and whatever birth would have refused. Any error but
-// ErrFenced, after which the outcome is unknown, leaves everything as it was.
+// Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one transaction. Identity and incarnation
+// stay. It refuses an invalid state, one that is not newer (ErrOlder) and an unknown format (*FormatError). After ErrFenced the
+// outcome is unknown. Any other error leaves the catalog unchanged.
 func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 	r, err := readState(state)
 	if err != nil {
@@ -57,7 +55,7 @@ func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 	})
 }
 
-// Restored returns what Catalog.Restore makes of s, which stays as it is: the state machine of group 0 without the file, as After is.
+// Restored returns the view that Catalog.Restore would produce. It changes neither s nor any file.
 func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 	r, err := readState(state)
 	if err != nil {
@@ -66,8 +64,8 @@ func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 	return s.restored(at, r)
 }
 
-// ReadState reads what WriteState wrote, of whatever format, as of index at, and validates it. It is nobody's: Born is false and there is
-// no Identity. Errors: *FormatError for a newer version's, *CorruptionError, state's.
+// ReadState reads and validates the output of WriteState, as of index at. The view belongs to no node: Born is false and Identity
+// is zero. Errors: *FormatError, *CorruptionError, the reader's.
 func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	all, err := readState(state)
 	if err != nil {
@@ -85,7 +83,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	return s, nil
 }
 
-// readState reads what WriteState wrote, of whatever format.
+// readState splits the output of WriteState into records. It completes formatWithoutImports to the current format.
 func readState(state io.Reader) (records, error) {
 	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
 	if err != nil {

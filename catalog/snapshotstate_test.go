@@ -54,7 +54,7 @@ func history(t testing.TB, c *Catalog) {
 		ReportMembers{ID: 7, Members: wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(9)}}, DeleteGroup{ID: 2})
 }
 
-// P22, D2, P30: a restored catalog is group 0's as of there and this node's own in the rest, now and after a restart, and goes on as the
+// A restored catalog is group 0's as of there and this node's own in the rest, now and after a restart, and goes on as the
 // one that the state was taken of.
 func TestRestoreReplacesTheState(t *testing.T) {
 	source, _ := born(t)
@@ -86,7 +86,7 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	}
 }
 
-// N5: nodes that applied the same write the same, whoever they are and however each counts entries without a command.
+// Nodes that applied the same write the same, whatever their identity and however each counts entries without a command.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
 	a, _ := born(t)
 	b, _ := bornAs(t, 3)
@@ -99,7 +99,7 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 	}
 }
 
-// P20, P32, F43: what only rises never falls by a snapshot, and neither the file nor the view has changed after a refusal.
+// What only rises never falls by a snapshot, and neither the file nor the view has changed after a refusal.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	c, path := born(t)
 	history(t, c)
@@ -173,7 +173,7 @@ func (f frozen) WriteTo(w io.Writer) (int64, error) { return f.s.WriteState(w) }
 
 func (f frozen) Close() error { return nil }
 
-// N5, D19: the machine is what the loop takes it for, each on another node here.
+// The machine is what the loop takes it for, each on another node here.
 func TestContract(t *testing.T) {
 	id := wire.NodeID(0)
 	machinetest.Run(t, machinetest.Harness{
@@ -204,7 +204,7 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// P22, P30, D2: killed at any write of a restore, the catalog is the old one or the new one with its applied index; the old one
+// Killed at any write of a restore, the catalog is the old one or the new one with its applied index; the old one
 // takes the state again.
 func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	source, _ := born(t)
@@ -234,7 +234,7 @@ func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	}
 }
 
-// P30, D12: whatever is not a whole and valid state is refused and changes nothing.
+// Whatever is not a whole and valid state is refused and changes nothing.
 func TestRestoreRefuses(t *testing.T) {
 	source, _ := born(t)
 	history(t, source)
@@ -278,7 +278,7 @@ func TestRestoreRefuses(t *testing.T) {
 	own := wire.AppendUint(wire.AppendArray(nil, 3), currentFormat)
 	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), appendIdentity(nil, good))
 	refused("another node's identity", bytes.NewReader(own))
-	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...) // D75
+	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...)
 	refused("a declared length", bytes.NewReader(bomb))
 	refused("an endless stream", io.MultiReader(bytes.NewReader(state), endless{}))
 	if c.View() != before || !bytes.Equal(fileBytes(t, path), file) {
@@ -290,7 +290,7 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// D81, P30: states that earlier versions wrote come back; testdata is only ever added to.
+// States that earlier versions wrote come back; testdata is only ever added to.
 func TestStatesOfOldFormats(t *testing.T) {
 	b := someBirth()
 	b.Identity.NodeID = 2
@@ -316,7 +316,7 @@ func FuzzRestore(f *testing.F) {
 	state := stateOf(f, c.View())
 	f.Add(state)
 	for i := 0; i < len(state); i += 7 {
-		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff)) // D75
+		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
 	b := someBirth()
 	was := b.view()

@@ -19,7 +19,7 @@ func TestNeverUnsynced(t *testing.T) {
 }
 
 // TestSyncs counts what the kernel sees: two fdatasyncs for each change, the pages and then the meta page. A kill of the
-// process loses nothing that was written, so no test that kills finds a commit without them (D1, D11).
+// process loses nothing that was written, so no test that kills finds a commit without them.
 func TestSyncs(t *testing.T) {
 	if path := os.Getenv("CATALOG_TEST_SYNC_PATH"); path != "" {
 		n, _ := strconv.Atoi(os.Getenv("CATALOG_TEST_SYNC_CHANGES"))

@@ -15,8 +15,8 @@ type Token struct {
 	Expires int64
 }
 
-// PutToken makes a token known until Expires; those that are out of date at Now are forgotten. A hash is put once: whoever
-// repeats it after the token was spent has it spent again. Result.Value is how many there are.
+// PutToken adds a token that is valid until Expires, and drops tokens that have expired at Now. Do not repeat it after the token
+// was handed out: a spent token would become valid again. Result.Value is the number of tokens.
 type PutToken struct {
 	Hash         [32]byte
 	Expires, Now int64

@@ -9,12 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Identity says who the node is. It is written once.
+// Identity identifies the node, its cluster and its data directory. It is written once.
 type Identity struct {
 	ClusterID   wire.ClusterID
 	ClusterName string
 	NodeID      wire.NodeID
-	// Generation is the data directory's own identity, not 0 (N8).
+	// Generation is the data directory's own identity, not 0.
 	Generation wire.Generation
 }
 
@@ -33,9 +33,9 @@ const (
 	NodeListed NodeState = 1
 	// NodeActive has registered.
 	NodeActive NodeState = 2
-	// NodeDraining serves, and is to lose its leaderships and replicas. Only SetNodeState ends it (F44).
+	// NodeDraining serves, and is to lose its leaderships and replicas. Only SetNodeState ends it.
 	NodeDraining NodeState = 3
-	// NodeRemoved is a tombstone: the id never comes back (D47).
+	// NodeRemoved is a tombstone: the id never comes back.
 	NodeRemoved NodeState = 4
 	// NodeLeaving serves, loses its leaderships and replicas, and is removed when none is left.
 	NodeLeaving NodeState = 5
@@ -60,7 +60,7 @@ type Node struct {
 	// Generation is that of the first data directory that registered; 0 before.
 	Generation wire.Generation
 	State      NodeState
-	// Version is that of the program that registered last, as it said itself; may be empty.
+	// Version is the program version that the node last registered; may be empty.
 	Version string
 }
 
@@ -111,12 +111,12 @@ type View struct {
 	Routing Routing
 	// Tokens are the join tokens that can be spent, by hash.
 	Tokens []Token
-	// Imports are the groups to be that are being imported, sorted by id.
+	// Imports are the imports under way, sorted by id.
 	Imports []Import
-	// Epoch is the applied epoch; EpochTerm the last term of group 0 that was counted (P20).
+	// Epoch is the applied epoch; EpochTerm the last term of group 0 that was counted.
 	Epoch     epoch.Epoch
 	EpochTerm wire.Term
-	// Applied is the index of group 0's log up to which its commands are in here.
+	// Applied is the last index of group 0's log that this view includes.
 	Applied wire.Index
 }
 

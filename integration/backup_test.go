@@ -77,9 +77,9 @@ func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 }
 
 // TestSaveUnderLoadAndRestore: three nodes are saved while they are written to and restored as three others: everything
-// acknowledged before the command is there, in the very revisions, and whatever else is there was written; epochs are higher (P21); the new
+// acknowledged before the command is there, in the very revisions, and whatever else is there was written; epochs are higher; the new
 // cluster takes writes; and a node of the old one, which finds the new ones where its own peers were, is refused by them and
-// never serves (D49).
+// never serves.
 func TestSaveUnderLoadAndRestore(t *testing.T) {
 	old := startCluster(t, "--snapshot-threshold", "1MiB")
 	stores := old.stores(t)

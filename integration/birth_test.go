@@ -12,7 +12,7 @@ import (
 const leaderWait = 3 * time.Second
 
 // TestFirstWrites: a node that has just said that it is ready, of a cluster that has just started, takes writes to every group at once: elections that are still
-// under way are waited out (P18).
+// under way are waited out.
 func TestFirstWrites(t *testing.T) {
 	c := startCluster(t)
 	if err := c.Kill(); err != nil {

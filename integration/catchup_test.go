@@ -16,7 +16,6 @@ var stateMiB = flag.Int("state-mib", 4, "what is written while a node is down in
 
 // TestCatchUpBySnapshot: a follower that was down while much was written gets a snapshot under load. In the long run
 // the transfer takes bounded memory. With -timing, nobody is elected and commits stay fast.
-// P15 N6 F26
 func TestCatchUpBySnapshot(t *testing.T) {
 	long := *stateMiB >= 1024
 	flags := []string{"--groups", "1"}

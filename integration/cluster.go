@@ -34,7 +34,7 @@ type Cluster struct {
 	joins []int
 	// restored says that the nodes' directories are there before their first start.
 	restored bool
-	// certs is where authority and certificates are: Dir, or that of the cluster that this one is made of.
+	// certs is the directory of authority and certificates: Dir, or the saved cluster's after a restore.
 	certs string
 	// reserved are the sockets that keep other clusters off the nodes' ports.
 	reserved []io.Closer

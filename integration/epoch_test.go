@@ -20,7 +20,6 @@ const (
 //
 // A node that goes on may happen to hear the new epoch before it has sent a single frame; then there is nothing to refuse. So
 // leaders are paused until a frame was refused, a few times at most; everything else must hold each time.
-// P20 P21 P24 P25 F12
 func TestPausedMetadataLeader(t *testing.T) {
 	c := startCluster(t)
 	refused := func() float64 { return c.sum(t, refusedFrames) }

@@ -8,8 +8,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// History records operations on keys as porcupine wants them. Safe for concurrent use. Values must be
-// unique over the whole history: a small domain hides stale reads (reliability.md).
+// History records operations on keys as porcupine wants them. Safe for concurrent use. Values must be unique over the whole
+// history: a small domain hides stale reads.
 type History struct {
 	start time.Time
 

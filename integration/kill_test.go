@@ -19,7 +19,6 @@ var (
 
 // TestKillAllAtOnce kills every node at the same moment under load, again and again. Every acknowledged write is
 // there afterwards, once; no term falls; the epoch rises.
-// P8 P11 P22 F1 F2 F3 D1 D2 D16
 func TestKillAllAtOnce(t *testing.T) {
 	c := startCluster(t)
 	ledger := NewLedger()
@@ -95,7 +94,6 @@ func (m marks) mustFollow(t *testing.T, old marks) {
 
 // TestLeaderKilled kills the leader of the group that is written to. With -timing, the next acknowledged write comes within three
 // seconds in 99 of 100 tries; nothing acknowledged is lost or applied twice.
-// P18 N7 D39
 func TestLeaderKilled(t *testing.T) {
 	c := startCluster(t)
 	ledger := NewLedger()

@@ -23,7 +23,6 @@ const opsPerKey = 300
 
 // TestLinearizableUnderKills runs concurrent clients against the cluster while its nodes are killed and
 // restarted at random, and asks porcupine whether what they saw is linearizable.
-// N7 D30 D33 D41
 func TestLinearizableUnderKills(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()

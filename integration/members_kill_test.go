@@ -16,7 +16,7 @@ type place struct {
 	// leaves says that the moment is one of the removal, else it is one of the join.
 	leaves  bool
 	reached func(c *testCluster, id int) error
-	// victim is who is killed: the node that comes or goes, or the leader of a group.
+	// victim is the process to kill: the node that comes or goes, or the leader of a group.
 	victim func(t *testing.T, c *testCluster, id int) int
 }
 
@@ -89,9 +89,8 @@ func (c *testCluster) leaderNow(t *testing.T, group uint64) (leader int) {
 	return leader
 }
 
-// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with SIGKILL whoever matters at a place;
+// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with SIGKILL the node that matters at a place;
 // each time the cluster comes to the same end as without, once the victim runs again, and has all that was acknowledged.
-// P31 F40 P22 D16
 func TestMembersUnderKills(t *testing.T) {
 	c := startCluster(t)
 	ledger := NewLedger()

@@ -62,7 +62,6 @@ func (c *testCluster) awaitSettled(t *testing.T, voters int, members ...int) {
 
 // TestMembersUnderLoad takes a cluster from one node to three, to five and back to three, while clients write and read: no
 // request of theirs fails, what they saw is linearizable, nothing is lost. With -timing, no write waits for more than a second.
-// P14 P31 F40 F41 F42
 func TestMembersUnderLoad(t *testing.T) {
 	c := startOne(t, 5)
 	h, ledger := NewHistory(), NewLedger()
@@ -152,7 +151,6 @@ func (c *testCluster) expectExit(t *testing.T, id, want int) {
 
 // TestWipedNodeRejoins: a node whose directory was deleted is started again as it always was, and is a voter again (with -timing, within 30 s). Under
 // its old identity nobody heard it: both others refused the new directory before it joined.
-// N8 D17
 func TestWipedNodeRejoins(t *testing.T) {
 	c := startCluster(t)
 	ledger := NewLedger()
@@ -192,7 +190,6 @@ func TestWipedNodeRejoins(t *testing.T) {
 
 // TestRemovedWhileDown: a node that was removed while it was down starts, is told, and exits with the documented code.
 // With -timing, no term rises.
-// P33 D47 D48 D55
 func TestRemovedWhileDown(t *testing.T) {
 	c := startCluster(t)
 	if err := c.Kill(3); err != nil {
@@ -223,7 +220,6 @@ func TestRemovedWhileDown(t *testing.T) {
 }
 
 // TestCopiedDirectory: of two processes on copies of one directory the second is refused, and says what may be wrong.
-// D57
 func TestCopiedDirectory(t *testing.T) {
 	c := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), recovery)

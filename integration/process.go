@@ -129,8 +129,8 @@ var binary struct {
 	err  error
 }
 
-// Binary builds cmd/flotilla once per test process and returns its path. It holds the crash points, which are nothing without
-// their variable.
+// Binary builds cmd/flotilla once per test process and returns its path. It includes crash points, which an environment variable
+// arms.
 func Binary() (string, error) {
 	binary.once.Do(func() {
 		if binary.dir, binary.err = os.MkdirTemp("", "flotilla-bin-"); binary.err != nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Restored makes a cluster of n nodes of an archive, with directories and logs below dir, and the certificates of this cluster's
-// authority. addrs are those of its first nodes; the others get new ones.
+// Restored restores an archive as a cluster of n nodes below dir, with this cluster's certificate authority. The first nodes get
+// addrs; the others get new addresses.
 func (c *Cluster) Restored(dir, file string, n int, addrs ...string) (*Cluster, error) {
 	r := &Cluster{Dir: dir, bin: c.bin, certs: c.certs, restored: true}
 	for id := range n {

@@ -197,7 +197,6 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 
 // TestKilledWhileInstalling: a node that lacks the log's beginning is killed at each named step of receiving and installing a
 // snapshot; its next start has the old state or the new one and goes on to what the others have.
-// P37 N5 D18 D3
 func TestKilledWhileInstalling(t *testing.T) {
 	c := startCluster(t, snapshotFlags...)
 	ledger := NewLedger()
@@ -237,7 +236,6 @@ func TestKilledWhileInstalling(t *testing.T) {
 
 // TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has let go of some files of its log: what
 // its directory takes stays below four times its state and the log's tail, however long that lasts.
-// F25 N3
 func TestDiskStaysBounded(t *testing.T) {
 	c := startCluster(t, "--groups", "2", "--snapshot-threshold", "1MiB")
 	stores := c.stores(t)

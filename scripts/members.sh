@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Grows and shrinks a cluster of real processes under load, kills whoever matters at ten places of a join and of a removal, wipes
+# Grows and shrinks a cluster of real processes under load, kills the node that matters at ten places of a join and of a removal, wipes
 # a node's disk, removes one that is down, copies a directory; judges what clients saw with porcupine.
 #   scripts/members.sh [--places N] [--timing]
 #     --places N  at how many of the ten places somebody is killed (default 10)

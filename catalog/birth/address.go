@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxNodes is tested up to here.
+// maxNodes is the largest tested cluster.
 const maxNodes = 64
 
 // CheckNodes reports everything that is wrong with a list of nodes by itself, each fault a *ConfigError.
@@ -33,8 +33,7 @@ func CheckNodes(nodes map[wire.NodeID]string) (errs []error) {
 	return errs
 }
 
-// CheckSelf demands that self stands in the list, under the address that it advertises, if it says one, and that others
-// can dial it.
+// CheckSelf checks that self is in the list with an address that others can dial. If advertise is set, it must be that address.
 func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	addr, listed := p.Nodes[self]
 	host, _, _ := net.SplitHostPort(addr)
@@ -50,8 +49,8 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	return nil
 }
 
-// Elsewhere reports whether who dials registered misses a socket on listen, as far as the texts tell: the ports differ, or both
-// hosts are IP addresses and not the same. Something on the way may make up for it.
+// Elsewhere reports whether registered plainly differs from listen: the ports differ, or the hosts are different IP addresses. It
+// resolves no names and knows nothing of port forwarding.
 func Elsewhere(listen, registered string) bool {
 	host, port, errListen := net.SplitHostPort(listen)
 	dialled, dialledPort, errDialled := net.SplitHostPort(registered)

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNotBorn says that the data directory is empty and nobody says how its cluster comes to be.
+// ErrNotBorn says that the data directory is empty and the configuration neither founds nor joins a cluster.
 var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap; " +
 	"to enter a cluster that exists, also after a lost disk, join it")
 
@@ -20,7 +20,7 @@ func (e *ConfigError) Error() string { return e.Text }
 // ErrRemoved says that this node was removed from its cluster and must not come back.
 var ErrRemoved = errors.New("this node was removed from its cluster")
 
-// ContradictionError says that a setting and the data directory disagree (P33). Nothing was changed.
+// ContradictionError says that a setting and the data directory disagree. Nothing was changed.
 type ContradictionError struct {
 	// Setting is the flag's name, like "node-id".
 	Setting string
@@ -46,10 +46,10 @@ type UnsafeError struct {
 // Error returns what is unsafe and the next step.
 func (e *UnsafeError) Error() string { return e.What + ": " + e.Next }
 
-// lostNode is what remains to be said to whoever has lost a node's disk.
+// lostNode is the advice after a lost disk.
 const lostNode = "a node whose data was lost starts with an empty directory and joins anew; the others serve as long as they are a majority"
 
-// RefusedGeneration says that the cluster knows the node by another data directory (N8, D17).
+// RefusedGeneration says that the cluster knows the node by another data directory.
 func RefusedGeneration(id wire.NodeID) error {
 	return &UnsafeError{
 		What: fmt.Sprintf("the cluster knows node %d by another data directory than this one", id),

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Logs is what is asked of a log store, by one goroutine at a time.
+// Logs is the part of a log store that this package uses, from one goroutine at a time.
 type Logs interface {
 	// Groups returns what the store holds, State of one group, and Commit makes a batch durable, all or nothing.
 	Groups() []wire.GroupState
@@ -53,13 +53,11 @@ func touched(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has voted in (D17).
+// CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has voted in.
 //
-// It asks for group 0's log and for no other: replicas of data groups come and go at run time, and the catalog may know
-// of one whose log a crash kept from being made. That the whole directory is there is told by group 0 alone: every node holds it, its
-// log is durable before the catalog is born or joins, and nothing ever drops it. That a single log is there, of those that
-// were made, is up to the store, which quarantines what it cannot read rather than forget it; a newest file that was
-// removed or put back is found by package starts.
+// Only group 0's log is required. Every node writes it before its catalog and never drops it. A data group's log may be missing
+// because a crash came before it was made. The store quarantines logs that it cannot read, and package starts detects a newest
+// file that was removed or put back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

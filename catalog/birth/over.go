@@ -14,9 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// markFile in a data directory says that the cluster knows its node by another directory, which is lost. This one holds
-// nothing that the cluster ever knew of, and is to be emptied and to join: the file has the node's own address, then those of the
-// other members, a line each, then a line in the form of markedNode.
+// markFile marks a data directory that must be emptied and join anew. It has one address per line, the node's own first, then a
+// line in the form of markedNode.
 const (
 	markFile   = "superseded"
 	markedNode = "node=%d@%s"
@@ -68,8 +67,8 @@ func MarkedNode(dir string) (wire.NodeID, string) {
 	return m.node, m.cluster
 }
 
-// StartOver empties a marked directory of what it began with, paths, and returns the node's own address and the members that the
-// mark names; nothing when dir is not marked. The mark stays until Unmark, so that a crash in between costs nothing.
+// StartOver removes paths if dir is marked, and returns the addresses from the mark. Otherwise it returns zero values. The mark
+// stays until Unmark, so the step is repeated after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
 	m, err := readMark(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -98,8 +97,8 @@ func Unmark(dir string) error {
 	return errors.Join(err, atomicfile.SyncDir(dir))
 }
 
-// CreateBase makes the log of a joiner's group 0: it begins after index, an entry of term, with members in effect. Whatever
-// logs are there are let go of: the cluster has admitted this directory as a new one, and counts what its node held before as lost.
+// CreateBase makes a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because
+// the cluster has admitted this directory as a new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	var batch []wire.LogUpdate
 	for _, old := range store.Groups() {

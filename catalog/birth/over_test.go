@@ -9,7 +9,7 @@ import (
 	"flotilla/catalog"
 )
 
-// N8: a marked directory is emptied of what it began with, as often as it takes, until it is unmarked; the mark names who to ask. One
+// A marked directory is emptied of what it began with, as often as it takes, until it is unmarked; the mark names the members to ask. One
 // that is not marked, or whose mark says nothing, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()

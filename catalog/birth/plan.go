@@ -1,6 +1,6 @@
-// Package birth works out what a new cluster is before any node has talked to another: its id, who replicates which
-// group, and which shard goes where. It hides nothing but arithmetic; it guarantees that every node which is
-// given the same Plan comes to the same result, byte for byte, because each writes it on its own (ADR 0002).
+// Package birth computes the initial state of a cluster: its id, the placement of groups and the routing. Each node writes that
+// state on its own, so the same Plan gives the same bytes everywhere (ADR 0002). The package also checks restarts, registers a
+// node, and marks a directory that must join anew.
 //
 //	plan := birth.Plan{Name: "flotilla", Nodes: map[wire.NodeID]string{1: "a:7400"}, Groups: 4, Replication: 3, Authority: ca}
 //	err := catalog.Bootstrap(plan.Of(1))
@@ -37,7 +37,7 @@ type Plan struct {
 	Groups, Replication int
 }
 
-// Of returns what the node self writes: everybody's the same but for the Identity, whose Generation is drawn.
+// Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	b := catalog.Birth{
 		Identity: catalog.Identity{ClusterID: p.ClusterID(), ClusterName: p.Name, NodeID: self, Generation: NewGeneration()},
@@ -72,8 +72,7 @@ func ListText(nodes map[wire.NodeID]string) string {
 	return strings.Join(parts, ",")
 }
 
-// ClusterID is the id that every node of the list finds by itself: a list or an authority that differs makes another
-// cluster, refused at the handshake.
+// ClusterID derives the id from name, list and authority. If one differs between nodes, they refuse each other at the handshake.
 func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }

@@ -32,8 +32,8 @@ func planOf(t *testing.T) Plan {
 	}
 }
 
-// TestEveryNodeIsBornAlike: all nodes of a list write the same but for who they are, and each data directory gets its
-// own generation (P30, N8).
+// TestEveryNodeIsBornAlike: all nodes of a list write the same but for their identity, and each data directory gets its
+// own generation.
 func TestEveryNodeIsBornAlike(t *testing.T) {
 	p := planOf(t)
 	a, b := p.Of(1), p.Of(10)
@@ -52,7 +52,7 @@ func TestEveryNodeIsBornAlike(t *testing.T) {
 	}
 }
 
-// TestClusterID: every part of a birth changes the id, so that nothing that differs becomes one cluster (D49).
+// TestClusterID: every part of a birth changes the id, so that nothing that differs becomes one cluster.
 func TestClusterID(t *testing.T) {
 	p := planOf(t)
 	_, other := newAuthority(t)
@@ -83,7 +83,7 @@ func TestClusterID(t *testing.T) {
 }
 
 // TestPlacement: group 0 is everywhere with at most five voters, data groups have Replication voters and are spread
-// evenly (F42).
+// evenly.
 func TestPlacement(t *testing.T) {
 	for _, tc := range []struct{ nodes, groups, replication int }{{1, 4, 3}, {3, 4, 3}, {5, 10, 3}, {7, 64, 3}, {64, 1000, 5}} {
 		p := planOf(t)
@@ -190,15 +190,15 @@ func TestCreateLogs(t *testing.T) {
 	store.groups[0] = voted
 	var unsafe *UnsafeError
 	if err := CreateLogs(store, 10, groups); !errors.As(err, &unsafe) {
-		t.Fatalf("birth over a log that has voted: %v, want *UnsafeError", err) // D17
+		t.Fatalf("birth over a log that has voted: %v, want *UnsafeError", err)
 	}
 	delete(store.groups, 0)
 	if err := CheckLogs(store, 10); !errors.As(err, &unsafe) {
-		t.Fatalf("restart without a log: %v, want *UnsafeError", err) // D17
+		t.Fatalf("restart without a log: %v, want *UnsafeError", err)
 	}
 }
 
-// TestRemovedNodeStaysAway: a tombstone in the catalog ends every start (P33, D47).
+// TestRemovedNodeStaysAway: a tombstone in the catalog ends every start.
 func TestRemovedNodeStaysAway(t *testing.T) {
 	p := planOf(t)
 	b := p.Of(1)

@@ -8,25 +8,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Refounding is how a cluster begins with the contents of another one: its settings, groups and routing, on other nodes. It is the
-// same at each of its nodes. Groups and Replication of the Plan are taken from Old.
+// Refounding plans a new cluster with the settings, groups and routing of a saved one. It is the same at each node. Groups and
+// Replication of the Plan are taken from Old.
 type Refounding struct {
 	Plan
-	// Old is group 0's state of the cluster that was; Archive tells what it comes from.
+	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
 	Old     *catalog.View
 	Archive [32]byte
-	// Epoch is what the cluster begins above: more than any that the other one gave out.
+	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
 }
 
-// versionMargin is how far topology and routing are above those that were saved: the other cluster may have gone on since, and who has
-// heard of that takes nothing older. A million changes are more than a cluster lives to see.
+// versionMargin is added to the saved versions of topology and routing. The old cluster may have gone on after the save, and
+// clients ignore versions below one that they have seen.
 const versionMargin = 1_000_000
 
-// Of returns what the node self writes: everybody's the same but for the Identity, whose Generation is drawn.
+// Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 //
-// Nothing of the other cluster's members is left: their ids and tombstones are not this cluster's, and they refuse each
-// other by the cluster's id. Tokens went to people who meant the other one. Groups that were deleted stay so: clients may
+// The old cluster's nodes, their tombstones and its join tokens are dropped. Deleted groups stay deleted, because clients may
 // remember their ids.
 func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
@@ -38,15 +37,14 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	}
 }
 
-// ClusterID is the id that every node of the list finds by itself. It is not that of a birth from the same list, nor of any
-// other archive: the old cluster's nodes may still run at these very addresses, with certificates of this authority. Nor is it that of a
-// beginning above another epoch: such nodes would take each other for stale.
+// ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
+// same list and authority. The epoch counts because nodes restored with different epochs would take each other for stale.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], binary.BigEndian.AppendUint64(nil, uint64(r.Epoch)))
 }
 
-// Groups are those of Old. Each takes its voters where the one before left off, so that no node has two replicas more than another
-// one: what is not balanced, the planner would move at once, states and all.
+// Groups places the groups of Old round robin, so replica counts differ by one at most. Otherwise the planner would move replicas
+// right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Settings.Replication), len(plan.Nodes))
@@ -75,7 +73,7 @@ type Base struct {
 // basesPerCommit bounds what is written at once: it is one batch, held in memory.
 const basesPerCommit = 1024
 
-// CreateBases makes the logs of groups in a store that is empty, each beginning where its state ends with the group's origin in effect.
+// CreateBases makes one log per base in an empty store. Each begins after its base, with the group's Origin as membership.
 func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	origins := map[wire.GroupID]wire.Membership{}
 	for i := range groups {

@@ -24,9 +24,8 @@ type Meta interface {
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
-// Register tells the cluster data directory, HTTP address and program version of the node that meta's catalog belongs to, until it
-// has taken effect. The first data directory to register a node's id wins; the node of any other gets an *UnsafeError
-// and must not serve (N8, D17). Errors are final: unreachable leaders are waited for until ctx ends.
+// Register records this node's generation, HTTP address and program version in group 0. It retries until ctx ends, so errors are
+// final. The first data directory to register an id wins. Any other gets an *UnsafeError and must not serve.
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)

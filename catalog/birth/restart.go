@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Given is what an operator says at a start. Zero fields were not said, and silence contradicts nothing.
+// Given holds the settings of a start. A zero field was not set and contradicts nothing.
 type Given struct {
 	Node                wire.NodeID
 	Cluster, Advertise  string
@@ -21,8 +21,7 @@ type Given struct {
 	Bootstrap bool
 }
 
-// Plan is the cluster that g has born: what others dial is the list's, or the one node's that Bootstrap means, which
-// listens on listen.
+// Plan returns the cluster that g founds. With Bootstrap, the only node's address is Advertise, or else listen.
 func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
 	p := &Plan{Name: g.Cluster, Authority: authority, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
 	if g.Bootstrap {
@@ -31,7 +30,7 @@ func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
 	return p
 }
 
-// Check reports everything in which g disagrees with what a node's catalog holds, joined (P33), and ErrRemoved for a
+// Check reports everything in which g disagrees with what a node's catalog holds, joined, and ErrRemoved for a
 // node that must not start.
 func (g *Given) Check(view *catalog.View) error {
 	var errs []error
@@ -58,8 +57,8 @@ func (g *Given) Check(view *catalog.View) error {
 	return errors.Join(errs...)
 }
 
-// CheckList compares the list of nodes given with the one the cluster was born with. The cluster's id remembers it;
-// after a change of the certificate authority, the topology has to do. The next step depends on what logs hold.
+// CheckList checks that the given list is the one the cluster was founded with, by deriving the cluster id from it. A list that
+// equals the topology passes too, because a new certificate authority changes the derived id.
 func (g *Given) CheckList(view *catalog.View, authority *x509.Certificate, logs Logs) error {
 	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
 	setting := "initial-cluster"

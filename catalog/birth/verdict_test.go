@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P33: a node stops when most of the others say that it was removed, never for the word of one of several, of a stranger,
+// A node stops when most of the others say that it was removed, never for the word of one of several, of a stranger,
 // or of one that was removed itself.
 func TestVerdict(t *testing.T) {
 	five := &catalog.View{}

@@ -12,11 +12,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EpochMargin is how far the epoch is raised above the archive's when nothing is said: what the cluster that was has given out since
-// it was saved is not known, and one election takes one. A million elections are eleven days of nothing else.
+// EpochMargin is added to the archive's epoch by default. The old cluster may have gone on after the save, using one epoch per
+// election. A million elections take eleven days at one per second.
 const EpochMargin = 1_000_000
 
-// Config says which node of which cluster gets what. Archive, Dir, NodeID and Nodes are required.
+// Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are required.
 type Config struct {
 	// Archive is the file, Dir the data directory to make. Dir may be there, with its tls in it and nothing else.
 	Archive, Dir string
@@ -25,10 +25,12 @@ type Config struct {
 	Nodes map[wire.NodeID]string
 	// Cluster is the new cluster's name, as in the certificates; default the archive's.
 	Cluster string
-	// TLS is who the node is; TLSDir (default Dir/tls) is read when it is nil. The authority is part of the cluster's id.
+	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The authority is part of the cluster's
+	// id.
 	TLS    *pki.Source
 	TLSDir string
-	// Epoch is what the new cluster begins above; it is part of the cluster's id: the same at each node. Default: the archive's and EpochMargin.
+	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the same at each node. Default: the
+	// archive's plus EpochMargin.
 	Epoch epoch.Epoch
 	// Progress, when not nil, is told now and then how many bytes of the archive were read, of how many.
 	Progress func(done, total int64)

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// buildingName is where a data directory's contents are made, within it: a data directory may be a mount point, which nothing
-	// can be renamed to. While it is there and the catalog is not, the rest is a restore's that was cut off.
+	// buildingName is the subdirectory in which the contents are built. It is inside the data directory because that may be a
+	// mount point. If it exists and the catalog does not, a restore was interrupted.
 	buildingName = "restore-tmp"
-	// catalogName comes last: a data directory without it is none.
+	// catalogName is moved last, and completes the restore.
 	catalogName = "catalog.db"
 )
 
 var (
 	// parts are moved into the data directory in this order.
 	parts = []string{"snap", "recv", "log", catalogName}
-	// guests may be in a data directory before it is one: certificates, and what file systems put into their root.
+	// guests are allowed in an otherwise empty target directory.
 	guests = []string{"tls", "lost+found"}
 )
 
@@ -35,7 +35,7 @@ var (
 	ErrUnfinished = errors.New("a restore to this directory was cut off and has to be run again")
 )
 
-// NotEmptyError says that there is something in the directory that is to become a node's.
+// NotEmptyError says that the target directory is not empty.
 type NotEmptyError struct{ Dir, Entry string }
 
 // Error names what is there and the next step.
@@ -43,8 +43,8 @@ func (e *NotEmptyError) Error() string {
 	return fmt.Sprintf("%s is not empty, it holds %s: restore to a new directory", e.Dir, e.Entry)
 }
 
-// Check is for whoever starts from dir: it returns ErrUnfinished where a restore was cut off, and removes the last trace of one that
-// was not.
+// Check is called before a node starts from dir. If a restore was interrupted, it returns ErrUnfinished. If a finished one left
+// its building directory, it removes that.
 func Check(dir string) error {
 	names, err := namesIn(dir)
 	switch {
@@ -53,7 +53,7 @@ func Check(dir string) error {
 	case !slices.Contains(names, catalogName):
 		return fmt.Errorf("%s: %w", dir, ErrUnfinished)
 	}
-	_ = os.Remove(filepath.Join(dir, buildingName)) // empty; if not, or not now, it is in nobody's way
+	_ = os.Remove(filepath.Join(dir, buildingName)) // harmless if it stays
 	return nil
 }
 
@@ -65,7 +65,7 @@ type directory struct {
 	published      bool
 }
 
-// occupy makes path a directory with an empty one in it to build in, which is ours until leave.
+// occupy creates path with an empty building directory, and locks that until leave.
 func occupy(path string) (*directory, error) {
 	if err := free(path); err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func occupy(path string) (*directory, error) {
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", ErrInUse, err), d.lock.Close())
 	}
-	err = free(path) // as long as nobody else was at work here, it can have been finished meanwhile
+	err = free(path) // another restore may have finished before the lock was taken
 	if err == nil {
 		err = d.clear()
 	}
@@ -119,7 +119,7 @@ func namesIn(dir string) (names []string, err error) {
 	return names, err
 }
 
-// clear removes what a restore that was cut off has left: first what it had moved, while the place to build in says whose that is.
+// clear removes the remains of an interrupted restore. The building directory stays, so a crash here is recognised again.
 func (d *directory) clear() error {
 	for _, name := range parts {
 		if err := os.RemoveAll(filepath.Join(d.path, name)); err != nil {
@@ -136,7 +136,7 @@ func (d *directory) clear() error {
 	return err
 }
 
-// publish moves what was built to its places, durably: all else before the catalog, which makes it a data directory.
+// publish moves the parts into place durably, the catalog last.
 func (d *directory) publish() error {
 	if err := atomicfile.SyncDir(d.building); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (d *directory) publish() error {
 	return errors.Join(atomicfile.SyncDir(d.path), atomicfile.SyncDir(d.building))
 }
 
-// leave removes the place to build in, and unless it was published everything else that was made.
+// leave removes the building directory. If nothing was published, it also removes everything else that was made.
 func (d *directory) leave() error {
 	var err error
 	if !d.published {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// D8: a power cut finds a data directory whole or not at all: what was moved before the catalog is durable under its name before the
+// A power cut finds a data directory whole or not at all: what was moved before the catalog is durable under its name before the
 // catalog has its own, and that is durable when Run returns.
 func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {

@@ -19,12 +19,12 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Restored is what a data directory was made of.
+// Restored describes the result of Run.
 type Restored struct {
 	Identity catalog.Identity
-	// Epoch is what the cluster begins above.
+	// Epoch is the new cluster's initial epoch.
 	Epoch epoch.Epoch
-	// From is what was saved; its checksum tells which archive it was.
+	// From is the archive's manifest, Sum its checksum.
 	From archive.Manifest
 	Sum  [32]byte
 	// Nodes is the number of nodes, Groups that of groups, Here that of those with a replica on this node.
@@ -33,9 +33,9 @@ type Restored struct {
 	Bytes uint64
 }
 
-// Run makes the data directory. Errors: *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error; of the archive snapshotstream.ErrCorrupt and
-// *snapshotstream.VersionError; wire.ErrNoSpace; the file system's; why ctx ended. After an error nothing is there but
-// what a crash may have left of Run itself, which the next Run removes.
+// Run makes the data directory. After an error it removes what it made; after a crash the next Run does. Errors:
+// *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error, snapshotstream.ErrCorrupt, *snapshotstream.VersionError,
+// wire.ErrNoSpace, the file system's, the cause of ctx.
 func Run(ctx context.Context, cfg Config) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
@@ -86,7 +86,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	return r, errors.Join(err, dir.leave())
 }
 
-// followed is a reader that tells how far it is and ends with ctx.
+// followed is a reader that reports progress and fails once ctx ends.
 type followed struct {
 	ctx         context.Context
 	r           io.Reader
@@ -182,7 +182,7 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 	}
 }
 
-// state writes one group's snapshot, of its new members.
+// state writes one group's snapshot with the new membership.
 func (m *maker) state(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),

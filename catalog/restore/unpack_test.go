@@ -77,7 +77,7 @@ func snapshotOf(t *testing.T, id wire.GroupID, at wire.Index, body []byte) io.Re
 	return &b
 }
 
-// epochOf is that of who made a snapshot: the epoch rose while the cluster was saved.
+// epochOf is the epoch in a snapshot's header: the epoch rose while the cluster was saved.
 func epochOf(id wire.GroupID) snapshotstream.Epoch { return 9 + snapshotstream.Epoch(min(id, 1)) }
 
 // save writes an archive of the old cluster, saved at epoch 8, and returns its path.
@@ -193,7 +193,7 @@ func look(t *testing.T, dir string) made {
 	return m
 }
 
-// N8, D47, D49: every node of a list makes the same cluster of an archive, whatever its size: same id and state, its own generation, the
+// Every node of a list makes the same cluster of an archive, whatever its size: same id and state, its own generation, the
 // contents that were saved on Replication nodes each, in logs that begin after them; nobody and nothing of the old
 // cluster's but settings, groups, kinds and routing; above its epoch.
 func TestRestore(t *testing.T) {
@@ -378,7 +378,7 @@ func TestNotEmpty(t *testing.T) {
 	}
 }
 
-// P37: cut off in front of any of its steps, a restore is not taken for a data directory, and the next one makes a whole one. Two at a time
+// Cut off in front of any of its steps, a restore is not taken for a data directory, and the next one makes a whole one. Two at a time
 // do not meet.
 func TestCutOff(t *testing.T) {
 	s := newSite(t, 1)

@@ -52,8 +52,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestRemovedStaysRemoved",
 		Edits: []Edit{{
 			"catalog/command_node.go",
-			"case n.State == NodeRemoved:\n\t\treturn Result{RefusedRemoved, uint64(c.ID)}\n\tcase n.Generation != 0",
-			"case n.State == NodeRemoved && !FAULT: return Result{RefusedRemoved, uint64(c.ID)}; case n.Generation != 0",
+			"case n.State == NodeRemoved:\n\t\treturn Result{RefusedRemoved, uint64(c.ID)}\n\tcase n.Generation != 0 && n.Generation != c.Generation",
+			"case n.State == NodeRemoved && !FAULT: return Result{RefusedRemoved, uint64(c.ID)}; case n.Generation != 0 && n.Generation != c.Generation",
 		}},
 	},
 	{

@@ -78,3 +78,7 @@ func Example_import() {
 	// group 1: 3
 	// group 2: 2
 }
+
+type frozenCounter struct{ *bytes.Reader }
+
+func (frozenCounter) Close() error { return nil }

@@ -231,10 +231,6 @@ func TestOlderSnapshotFile(t *testing.T) {
 // durableCounter is a counter whose state leaves it.
 type durableCounter struct{ counter }
 
-type frozenCounter struct{ *bytes.Reader }
-
-func (frozenCounter) Close() error { return nil }
-
 func (c *durableCounter) Freeze() (flotilla.Frozen, error) {
 	return frozenCounter{bytes.NewReader(binary.BigEndian.AppendUint64(nil, c.sum))}, nil
 }

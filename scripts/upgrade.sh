@@ -21,6 +21,10 @@ program=$old/_program
 examples=$(git ls-tree -r --name-only "$ref" | grep -E '(^|/)example[^/]*_test\.go$')
 mkdir "$program"
 xargs git archive "$ref" <<<"$examples" | tar -x -C "$program"
+if ! grep -q '^type frozenCounter' "$program"/*.go; then # in 9afe1c3 an example borrows this type from a test
+	printf 'package flotilla_test\nimport "bytes"\n' >"$program/borrowed_test.go"
+	grep -hE '^(type |func \()frozenCounter' "$old"/*_test.go >>"$program/borrowed_test.go"
+fi
 cp go.mod go.sum "$program"
 go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
 go test -C "$program" -count=1 -v -run '^Example' ./...

@@ -3,7 +3,11 @@ package flotilla
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -13,6 +17,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/fanout"
+	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -23,7 +28,7 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// errClosed is why what a host has under way ends when it is closed.
+// errClosed is the cause with which Close cancels the host's work.
 var errClosed = errors.New("node closed")
 
 // Host is one running node. All methods are safe for concurrent use.
@@ -44,15 +49,15 @@ type Host struct {
 	courier   *courier.Courier
 	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
-	verdict   birth.Verdict // of the peers on this node
+	removed   birth.Verdict // peers say that this node was removed
+	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
 	steward   *steward.Steward
 	scrub     *scrub.Scrubber
 	events    fanout.Topic[Event]
-	views     fanout.Topic[*catalog.Snapshot]
+	views     fanout.Topic[*catalog.View]
 
-	// life ends when the node closes, health when it cannot go on, each with the first reason; tasks are the
-	// goroutines that Close joins.
+	// life is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	life, health context.Context
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
@@ -67,10 +72,10 @@ type Host struct {
 	founding atomic.Bool
 	// readiness closes ready.
 	readiness readiness
-	// proposals made here, by outcome (N7).
+	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
 
-	// opened are the steps of Open that were taken; owner: whoever runs closer.
+	// opened are the completed steps of Open. After Open, only the function run by closer reads them.
 	opened []step
 	closer sync.Once
 	closed error
@@ -82,7 +87,7 @@ func (h *Host) NodeID() NodeID { return h.identity.NodeID }
 // Epoch is the epoch this node has applied.
 func (h *Host) Epoch() Epoch { return h.fence.Applied() }
 
-// Administrable returns nil when this node may act for the whole cluster, else *epoch.BehindError (P26).
+// Administrable returns nil when this node may act for the whole cluster, else *epoch.BehindError.
 func (h *Host) Administrable() error { return h.fence.Administrable() }
 
 // Addr is the UDP address the node listens on, with its real port.
@@ -115,6 +120,12 @@ func (h *Host) watch() {
 
 // settle registers this data directory with the cluster, then waits for the readiness latch.
 func (h *Host) settle() {
+	checkAddress := sync.OnceFunc(h.checkAddress)
+	h.tasks.Go(func() {
+		if pause.For(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
+			checkAddress()
+		}
+	})
 	if err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, h.cfg.Version); err != nil {
 		if h.life.Err() == nil {
 			h.giveUp(err)
@@ -126,7 +137,232 @@ func (h *Host) settle() {
 	}
 	select {
 	case <-h.engine.Ready():
+		checkAddress()
 		h.readiness.run(h)
 	case <-h.life.Done():
 	}
+}
+
+// TLS returns the node's certificates. Call Reload on them when the files have changed.
+func (h *Host) TLS() *pki.Source { return h.tls }
+
+// step is one stage of Open. If a later step fails or the node stops, the completed steps are undone in reverse order: gracefully
+// by close, abruptly by kill. A nil close has nothing to undo. A nil kill means close.
+type step struct {
+	name        string
+	open        func(*Host, context.Context) error
+	close, kill func(*Host, context.Context) error
+}
+
+// steps lead from a Config to a running engine. The catalog is opened before the log, because its lock guards the whole directory.
+// At a first start the logs are written before the catalog. So a catalog with an identity and no log proves a loss.
+func steps() []step {
+	type ctx = context.Context
+	return []step{
+		{name: "first start", open: (*Host).rehearse},
+		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
+		{name: "second birth", open: (*Host).startOver},
+		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
+		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
+		{name: "socket", open: (*Host).openSocket},
+		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
+		{name: "snapshots", open: (*Host).openSnapshots},
+		{name: "unused birth", open: (*Host).undoBirth},
+		{name: "birth", open: (*Host).bear},
+		{name: "incarnation", open: (*Host).incarnate},
+		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
+		{
+			name: "transport", open: (*Host).openTransport,
+			close: func(h *Host, c ctx) error { return h.transport.Close(c) },
+			kill:  func(h *Host, _ ctx) error { h.transport.Kill(); return nil },
+		},
+		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error { h.courier.Close(); return nil }},
+		{
+			name: "engine", open: (*Host).openEngine,
+			close: func(h *Host, c ctx) error { return h.engine.Close(c) },
+			kill:  func(h *Host, _ ctx) error { h.engine.Kill(); return nil },
+		},
+		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); return nil }},
+	}
+}
+
+// Open starts a node and returns while it is still finding its cluster: wait for Ready or Failed. Cancelling ctx aborts Open, but
+// does not stop a running node. If Open fails, it undoes its work and closes cfg.Conn.
+func Open(ctx context.Context, cfg Config) (*Host, error) {
+	if err := cfg.detach(); err != nil {
+		return nil, errors.Join(err, closeConn(cfg.Conn))
+	}
+	h, err := open(ctx, cfg)
+	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
+		return open(ctx, cfg)
+	}
+	return h, err
+}
+
+func open(ctx context.Context, cfg Config) (*Host, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, errors.Join(err, closeConn(cfg.Conn))
+	}
+	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{})}
+	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	h.health, h.fail = context.WithCancelCause(context.Background())
+	for _, s := range steps() {
+		err := context.Cause(ctx)
+		if err == nil {
+			err = s.open(h, ctx)
+		}
+		if err != nil {
+			err = fmt.Errorf("open node in %s: %s: %w", cfg.Dir, s.name, err)
+			return nil, errors.Join(err, h.Kill(), closeConn(h.cfg.Conn))
+		}
+		h.opened = append(h.opened, s)
+	}
+	return h, nil
+}
+
+func closeConn(c net.PacketConn) error {
+	if c == nil {
+		return nil
+	}
+	return c.Close()
+}
+
+func (h *Host) openCatalog(context.Context) (err error) {
+	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: h.cfg.catalogSpace})
+	return err
+}
+
+func (h *Host) logPath() string { return filepath.Join(h.cfg.Dir, "log") }
+
+func (h *Host) catalogPath() string { return filepath.Join(h.cfg.Dir, "catalog.db") }
+
+func (h *Host) openLog(ctx context.Context) (err error) {
+	if h.store, err = logstore.Open(logstore.Options{Dir: h.logPath(), RotateBytes: h.cfg.logFile(), Events: h.logEvent}); err != nil {
+		err = h.replaceUnreadable(ctx, err)
+	}
+	return err
+}
+
+func (h *Host) incarnate(context.Context) (err error) {
+	h.fence = epoch.NewHolder(h.catalog.View().Epoch)
+	h.start, err = h.catalog.NextIncarnation()
+	return err
+}
+
+func (h *Host) openTransport(context.Context) (err error) {
+	h.meta = &metadata{host: h}
+	resetKey, err := birth.ResetKey(h.tls.Current())
+	if err != nil {
+		return err
+	}
+	h.transport, err = quictransport.New(quictransport.Config{
+		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
+		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
+		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
+		ResetKey: resetKey, Events: h.transportEvent,
+		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
+		// A silent peer is given up when an election would be due, and dialled again well before the next.
+		Limits: quictransport.Limits{Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10},
+	})
+	if err == nil {
+		h.cfg.Conn = nil // the transport's now
+	}
+	return err
+}
+
+// openSocket comes before the birth, which may need to know the port. Open closes it until the transport owns it.
+func (h *Host) openSocket(context.Context) (err error) {
+	if h.cfg.Conn == nil {
+		if h.cfg.Conn, err = net.ListenPacket("udp", h.cfg.Listen); err != nil {
+			return err
+		}
+	}
+	h.cfg.Listen = h.cfg.Conn.LocalAddr().String()
+	return nil
+}
+
+// openEngine makes the engine and gives it every group whose log lives here.
+func (h *Host) openEngine(ctx context.Context) (err error) {
+	h.engine, err = multiraft.New(multiraft.Config{
+		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
+		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
+		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
+		Log:  h.store, Transport: h.transport, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
+		Promote: h.meta.wantsVoter, Events: h.engineEvent,
+		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
+		NoGoexit: h.cfg.NoGoexit,
+	})
+	if err != nil {
+		return err
+	}
+	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
+	for _, g := range h.store.Groups() {
+		if err := h.engine.AddGroup(h.groupConfig(h.placed(g.Group))); err != nil {
+			return errors.Join(fmt.Errorf("add group %d: %w", g.Group, err), h.engine.Close(ctx))
+		}
+	}
+	return nil
+}
+
+func (h *Host) startUp(context.Context) error {
+	h.founding.Store(h.newborn())
+	h.meta.dialPeers()
+	stewardship, stopSteward := context.WithCancel(h.life)
+	h.stopSteward = stopSteward
+	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
+		h.standStill(why)
+	}
+	h.engine.Start()
+	if err := h.transport.Start(foundingGate{h.engine, h}); err != nil {
+		return err
+	}
+	h.tasks.Go(h.watch)
+	h.tasks.Go(h.watchExpiry)
+	h.tasks.Go(func() { h.steward.Run(stewardship) })
+	h.tasks.Go(func() { h.starts.Run(h.life) })
+	h.tasks.Go(h.watchStarts)
+	h.tasks.Go(h.watchRefusals)
+	if h.founding.Load() {
+		h.tasks.Go(h.awaitFounders)
+	}
+	h.tasks.Go(func() { h.scrub.Run(h.life) })
+	h.tasks.Go(h.settle)
+	return nil
+}
+
+// Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.
+// Then it tells the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later calls
+// return the first call's error.
+func (h *Host) Close(ctx context.Context) error {
+	return h.stop(ctx, func(s step) func(*Host, context.Context) error { return s.close })
+}
+
+// Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.
+func (h *Host) Kill() error {
+	return h.stop(context.Background(), func(s step) func(*Host, context.Context) error {
+		if s.kill != nil {
+			return s.kill
+		}
+		return s.close
+	})
+}
+
+// stop undoes the completed steps of Open in reverse order. Only the first call has an effect.
+func (h *Host) stop(ctx context.Context, undo func(step) func(*Host, context.Context) error) error {
+	h.closer.Do(func() {
+		h.closing.Store(true)
+		h.end(errClosed)
+		var errs []error
+		for _, s := range slices.Backward(h.opened) {
+			if fn := undo(s); fn != nil {
+				if err := fn(h, ctx); err != nil {
+					errs = append(errs, fmt.Errorf("close %s: %w", s.name, err))
+				}
+			}
+		}
+		h.events.Close()
+		h.views.Close()
+		h.closed = errors.Join(errs...)
+	})
+	return h.closed
 }

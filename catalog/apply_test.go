@@ -42,7 +42,7 @@ func wantResults(t *testing.T, got []Result, want ...Result) {
 	}
 }
 
-// P20, P21: a term counts once, terms that win again count again, and a bump that reaches the log in
+// A term counts once, terms that win again count again, and a bump that reaches the log in
 // another term than it was meant for counts nothing.
 func TestEpochCountsTerms(t *testing.T) {
 	c, _ := born(t)
@@ -55,7 +55,7 @@ func TestEpochCountsTerms(t *testing.T) {
 	}
 }
 
-// P20: as many epochs as acquisitions, over restarts.
+// As many epochs as acquisitions, over restarts.
 func TestEpochEqualsAcquisitions(t *testing.T) {
 	c, path := born(t)
 	for term := wire.Term(1); term <= 100; term++ {
@@ -70,7 +70,7 @@ func TestEpochEqualsAcquisitions(t *testing.T) {
 	}
 }
 
-// P11, F31, D16: what has been applied is not applied again, whole or in part.
+// What has been applied is not applied again, whole or in part.
 func TestReplayIsIdempotent(t *testing.T) {
 	c, path := born(t)
 	var cmds []Command
@@ -104,7 +104,7 @@ func TestReplayIsIdempotent(t *testing.T) {
 	}
 }
 
-// F32: entries without commands for this machine move the applied index too.
+// Entries without commands for this machine move the applied index too.
 func TestAppliedMovesWithoutCommands(t *testing.T) {
 	c, path := born(t)
 	_, err := c.Apply(12, nil)
@@ -115,7 +115,7 @@ func TestAppliedMovesWithoutCommands(t *testing.T) {
 	}
 }
 
-// N8, D17, F46: the first generation of a node wins, whatever is tried later; the same one may come back with
+// The first generation of a node wins, whatever is tried later; the same one may come back with
 // another address.
 func TestFirstGenerationWins(t *testing.T) {
 	c, _ := born(t)
@@ -133,7 +133,7 @@ func TestFirstGenerationWins(t *testing.T) {
 	}
 }
 
-// D47, P33: a removed node stays removed: its id cannot register, be listed, drained or be given a group.
+// A removed node stays removed: its id cannot register, be listed, drained or be given a group.
 func TestRemovedStaysRemoved(t *testing.T) {
 	c, path := born(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeRemoved})
@@ -141,11 +141,11 @@ func TestRemovedStaysRemoved(t *testing.T) {
 	c = open(t, path, Options{})
 	wantResults(t, apply(t, c, 1,
 		RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, ListNode{ID: 3, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeActive},
-		SetNodeState{ID: 3, State: NodeRemoved}, PutGroup{Group: Group{ID: 7, Voters: []wire.NodeID{1, 3}}}),
+		SetNodeState{ID: 3, State: NodeRemoved}, CreateGroup{ID: 7, Voters: []wire.NodeID{1, 3}}),
 		Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{Unchanged, 3}, Result{RefusedUnknown, 3})
 }
 
-// F44: a restart of a draining node does not end the drain.
+// A restart of a draining node does not end the drain.
 func TestRegisteringKeepsDrain(t *testing.T) {
 	c, _ := born(t)
 	reg := RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}
@@ -156,7 +156,7 @@ func TestRegisteringKeepsDrain(t *testing.T) {
 	}
 }
 
-// P32: of two changes decided on one version the second is refused; versions rise by one.
+// Of two changes decided on one version the second is refused; versions rise by one.
 func TestConcurrentChanges(t *testing.T) {
 	c, _ := born(t)
 	all := []Claim{{0, wire.Shards, 1}}
@@ -164,15 +164,15 @@ func TestConcurrentChanges(t *testing.T) {
 	wantResults(t, apply(t, c, 1,
 		AssignShards{all, 1}, AssignShards{half, 1}, AssignShards{half, 2}, AssignShards{half, 0},
 		SetNodeState{ID: 2, State: NodeRemoved, IfVersion: 1}, SetNodeState{ID: 3, State: NodeRemoved, IfVersion: 1},
-		PutGroup{Group{ID: 9, Voters: []wire.NodeID{1}}, 1}, PutGroup{Group{ID: 9, Voters: []wire.NodeID{1}}, 2}),
+		PlaceGroup{ID: 1, Voters: nodes(1), IfVersion: 1}, PlaceGroup{ID: 1, Voters: nodes(1), IfVersion: 2}),
 		Result{Done, 2}, Result{RefusedVersion, 2}, Result{Done, 3}, Result{Unchanged, 3},
 		Result{Done, 2}, Result{RefusedVersion, 2}, Result{RefusedVersion, 2}, Result{Done, 3})
 	s := c.View()
 	if s.Routing.Shards[511] != 2 || s.Routing.Shards[512] != 1 || s.Routing.Version != 3 {
 		t.Errorf("routing version %d", s.Routing.Version)
 	}
-	if g, ok := s.FindGroup(9); !ok || !slices.Equal(g.Voters, []wire.NodeID{1}) {
-		t.Errorf("group 9: %+v, %v", g, ok)
+	if g, ok := s.FindGroup(1); !ok || !slices.Equal(g.Voters, []wire.NodeID{1}) {
+		t.Errorf("group 1: %+v, %v", g, ok)
 	}
 }
 
@@ -196,9 +196,9 @@ func TestRefusals(t *testing.T) {
 		"state 0":                 SetNodeState{ID: 2},
 		"state 9":                 SetNodeState{ID: 2, State: 9},
 		"back to listed":          SetNodeState{ID: 2, State: NodeActive},
-		"group without voters":    PutGroup{Group: Group{ID: 9, Learners: []wire.NodeID{1}}},
-		"group of strangers":      PutGroup{Group: Group{ID: 9, Voters: []wire.NodeID{8}}},
-		"voter and learner":       PutGroup{Group: Group{ID: 9, Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}}},
+		"group without voters":    CreateGroup{ID: 9, Learners: []wire.NodeID{1}},
+		"group of strangers":      CreateGroup{ID: 9, Voters: []wire.NodeID{8}},
+		"voter and learner":       CreateGroup{ID: 9, Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}},
 		"shards to metadata":      AssignShards{Claims: []Claim{{0, 1, 0}}},
 		"shards to no group":      AssignShards{Claims: []Claim{{0, 1, 9}}},
 		"no shards":               AssignShards{Claims: []Claim{{5, 5, 1}}},
@@ -213,12 +213,13 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// F17: what a version does not know stops it, before anything of the batch is applied, so that it can go
+// What a version does not know stops it, before anything of the batch is applied, so that it can go
 // on from there when a version that knows it is started.
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{
-		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), kindAssignShards+1),
+		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), maxKindOfChange+1),
+		"reserved kind":         header(nil, 0, kindReserved),
 		"kind 0":                wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), 0),
 		"version of the future": append([]byte{0x93, commandVersion + 1}, bump[2:]...),
 		"one field more":        append(append([]byte{0x94}, bump[1:]...), 0),
@@ -251,7 +252,7 @@ func TestUnknownCommandStops(t *testing.T) {
 
 func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
 	for _, c := range []Change{
-		PutGroup{Group: Group{ID: 1, Voters: []wire.NodeID{2, 1}}},
+		CreateGroup{ID: 1, Voters: []wire.NodeID{2, 1}},
 		RegisterNode{ID: 1 << 63},
 		EpochBump{Term: 1 << 63},
 		AssignShards{Claims: []Claim{{0, wire.Shards + 1, 1}}},
@@ -288,7 +289,7 @@ func TestViewIsImmutable(t *testing.T) {
 	old := c.View()
 	digest := old.Digest()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 1, Generation: 1, Addr: "z:1"}, ListNode{9, "n:9"}, SetNodeState{ID: 1, State: NodeDraining},
-		PutGroup{Group: Group{ID: 1, Voters: []wire.NodeID{2}}}, AssignShards{Claims: []Claim{{0, 9, 2}}})
+		PlaceGroup{ID: 1, Voters: nodes(2)}, AssignShards{Claims: []Claim{{0, 9, 2}}})
 	if old.Digest() != digest || old.Epoch != epoch.Epoch(0) {
 		t.Error("an old view changed")
 	}

@@ -22,13 +22,11 @@ type Options struct {
 	LockTimeout time.Duration
 	// Changed is called after each committed change with what the catalog holds then, by the goroutine that
 	// made the change, under no lock. It must not block. Nil for none.
-	Changed func(*Snapshot)
+	Changed func(*View)
 
 	// FreeBytes tells the free space of the file's directory. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
 
-	// formats is the ledger to work by; nil for the real one. Tests have a future and a past.
-	formats []format
 	// beforeCommit is called within each transaction, before its commit; an error aborts it. Tests only.
 	beforeCommit func() error
 }
@@ -37,7 +35,7 @@ type Options struct {
 type Catalog struct {
 	path string
 	opts Options
-	view atomic.Pointer[Snapshot]
+	view atomic.Pointer[View]
 
 	mu struct { // serialises changes; reads go by view
 		sync.Mutex
@@ -56,38 +54,33 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if opts.LockTimeout <= 0 {
 		opts.LockTimeout = defaultLockTimeout
 	}
-	if opts.formats == nil {
-		opts.formats = ledger
-	}
 	if opts.FreeBytes == nil {
 		opts.FreeBytes = diskspace.Free
 	}
-	if err := createFile(path, opts.formats); err != nil {
+	if err := createFile(path, currentFormat); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
 	}
 	db, err := openFile(path, opts.LockTimeout, forWriting)
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", named(err, path))
 	}
-	c := &Catalog{path: path, opts: opts}
-	c.mu.db = db
-	if err := errors.Join(c.load(), removeLeftovers(path)); err != nil {
+	onDisk, s, err := readFile(db)
+	if err := errors.Join(err, removeLeftovers(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", named(err, path)), db.Close())
 	}
+	c := &Catalog{path: path, opts: opts}
+	c.mu.db, c.mu.records = db, onDisk
+	c.view.Store(s)
 	return c, nil
 }
 
-// Inspect reads the catalog at path without ever writing to it, an older format in memory only.
-func Inspect(path string, lockTimeout time.Duration) (*Snapshot, error) {
+// Inspect reads the catalog at path without ever writing to it.
+func Inspect(path string, lockTimeout time.Duration) (*View, error) {
 	db, err := openFile(path, lockTimeout, forReading)
 	if err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
 	}
-	_, now, err := readRecords(db, ledger)
-	var s *Snapshot
-	if err == nil {
-		s, err = parseState(now)
-	}
+	_, s, err := readFile(db)
 	if err := errors.Join(err, db.Close()); err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
 	}
@@ -107,60 +100,44 @@ func named(err error, path string) error {
 	return err
 }
 
-// readRecords returns the records on disk, and as formats' newest has them.
-func readRecords(db *bbolt.DB, formats []format) (onDisk, now records, err error) {
+// readFile returns the records of db and the state that they hold.
+func readFile(db *bbolt.DB) (r records, s *View, err error) {
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			onDisk, err = loadRecords(tx)
+			r, err = loadRecords(tx)
 			return err
 		})
 	})
 	if err == nil {
-		now, err = migrate(onDisk, formats)
+		s, err = parseState(r)
 	}
-	return onDisk, now, err
-}
-
-// load reads the file, and writes the records anew if a migration has changed them.
-func (c *Catalog) load() error {
-	onDisk, now, err := readRecords(c.mu.db, c.opts.formats)
-	if err != nil {
-		return err
-	}
-	s, err := parseState(now)
-	if err != nil {
-		return err
-	}
-	c.mu.records = onDisk
-	if string(onDisk[keyFormat]) != string(now[keyFormat]) {
-		if err := c.write(now); err != nil {
-			return fmt.Errorf("migrate: %w", err)
-		}
-	}
-	c.view.Store(s)
-	return nil
+	return r, s, err
 }
 
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
-func (c *Catalog) View() *Snapshot { return c.view.Load() }
+func (c *Catalog) View() *View { return c.view.Load() }
 
-// Identity returns who the node is, and whether that has been settled.
+// Identity returns the node's identity, and whether it has one yet.
 func (c *Catalog) Identity() (Identity, bool) {
 	s := c.View()
 	return s.Identity, s.Born
 }
 
-// Bootstrap settles identity, settings, topology, groups and routing in one transaction (P30, F47). It
-// refuses with ErrBorn if there is an identity (F46).
+// Bootstrap settles identity, settings, topology, groups and routing in one transaction. It
+// refuses with ErrBorn if there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
 	}
-	return c.change("bootstrap catalog", func(was Snapshot) (Snapshot, error) {
+	return c.begin("bootstrap catalog", b.view())
+}
+
+// begin writes the first state of a catalog. If the catalog has an identity, it refuses with ErrBorn.
+func (c *Catalog) begin(what string, s View) error {
+	return c.change(what, func(was View) (View, error) {
 		if was.Born {
 			return was, ErrBorn
 		}
-		s := b.snapshot()
 		s.Format = was.Format
 		return s, nil
 	})
@@ -169,7 +146,7 @@ func (c *Catalog) Bootstrap(b Birth) error {
 // NextIncarnation counts a start of the node and returns its number, durable when it returns.
 func (c *Catalog) NextIncarnation() (wire.Incarnation, error) {
 	var n wire.Incarnation
-	err := c.change("count the start", func(s Snapshot) (Snapshot, error) {
+	err := c.change("count the start", func(s View) (View, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
@@ -203,7 +180,7 @@ var errUnchanged = errors.New("unchanged")
 
 // change runs one step from state to state and makes it durable. step gets a copy whose slices are shared
 // with the view: it replaces them, never writes to them.
-func (c *Catalog) change(what string, step func(Snapshot) (Snapshot, error)) error {
+func (c *Catalog) change(what string, step func(View) (View, error)) error {
 	now, err := c.changeLocked(step)
 	switch {
 	case errors.Is(err, errUnchanged):
@@ -217,7 +194,7 @@ func (c *Catalog) change(what string, step func(Snapshot) (Snapshot, error)) err
 	return nil
 }
 
-func (c *Catalog) changeLocked(step func(Snapshot) (Snapshot, error)) (*Snapshot, error) {
+func (c *Catalog) changeLocked(step func(View) (View, error)) (*View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.db == nil {
@@ -239,8 +216,8 @@ func (c *Catalog) changeLocked(step func(Snapshot) (Snapshot, error)) (*Snapshot
 	return &now, nil
 }
 
-// assertRises holds what only rises, in whatever way it is changed (P20, P32, F43).
-func assertRises(was, now *Snapshot) {
+// assertRises asserts that no version, epoch, index or incarnation falls, and that the identity stays.
+func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version, was.Routing.Version, now.Routing.Version)
 	assert.That(now.Epoch >= was.Epoch && now.EpochTerm >= was.EpochTerm && now.Applied >= was.Applied && now.Incarnation >= was.Incarnation,
@@ -249,7 +226,7 @@ func assertRises(was, now *Snapshot) {
 	assert.That(!was.Born || now.Identity == was.Identity, "catalog: node %d changes its identity", was.Identity.NodeID)
 }
 
-// checkSpace refuses with wire.ErrNoSpace what the disk may have no room for, before anything is attempted.
+// checkSpace returns wire.ErrNoSpace if the disk may be too full to write r.
 func (c *Catalog) checkSpace(r records) error {
 	need := int64(reserveBytes)
 	for _, body := range r {

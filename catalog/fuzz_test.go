@@ -17,7 +17,6 @@ func someChanges() []Change {
 		RegisterNode{ID: 2, Generation: 1 << 63, Addr: "a:1", HTTP: "a:2", Version: "v1.2.3"},
 		ListNode{9, "n:9"},
 		SetNodeState{ID: 2, State: NodeDraining, IfVersion: 3},
-		PutGroup{Group{ID: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}, 0},
 		AssignShards{[]Claim{{0, 512, 1}, {512, wire.Shards, 2}}, 300},
 		AdmitNode{ID: 9, Generation: 5, Old: 4, Addr: "n:9", HTTP: "n:8", Version: "v2"},
 		CreateGroup{ID: 7, Kind: "queue", Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}, Leader: 2},
@@ -55,7 +54,7 @@ func FuzzParseChange(f *testing.F) {
 			flipped := bytes.Clone(b)
 			flipped[i] ^= 0x80
 			f.Add(flipped)
-			f.Add(append(bytes.Clone(b[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff)) // D75
+			f.Add(append(bytes.Clone(b[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 		}
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
@@ -90,8 +89,8 @@ func FuzzParseChange(f *testing.F) {
 }
 
 // busy is a state in which every kind of command finds something to do or to refuse.
-func busy() Snapshot {
-	s := someBirth().snapshotForTest()
+func busy() View {
+	s := someBirth().viewForTest()
 	s.Topology.Nodes[2].Generation, s.Topology.Nodes[2].State = 4, NodeActive
 	s.Groups[1] = s.Groups[1].report(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).lose(2)
 	s.Groups[2] = s.Groups[2].report(wire.Membership{Index: 6, Voters: nodes(1, 2)})

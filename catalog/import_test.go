@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D54: an import holds an id that nobody else gets, and is no group; ended, it becomes one with its node as the only voter, or a tombstone.
+// An import holds an id that nobody else gets, and is no group; ended, it becomes one with its node as the only voter, or a tombstone.
 func TestImports(t *testing.T) {
 	c, path := born(t)
 	begin := BeginImport{Kind: "queue", Node: 1, Token: 7}
@@ -23,11 +23,11 @@ func TestImports(t *testing.T) {
 	}
 	wantResults(t, apply(t, c, 1, CreateGroup{Voters: nodes(1)}, CreateGroup{ID: 4, Voters: nodes(1)}, AssignShards{Claims: []Claim{{0, 9, 3}}}, PlaceGroup{ID: 3, Voters: nodes(1)}),
 		Result{Done, 5}, Result{RefusedInvalid, 4}, Result{RefusedUnknown, 3}, Result{RefusedUnknown, 3})
-	for _, bytesOf := range []func(*Snapshot) (Snapshot, error){
-		func(s *Snapshot) (Snapshot, error) { return ReadShared(s.AppendShared(nil)) },
-		func(s *Snapshot) (Snapshot, error) {
+	for _, bytesOf := range []func(*View) (View, error){
+		func(s *View) (View, error) { return ReadShared(s.AppendShared(nil)) },
+		func(s *View) (View, error) {
 			b := someBirth()
-			was := b.snapshot()
+			was := b.view()
 			return was.Restored(s.Applied, bytes.NewReader(stateOf(t, s)))
 		},
 	} {
@@ -49,7 +49,7 @@ func TestImports(t *testing.T) {
 	wantResults(t, apply(t, c, 1, CreateGroup{Voters: nodes(1)}), Result{Done, 6}) // 4 never comes back
 }
 
-// N8, D54: an import ends with the disk that it is made on, and with its node; and when an operator deletes it.
+// An import ends with the disk that it is made on, and with its node; and when an operator deletes it.
 func TestImportsEndWithTheirNode(t *testing.T) {
 	for name, end := range map[string]Change{
 		"removed":  SetNodeState{ID: 1, State: NodeRemoved},
@@ -95,23 +95,5 @@ func TestImportsAreBounded(t *testing.T) {
 	}
 	if r := (BeginImport{Node: 1, Token: 1 << 60}).apply(&s, 1); !r.Outcome.Refused() {
 		t.Errorf("%+v", r)
-	}
-}
-
-// P30, D81: records of format 2 get along.
-func TestFormat2Migrated(t *testing.T) {
-	s := someBirth().snapshotForTest()
-	old := stateRecords(&s)
-	delete(old, keyImports)
-	old[keyFormat] = []byte("\x02")
-	now, err := migrate(old, ledger)
-	must(t, err)
-	got, err := parseState(now)
-	must(t, err)
-	if diff := cmp.Diff(&s, got); diff != "" {
-		t.Error(diff)
-	}
-	if empty, err := migrate(records{keyFormat: []byte("\x02")}, ledger); err != nil || len(empty) != 1 {
-		t.Errorf("an empty catalog: %v", err)
 	}
 }

@@ -50,8 +50,7 @@ func frame(key string, body []byte) []byte {
 	return append(b, body...)
 }
 
-// seal is the body of the record that names all others with their checksums: a record that was lost, or one
-// that is older than the rest, is found by it.
+// seal returns the body of the record that lists all others with their checksums. It exposes a missing or outdated record.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
 	for _, key := range slices.Sorted(maps.Keys(r)) {
@@ -67,13 +66,6 @@ func (r records) store(tx *bbolt.Tx, old records) error {
 	b, err := tx.CreateBucketIfNotExists(bucketName)
 	if err != nil {
 		return err
-	}
-	for _, key := range slices.Sorted(maps.Keys(old)) {
-		if _, kept := r[key]; !kept {
-			if err := b.Delete([]byte(key)); err != nil {
-				return err
-			}
-		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(r)) {
 		if was, held := old[key]; held && slices.Equal(was, r[key]) {
@@ -93,7 +85,8 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		return nil, &CorruptionError{Reason: "its bucket is missing"}
 	}
 	all := records{}
-	for c, k, v := firstOf(b); k != nil; k, v = c.Next() {
+	c := b.Cursor()
+	for k, v := c.First(); k != nil; k, v = c.Next() {
 		key := string(k)
 		if len(all) > maxRecords || len(key) > maxText {
 			return nil, &CorruptionError{Reason: "it holds more records than there are"}
@@ -119,10 +112,4 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		}
 	}
 	return all, nil
-}
-
-func firstOf(b *bbolt.Bucket) (*bbolt.Cursor, []byte, []byte) {
-	c := b.Cursor()
-	k, v := c.First()
-	return c, k, v
 }

@@ -8,27 +8,27 @@ import (
 
 // AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied: everything but the file's format,
 // the identity and the incarnation.
-func (s *Snapshot) AppendShared(dst []byte) []byte {
+func (s *View) AppendShared(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 8)
-	dst = wire.AppendUint(dst, uint64(len(ledger)))
-	for _, part := range []func([]byte, *Snapshot) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
+	dst = wire.AppendUint(dst, currentFormat)
+	for _, part := range []func([]byte, *View) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
 		dst = part(dst, s)
 	}
 	return dst
 }
 
 // ReadShared reads what AppendShared appends, of this version's format, and validates it.
-func ReadShared(b []byte) (Snapshot, error) {
-	var s Snapshot
+func ReadShared(b []byte) (View, error) {
+	var s View
 	r := wire.NewReader(b)
 	if len(b) > maxShared {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	r.Array(8)
-	if v := r.Uint(); r.Err() == nil && v != uint64(len(ledger)) {
-		return s, &FormatError{Found: v, Known: uint64(len(ledger))}
+	if v := r.Uint(); r.Err() == nil && v != currentFormat {
+		return s, &FormatError{Found: v, Known: currentFormat}
 	}
-	for _, part := range []func(*wire.Reader, *Snapshot){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
+	for _, part := range []func(*wire.Reader, *View){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
 		part(r, &s)
 	}
 	if err := r.Done(); err != nil {
@@ -40,10 +40,9 @@ func ReadShared(b []byte) (Snapshot, error) {
 	return s, nil
 }
 
-// Join settles identity and group 0's state as of shared, in one transaction (P30, P31, F47). It refuses with ErrBorn if there is
-// an identity (F46), and a shared state in which the node is not admitted by id's very generation: it is another directory's,
-// or older than the admission, and nothing would be known of the replicas that this one lacks (N8).
-func (c *Catalog) Join(id Identity, shared *Snapshot) error {
+// Join stores a joiner's identity and group 0's state in one transaction. If there is an identity, it returns ErrBorn. If shared
+// has not admitted id's generation, it returns ErrNotAdmitted: such a state would not show which replicas this directory lacks.
+func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
 	if err := s.validate(); err != nil {
@@ -53,11 +52,24 @@ func (c *Catalog) Join(id Identity, shared *Snapshot) error {
 	if self.Generation != id.Generation || self.State == NodeRemoved {
 		return fmt.Errorf("join catalog: %w", ErrNotAdmitted)
 	}
-	return c.change("join catalog", func(was Snapshot) (Snapshot, error) {
-		if was.Born {
-			return was, ErrBorn
+	return c.begin("join catalog", s)
+}
+
+// Refound stores the identity and group 0's state of a node of a restored cluster, in one transaction. If there is an identity, it
+// returns ErrBorn. It refuses a state with a registered node or without an epoch, which was not prepared for a new cluster.
+func (c *Catalog) Refound(id Identity, shared *View) error {
+	s := *shared
+	s.Born, s.Identity, s.Incarnation = true, id, 0
+	if err := s.validate(); err != nil {
+		return fmt.Errorf("refound catalog: %w", err)
+	}
+	for _, n := range s.Topology.Nodes {
+		if n.State != NodeListed {
+			return fmt.Errorf("refound catalog: node %d is %s", n.ID, n.State)
 		}
-		s.Format = was.Format
-		return s, nil
-	})
+	}
+	if s.Epoch == 0 {
+		return fmt.Errorf("refound catalog: no epoch")
+	}
+	return c.begin("refound catalog", s)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -18,14 +19,13 @@ const (
 // Meta is group 0 as a registration uses it.
 type Meta interface {
 	// View is the catalog as applied here.
-	View() *catalog.Snapshot
+	View() *catalog.View
 	// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
-// Register tells the cluster data directory, HTTP address and program version of the node that meta's catalog belongs to, until it
-// has taken effect. The first data directory to register a node's id wins; the node of any other gets an *UnsafeError
-// and must not serve (N8, D17). Errors are final: unreachable leaders are waited for until ctx ends.
+// Register records this node's generation, HTTP address and program version in group 0. It retries until ctx ends, so errors are
+// final. The first data directory to register an id wins. Any other gets an *UnsafeError and must not serve.
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
@@ -33,16 +33,12 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		return nil
 	}
 	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr, Version: version}
-	pause := time.NewTicker(registerPause)
-	defer pause.Stop()
 	for {
 		if done, err := tryRegister(ctx, meta, c); done || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-pause.C:
+		if err := pause.For(ctx, registerPause); err != nil {
+			return err
 		}
 	}
 }

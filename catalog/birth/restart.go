@@ -5,14 +5,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
-	"slices"
 	"strconv"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
-// Given is what an operator says at a start. Zero fields were not said, and silence contradicts nothing.
+// Given holds the settings of a start. A zero field was not set and contradicts nothing.
 type Given struct {
 	Node                wire.NodeID
 	Cluster, Advertise  string
@@ -22,8 +21,7 @@ type Given struct {
 	Bootstrap bool
 }
 
-// Plan is the cluster that g has born: what others dial is the list's, or the one node's that Bootstrap means, which
-// listens on listen.
+// Plan returns the cluster that g founds. With Bootstrap, the only node's address is Advertise, or else listen.
 func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
 	p := &Plan{Name: g.Cluster, Authority: authority, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
 	if g.Bootstrap {
@@ -32,9 +30,9 @@ func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
 	return p
 }
 
-// Check reports everything in which g disagrees with what a node's catalog holds, joined (P33), and ErrRemoved for a
+// Check reports everything in which g disagrees with what a node's catalog holds, joined, and ErrRemoved for a
 // node that must not start.
-func (g *Given) Check(view *catalog.Snapshot) error {
+func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	compare := func(said bool, setting, given, have, next string) {
 		if said && given != have {
@@ -54,13 +52,14 @@ func (g *Given) Check(view *catalog.Snapshot) error {
 	compare(g.Replication != 0, "replication", strconv.Itoa(g.Replication), strconv.FormatUint(view.Settings.Replication, 10), fixed)
 	// If the list has the advertised address too, Move judges it.
 	compare(g.Advertise != "" && g.Advertise != g.Nodes[self.ID], "advertise", g.Advertise, self.Addr,
-		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster")
+		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster; "+
+			"if its address was replaced while it was down, start it there once without advertise, and it learns the new one")
 	return errors.Join(errs...)
 }
 
-// CheckList compares the list of nodes given with the one the cluster was born with. The cluster's id remembers it;
-// after a change of the certificate authority, the topology has to do. The next step depends on what logs hold.
-func (g *Given) CheckList(view *catalog.Snapshot, authority *x509.Certificate, logs Logs) error {
+// CheckList checks that the given list is the one the cluster was founded with, by deriving the cluster id from it. A list that
+// equals the topology passes too, because a new certificate authority changes the derived id.
+func (g *Given) CheckList(view *catalog.View, authority *x509.Certificate, logs Logs) error {
 	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
 	setting := "initial-cluster"
 	if g.Bootstrap {
@@ -78,7 +77,7 @@ func (g *Given) CheckList(view *catalog.Snapshot, authority *x509.Certificate, l
 		return nil
 	}
 	next := "the members of a cluster that has run are not changed by a list: leave it away, or choose another directory for another cluster"
-	if !slices.ContainsFunc(logs.Groups(), touched) {
+	if Untouched(logs) {
 		next = "leave the list away; was the first one wrong: this directory holds no data yet, remove it and start again with the right one"
 	}
 	return &ContradictionError{Setting: setting, Given: ListText(plan.Nodes), Have: ListText(have), Next: next}

@@ -1,0 +1,150 @@
+package catalog
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+var (
+	// sharedRecords are those of group 0's state, which snapshots hold, sorted; ownRecords are this node's own.
+	sharedRecords = []string{keyGroups, keyImports, keyProgress, keyRouting, keySettings, keyTokens, keyTopology}
+	ownRecords    = []string{keyIdentity, keyNode}
+)
+
+// stateName is what errors call a state that comes from a snapshot.
+const stateName = "group 0's state in a snapshot"
+
+// WriteState writes group 0's part of s as the body of a snapshot (docs/format.md, "group 0's state"). Equal states give equal
+// bytes. The applied index is left out: the snapshot's header has it, and nodes differ in how they count entries without commands.
+func (s *View) WriteState(w io.Writer) (int64, error) {
+	shared := *s
+	shared.Born, shared.Applied = true, 0
+	all := stateRecords(&shared)
+	version, keys := currentFormat, sharedRecords
+	if len(s.Imports) == 0 { // released nodes write the same bytes
+		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
+	}
+	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
+	for _, key := range keys {
+		b = wire.AppendBytes(wire.AppendString(b, key), all[key])
+	}
+	if len(b) > MaxState {
+		return 0, fmt.Errorf("the state of group 0 has %d bytes, a snapshot of it %d at most", len(b), MaxState)
+	}
+	n, err := w.Write(b)
+	return int64(n), err
+}
+
+// Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one transaction. Identity and incarnation
+// stay. It refuses an invalid state, one that is not newer (ErrOlder) and an unknown format (*FormatError). After ErrFenced the
+// outcome is unknown. Any other error leaves the catalog unchanged.
+func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
+	r, err := readState(state)
+	if err != nil {
+		return fmt.Errorf("restore metadata as of %d: %w", at, err)
+	}
+	return c.change("restore metadata", func(was View) (View, error) {
+		if !was.Born {
+			return was, ErrUnborn
+		}
+		return was.restored(at, r)
+	})
+}
+
+// Restored returns the view that Catalog.Restore would produce. It changes neither s nor any file.
+func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
+	r, err := readState(state)
+	if err != nil {
+		return *s, fmt.Errorf("restore metadata as of %d: %w", at, err)
+	}
+	return s.restored(at, r)
+}
+
+// ReadState reads and validates the output of WriteState, as of index at. The view belongs to no node: Born is false and Identity
+// is zero. Errors: *FormatError, *CorruptionError, the reader's.
+func ReadState(at wire.Index, state io.Reader) (*View, error) {
+	all, err := readState(state)
+	if err != nil {
+		return nil, err
+	}
+	nobody := View{Born: true}
+	s, err := understand(nobody.withOwnRecords(all))
+	if err != nil {
+		return nil, named(err, stateName)
+	}
+	if err := s.validateShared(); err != nil {
+		return nil, named(&CorruptionError{Reason: "it makes no sense", Cause: err}, stateName)
+	}
+	s.Born, s.Identity, s.Incarnation, s.Applied = false, Identity{}, 0, at
+	return s, nil
+}
+
+// readState splits the output of WriteState into records. It completes formatWithoutImports to the current format.
+func readState(state io.Reader) (records, error) {
+	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
+	if err != nil {
+		return nil, err
+	}
+	r := wire.NewReader(b)
+	if len(b) > MaxState {
+		r.Fail("state of group 0", wire.ErrLimit)
+	}
+	n, all, last := r.ArrayLen(1+2*maxRecords), records{}, ""
+	format := r.Uint()
+	for range (n - 1) / 2 {
+		key, body := r.String(maxText), r.Bytes()
+		if key <= last || key == keyFormat || slices.Contains(ownRecords, key) {
+			r.Fail(fmt.Sprintf("record %q", key), wire.ErrInvalid)
+		}
+		last, all[key] = key, body
+	}
+	if n%2 == 0 {
+		r.Fail("records", wire.ErrInvalid)
+	}
+	if format == formatWithoutImports {
+		format, all[keyImports] = currentFormat, appendImports(nil, &View{})
+	}
+	all[keyFormat] = wire.AppendUint(nil, format)
+	return all, r.Done()
+}
+
+// withOwnRecords returns group 0's records together with the records that belong to the node of s.
+func (s *View) withOwnRecords(shared records) records {
+	own, all := stateRecords(s), maps.Clone(shared)
+	for _, key := range ownRecords {
+		all[key] = own[key]
+	}
+	return all
+}
+
+// restored returns s with group 0's state replaced by shared.
+func (s *View) restored(at wire.Index, shared records) (View, error) {
+	next, err := parseState(s.withOwnRecords(shared))
+	if err != nil {
+		return *s, named(err, stateName)
+	}
+	next.Format, next.Applied = s.Format, at
+	if err := next.ahead(s); err != nil {
+		return *s, err
+	}
+	return *next, nil
+}
+
+// ahead returns nil if s may take was's place.
+func (s *View) ahead(was *View) error {
+	if s.Settings != was.Settings {
+		return fmt.Errorf("it is another cluster's: %d groups of %d replicas instead of %d of %d",
+			s.Settings.Groups, s.Settings.Replication, was.Settings.Groups, was.Settings.Replication)
+	}
+	if s.Applied <= was.Applied || s.Epoch < was.Epoch || s.EpochTerm < was.EpochTerm ||
+		s.Topology.Version < was.Topology.Version || s.Routing.Version < was.Routing.Version {
+		return fmt.Errorf("%w: applied %d, epoch %d of term %d, topology %d, routing %d; here %d, %d of %d, %d, %d", ErrOlder,
+			s.Applied, s.Epoch, s.EpochTerm, s.Topology.Version, s.Routing.Version,
+			was.Applied, was.Epoch, was.EpochTerm, was.Topology.Version, was.Routing.Version)
+	}
+	return nil
+}

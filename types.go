@@ -1,0 +1,81 @@
+package flotilla
+
+import (
+	"errors"
+
+	"flotilla/catalog/birth"
+	"flotilla/epoch"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// Aliases, so that an embedder needs to import only this package.
+type (
+	NodeID  = wire.NodeID  // identifies a node within its cluster, from 1
+	GroupID = wire.GroupID // identifies a Raft group; 0 is the metadata group
+	Index   = wire.Index   // a position in a group's log, from 1
+	Term    = wire.Term    // a Raft term
+	Epoch   = epoch.Epoch  // the cluster's fence token
+	Shard   = wire.Shard   // one of the 1024 slots of the key space
+
+	// Command is a proposed command (Data) with the Index and Term of its log entry. It must not be modified.
+	Command = multiraft.Command
+	// Frozen is a Snapshotter's state at one moment, unchanged until its Close() error. WriteTo(io.Writer) (int64, error) writes
+	// it; equal states must give equal bytes on all replicas. One goroutine calls it, concurrently with the machine's methods.
+	Frozen = multiraft.Frozen
+	// Result is the outcome of a command that was applied: Value is the machine's, Index and Term the entry's.
+	Result = multiraft.Result
+	// GroupStatus is one replica: Role, Leader, Term, Commit, Applied, members, and in Err why it is out of service.
+	GroupStatus = multiraft.GroupStatus
+	// Error describes a failed request. With CodeNotLeader, Leader is the node to ask. Ambiguous reports whether the request may
+	// have been applied, Retryable whether it may succeed later or elsewhere.
+	Error = wire.Error
+	// Code classifies an Error. Every code but CodeUnknownOutcome means that the request was not applied.
+	Code = wire.Code
+)
+
+// The codes of an Error; see wire.Code for what each says about the request.
+const (
+	CodeInternal       = wire.CodeInternal
+	CodeNotLeader      = wire.CodeNotLeader
+	CodeNoLeader       = wire.CodeNoLeader
+	CodeOverloaded     = wire.CodeOverloaded
+	CodeUnknownGroup   = wire.CodeUnknownGroup
+	CodeQuarantined    = wire.CodeQuarantined
+	CodeStopped        = wire.CodeStopped
+	CodeStaleEpoch     = wire.CodeStaleEpoch
+	CodeUnknownOutcome = wire.CodeUnknownOutcome
+	CodeTooLarge       = wire.CodeTooLarge
+	CodeUnreachable    = wire.CodeUnreachable
+	CodeNotApplied     = wire.CodeNotApplied
+	CodeStorage        = wire.CodeStorage
+	CodeBadRequest     = wire.CodeBadRequest
+	CodeTimeout        = wire.CodeTimeout
+	CodeConflict       = wire.CodeConflict
+	CodeUnsafe         = wire.CodeUnsafe
+)
+
+// CodeOf returns the Code of err's chain, or 0 when it holds no *Error.
+func CodeOf(err error) Code { return wire.CodeOf(err) }
+
+var (
+	// ErrNotBorn says that the data directory is empty and the Config has none of InitialCluster, Bootstrap and Join.
+	ErrNotBorn = birth.ErrNotBorn
+	// ErrRemoved says that this node was removed from its cluster and must not come back.
+	ErrRemoved = birth.ErrRemoved
+	// ErrSuperseded says that the cluster does not count on the data in this directory. Open it again: the node empties it and
+	// joins anew.
+	ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
+	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing because the disk is too full. The
+	// call is repeated later.
+	ErrNoSpace = wire.ErrNoSpace
+)
+
+type (
+	// ConfigError is one fault of a Config by itself.
+	ConfigError = birth.ConfigError
+	// ContradictionError says that a Config and the data directory disagree. Nothing was changed.
+	ContradictionError = birth.ContradictionError
+	// UnsafeError says that starting from this data directory could break a promise of the cluster.
+	UnsafeError = birth.UnsafeError
+)

@@ -33,7 +33,7 @@ func Call(f func() error) error {
 	c.ended.Add(1)
 	go func() {
 		defer c.ended.Done()
-		run(f, &c.err)
+		Run(f, &c.err)
 	}()
 	c.ended.Wait()
 	return c.err
@@ -41,11 +41,12 @@ func Call(f func() error) error {
 
 // Inline is Call in the caller's goroutine. A Goexit ends that goroutine.
 func Inline(f func() error) (err error) {
-	run(f, &err)
+	Run(f, &err)
 	return err
 }
 
-func run(f func() error, err *error) {
+// Run is Inline with the result stored in err, where the deferred functions of the caller can read it even after a Goexit.
+func Run(f func() error, err *error) {
 	returned := false
 	defer func() {
 		if returned {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/assert"
+	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -84,7 +85,18 @@ func (w *worker) submit(job *applyJob) {
 type applier struct {
 	e    *Engine
 	jobs []applyJob
+	done int // how many of jobs are dealt with
 	applyBatch
+	call    foreignCall
+	calling *group // not nil during callMachine
+}
+
+// callMachine is Engine.inline for Apply and Query, which are too frequent for a goroutine per call.
+// If the machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its remaining jobs on.
+func (a *applier) callMachine(g *group, method string, f func() error, ended func(error)) {
+	a.calling = g
+	a.e.inline(&a.call, g.id, method, f, ended)
+	a.calling = nil
 }
 
 // applyBatch is what goes to the machine in one call.
@@ -105,9 +117,10 @@ type span struct {
 // run serves everything queued for g: committed entries in as few Apply calls as the limit allows, then
 // the reads they make possible. A machine without space keeps entries waiting, never reads of what there is.
 func (a *applier) run(g *group) {
+	a.done = 0
 	stuck := a.fails(g, a.resume(g))
-	for i := range a.jobs {
-		job := &a.jobs[i]
+	for ; a.done < len(a.jobs); a.done++ {
+		job := &a.jobs[a.done]
 		fault := g.fault.Load()
 		switch {
 		case job.last != nil:
@@ -152,12 +165,10 @@ func (a *applier) gather(g *group, job *applyJob) error {
 	for i := range job.entries {
 		e := &job.entries[i]
 		before := len(a.commands)
-		if e.Kind == wire.EntryData {
-			var err error
-			if a.commands, err = unpack(a.commands, e); err != nil {
-				a.commands = a.commands[:before]
-				return err
-			}
+		var err error
+		if a.commands, err = AppendCommands(a.commands, e); err != nil {
+			a.commands = a.commands[:before]
+			return err
 		}
 		s := span{index: e.Index, term: e.Term, count: len(a.commands) - before}
 		if len(job.waiters) > 0 && job.waiters[0].index == e.Index {
@@ -199,16 +210,9 @@ func (a *applier) flush(g *group) error {
 	assert.That(uint64(a.spans[0].index) == g.applied.Load()+1, "group %d: applying %d after %d", g.id, a.spans[0].index, g.applied.Load())
 	var results [][]byte
 	if len(a.commands) > 0 {
-		err := a.e.foreign(g.id, "Apply", func(*foreignCall) (err error) {
-			results, err = g.machine.Apply(a.commands)
+		var err error
+		if results, err = a.apply(g); err != nil {
 			return err
-		})
-		if err != nil {
-			return fmt.Errorf("apply entries %d to %d of group %d: %w", a.spans[0].index, last.index, g.id, err)
-		}
-		if results != nil && len(results) != len(a.commands) {
-			return fmt.Errorf("apply entries %d to %d of group %d: %d results for %d commands",
-				a.spans[0].index, last.index, g.id, len(results), len(a.commands))
 		}
 		g.run.given = a.commands[len(a.commands)-1].Index
 	}
@@ -219,6 +223,26 @@ func (a *applier) flush(g *group) error {
 	g.w.inbox.applied(appliedMark{g: g, index: last.index, term: last.term})
 	a.clear()
 	return nil
+}
+
+// apply calls the machine's Apply with the batch.
+func (a *applier) apply(g *group) (results [][]byte, failure error) {
+	a.callMachine(g, "Apply", func() (err error) {
+		results, err = g.machine.Apply(a.commands)
+		if err == nil && results != nil && len(results) != len(a.commands) {
+			err = fmt.Errorf("%d results for %d commands", len(results), len(a.commands))
+		}
+		return err
+	}, func(err error) {
+		if err == nil {
+			return
+		}
+		failure = fmt.Errorf("apply entries %d to %d of group %d: %w", a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
+		if _, aborted := err.(*guard.Abort); aborted { // after a Goexit, no caller is left to do this
+			a.fails(g, failure)
+		}
+	})
+	return results, failure
 }
 
 // settle gives each waiting proposal its command's result: position n of an entry's proposals is command n.

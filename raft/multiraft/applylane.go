@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -53,9 +54,26 @@ func (p *applyPool) addApplier(l *applyLane) {
 	l.appliers++
 	p.e.running.Go(func() {
 		a := &applier{e: p.e}
+		defer p.replace(l, a)
 		for p.runNextOf(l, a, waitForWork) {
 		}
 	})
+}
+
+// replace runs when a's goroutine ends. If a machine ended it with runtime.Goexit, the group's remaining jobs go back
+// to the head of its queue, and a new applier starts.
+func (p *applyPool) replace(l *applyLane, a *applier) {
+	g := a.calling
+	if g == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g.run.queue = slices.Concat(a.jobs[a.done:], g.run.queue)
+	g.run.running = false
+	p.push(g)
+	l.appliers--
+	p.addApplier(l)
 }
 
 // short reports whether data groups wait for an applier and another one is allowed. The caller holds the lock.
@@ -67,10 +85,7 @@ func (p *applyPool) short() bool {
 // wakeGrower has grow look at the data lane if that is short of appliers. The caller holds the lock.
 func (p *applyPool) wakeGrower() {
 	if p.short() {
-		select {
-		case p.crowded <- struct{}{}:
-		default:
-		}
+		ring(p.crowded)
 	}
 }
 

@@ -52,7 +52,12 @@ func (c *caller) answer(out outcome) {
 	c.done <- out
 }
 
-// leave gives up and says whether the engine had taken the call of group id in.
+// leave gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller leaves:
+//
+//   - If the worker has not taken the proposal yet, worker.propose drops it. It is never applied: CodeTimeout.
+//   - Otherwise nothing takes it back. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
+//
+// The same holds for a leader transfer. A read has no effect and is never taken.
 func (c *caller) leave(id wire.GroupID, cause error) *wire.Error {
 	err := &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: cause}
 	if c.state.Swap(callerGone) == callerTaken {
@@ -61,19 +66,18 @@ func (c *caller) leave(id wire.GroupID, cause error) *wire.Error {
 	return err
 }
 
-// wait returns the outcome. When ctx ended first answered is false, and the error says whether the engine had
-// taken the call of group id in.
-func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, answered bool) {
+// wait returns the outcome. If ctx ends first, the caller leaves, and left is the error of leave.
+func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, left *wire.Error) {
 	select {
 	case out = <-c.done:
-		return out, true
+		return out, nil
 	case <-ctx.Done():
 	}
-	err := c.leave(id, context.Cause(ctx))
+	left = c.leave(id, context.Cause(ctx))
 	select {
-	case out = <-c.done: // both at once: the outcome is worth more
-		return out, true
+	case out = <-c.done: // both happened at once: prefer the known outcome
+		return out, nil
 	default:
-		return outcome{err: err}, false
+		return outcome{}, left
 	}
 }

@@ -2,7 +2,6 @@ package multiraft
 
 import (
 	"context"
-	"slices"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -13,38 +12,8 @@ import (
 // voter has brought about a joint configuration when this returns, which the leader leaves by itself (GroupStatus
 // tells when). CodeConflict: the membership is not the one that set was meant for. set is copied.
 func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
-	g, err := e.group(id)
-	if err != nil {
-		return err
-	}
-	to := g.leaderElsewhere()
-	if to == wire.NoNode {
-		set.Changes = slices.Clone(set.Changes)
-		_, err = e.proposeHere(ctx, g, nil, &set)
-		to = e.hint(err)
-	}
-	if to != wire.NoNode {
-		_, err = e.forward(ctx, to, forwardRequest{group: id, op: opChange, data: wire.AppendChangeSet(nil, &set)})
-	}
+	_, err := e.do(ctx, &request{group: id, op: opChange, change: &set})
 	return err
-}
-
-func (e *Engine) handleChange(ctx context.Context, g *group, data []byte) (Result, error) {
-	set, err := readForwardedChange(g.id, data)
-	if err != nil {
-		return Result{}, err
-	}
-	return e.proposeHere(ctx, g, nil, set)
-}
-
-// readForwardedChange decodes the data of opChange.
-func readForwardedChange(id wire.GroupID, data []byte) (*wire.ChangeSet, error) {
-	r := wire.NewReader(data)
-	set := wire.ReadChangeSet(r)
-	if err := r.Done(); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Group: id, Cause: err}
-	}
-	return &set, nil
 }
 
 // applyChange makes the change in e take effect. One that fails stops nothing (P9): the core refuses it
@@ -94,21 +63,7 @@ type transferWait struct {
 
 // TransferLeader hands group id's leadership to a voter and returns when this node has seen it there.
 func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	g, err := e.group(id)
-	if err != nil {
-		return err
-	}
-	if g.view.Load().leader == to {
-		return nil
-	}
-	leader := g.leaderElsewhere()
-	if leader == wire.NoNode {
-		err = e.transferHere(ctx, g, to)
-		leader = e.hint(err)
-	}
-	if leader != wire.NoNode {
-		err = e.TransferLeaderAt(ctx, leader, id, to)
-	}
+	_, err := e.do(ctx, &request{group: id, op: opTransfer, target: to})
 	return err
 }
 
@@ -118,45 +73,14 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 	return err
 }
 
-func (e *Engine) handleTransfer(ctx context.Context, g *group, data []byte) error {
-	to, err := readTransfer(g.id, data)
-	if err != nil || g.view.Load().leader == to {
-		return err
+// beginTransfer asks the group's worker to hand the leadership over.
+func (r *request) beginTransfer() error {
+	g, t := r.g, &transferWait{caller: caller{done: make(chan outcome, 1), tell: r.tell}, to: r.target}
+	if !g.w.inbox.order(func(w *worker) { w.beginTransfer(g, t) }) {
+		return g.stopped()
 	}
-	return e.transferHere(ctx, g, to)
-}
-
-// readTransfer decodes the data of opTransfer.
-func readTransfer(id wire.GroupID, data []byte) (wire.NodeID, error) {
-	r := wire.NewReader(data)
-	r.Array(1)
-	to := wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
-	if err := r.Done(); err != nil {
-		return wire.NoNode, &wire.Error{Code: wire.CodeBadRequest, Group: id, Cause: err}
-	}
-	return to, nil
-}
-
-func appendTransfer(dst []byte, to wire.NodeID) []byte {
-	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(to))
-}
-
-// transferHere orders the local core to hand over.
-func (e *Engine) transferHere(ctx context.Context, g *group, to wire.NodeID) error {
-	t := &transferWait{caller: caller{done: make(chan outcome, 1)}, to: to}
-	if !t.order(g) {
-		return e.failed(g.stopped())
-	}
-	out, _ := t.wait(ctx, g.id)
-	if out.err != nil {
-		return e.failed(out.err)
-	}
+	r.local = &t.caller
 	return nil
-}
-
-// order leaves t with the owner of g; false after close.
-func (t *transferWait) order(g *group) bool {
-	return g.w.inbox.order(func(w *worker) { w.beginTransfer(g, t) })
 }
 
 func (w *worker) beginTransfer(g *group, t *transferWait) {

@@ -81,37 +81,19 @@ func (c Config) Validate() error {
 // populated returns c with the defaults filled in.
 func (c Config) populated() Config {
 	procs := min(runtime.GOMAXPROCS(0), maxWorkers)
-	if c.Workers == 0 {
-		c.Workers = procs
-	}
+	c.Workers = cmp.Or(c.Workers, procs)
 	c.MaxApplyWorkers = cmp.Or(c.MaxApplyWorkers, max(defaultMaxApplyWorkers, c.ApplyWorkers))
-	if c.ApplyWorkers == 0 {
-		c.ApplyWorkers = min(max(procs, minApplyWorkers), c.MaxApplyWorkers)
-	}
-	if c.Heartbeat == 0 {
-		c.Heartbeat = 100 * time.Millisecond
-	}
-	if c.ElectionTimeout == 0 {
-		c.ElectionTimeout = 10 * c.Heartbeat
-	}
+	c.ApplyWorkers = cmp.Or(c.ApplyWorkers, min(max(procs, minApplyWorkers), c.MaxApplyWorkers))
+	c.Heartbeat = cmp.Or(c.Heartbeat, 100*time.Millisecond)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 10*c.Heartbeat)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.SnapshotBytes == 0 {
-		c.SnapshotBytes = defaultSnapshotBytes
-	}
-	if c.TailBytes == 0 {
-		c.TailBytes = c.SnapshotBytes / 4
-	}
-	if c.SnapshotSends == 0 {
-		c.SnapshotSends = defaultSnapshotSends
-	}
-	if c.NodeBytes == 0 {
-		c.NodeBytes = defaultNodeBytes
-	}
-	if c.GroupBytes == 0 {
-		c.GroupBytes = defaultGroupBytes
-	}
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, defaultSnapshotBytes)
+	c.TailBytes = cmp.Or(c.TailBytes, c.SnapshotBytes/4)
+	c.SnapshotSends = cmp.Or(c.SnapshotSends, defaultSnapshotSends)
+	c.NodeBytes = cmp.Or(c.NodeBytes, defaultNodeBytes)
+	c.GroupBytes = cmp.Or(c.GroupBytes, defaultGroupBytes)
 	return c
 }
 

@@ -33,20 +33,17 @@ func (g *group) detour() *wire.Error {
 
 // waitOrDetour is caller.wait, except that a linearizable read is refused within a heartbeat once it needs the detour. If another
 // node forwarded the read, that node gets the refusal and asks the leader itself.
-func (r *read) waitOrDetour(ctx context.Context) (out outcome, answered bool) {
-	if r.kind != readLinear {
-		return r.wait(ctx, r.g.id)
-	}
+func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error) {
 	for {
 		select {
 		case out = <-r.done:
-			return out, true
+			return out, nil
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
 		case <-*r.g.e.nextTick.Load():
 			if refusal := r.g.detour(); refusal != nil {
 				_ = r.leave(r.g.id, refusal) // a read has no effect that could be unknown
-				return outcome{err: refusal}, true
+				return outcome{err: refusal}, nil
 			}
 		}
 	}
@@ -69,7 +66,7 @@ func (e *Engine) queryOrDetour(ctx context.Context, id wire.GroupID, request []b
 				return nil, e.failed(g.errorf(wire.CodeStorage, "%s, and the leader did not answer (%v): ask another node", refusal.Detail, err))
 			}
 		}
-		if answer, err := e.query(ctx, id, request, readLinear); !errors.Is(err, errDetour) {
+		if answer, err := e.query(ctx, id, request, opQuery); !errors.Is(err, errDetour) {
 			return answer, err
 		}
 	}

@@ -69,12 +69,7 @@ func (e *Engine) fence(err error) {
 func (w *worker) fence() {
 	for _, g := range w.groups {
 		w.lastWord(g)
-		g.answerAll(g.errorf(wire.CodeStorage, "the log is fenced"))
-		v := g.view.Load()
-		if v.role == raft.Leader {
-			w.e.stats.led.Add(-1)
-		}
-		g.view.Store(&view{role: raft.Follower, term: v.term, members: v.members})
+		g.standDown(g.errorf(wire.CodeStorage, "the log is fenced"))
 	}
 	w.fenced = true
 	w.batch.reset()

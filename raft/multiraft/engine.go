@@ -25,6 +25,7 @@ type Engine struct {
 	moving         sync.Map // wire.GroupID of replicas that are being made or ended
 
 	proposals sync.Pool // of *proposal
+	reads     sync.Pool // of *read
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
 	sends     atomic.Int64 // transfers under way

@@ -13,7 +13,7 @@ import (
 type foreignCall struct {
 	group  wire.GroupID
 	method string
-	slot   int          // in callWatch.mu.calls, guarded by that lock
+	slot   int          // in its callList, guarded by that lock
 	age    atomic.Int64 // ticks since the call last made progress
 	inside atomic.Bool  // it has called back into the engine, to read or write a snapshot
 }
@@ -37,43 +37,82 @@ func bySaver(method string) bool { return method == methodWriteTo || method == m
 
 // callWatch knows the foreign calls under way. The zero value is ready.
 type callWatch struct {
-	mu struct {
-		sync.Mutex
-		calls []*foreignCall
-	}
+	lists      [callShards]callList                          // by group id
 	stuck      atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
 	stuckBytes atomic.Int64                                  // waiting in the groups of stuck
 }
 
-// foreign runs f, which calls method of group id's machine. It returns f's error, or a *guard.Abort.
-// Every call into the embedder's code goes through here.
+// callList holds the foreign calls of some of the groups.
+type callList struct {
+	mu    sync.Mutex
+	calls []*foreignCall
+}
+
+// inline runs f, which calls method of group id's machine, in this goroutine. Then it passes f's error, or a *guard.Abort, to ended.
+// After a runtime.Goexit in f, ended still runs, but inline does not return. c is memory that the caller may reuse afterwards.
+// Every call into a machine or a Vet goes through here, so that the ticker finds those that are stuck.
+func (e *Engine) inline(c *foreignCall, id wire.GroupID, method string, f func() error, ended func(error)) {
+	*c = foreignCall{group: id, method: method}
+	list := &e.calls.lists[id%callShards]
+	list.add(c)
+	var err error
+	defer func() {
+		list.remove(c)
+		ended(err)
+	}()
+	guard.Run(f, &err)
+}
+
+// foreign is inline for a goroutine that must survive a runtime.Goexit: f runs in another one.
 func (e *Engine) foreign(id wire.GroupID, method string, f func(*foreignCall) error) error {
-	c := &foreignCall{group: id, method: method}
-	if e.stepped {
-		return guard.Inline(func() error { return f(c) })
+	var c struct {
+		foreignCall
+		ended sync.WaitGroup
+		err   error
 	}
-	e.calls.add(c)
-	defer e.calls.remove(c)
-	if e.cfg.NoGoexit {
-		return guard.Inline(func() error { return f(c) })
+	c.ended.Add(1)
+	call := func() {
+		e.inline(&c.foreignCall, id, method, func() error { return f(&c.foreignCall) }, func(err error) {
+			c.err = err
+			c.ended.Done()
+		})
 	}
-	return guard.Call(func() error { return f(c) })
+	if e.stepped || e.cfg.NoGoexit {
+		call()
+	} else {
+		go call()
+	}
+	c.ended.Wait()
+	return c.err
 }
 
-func (w *callWatch) add(c *foreignCall) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	c.slot = len(w.mu.calls)
-	w.mu.calls = append(w.mu.calls, c)
+func (l *callList) add(c *foreignCall) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.slot = len(l.calls)
+	l.calls = append(l.calls, c)
 }
 
-func (w *callWatch) remove(c *foreignCall) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	n := len(w.mu.calls) - 1
-	last := w.mu.calls[n]
-	w.mu.calls[c.slot], last.slot = last, c.slot
-	w.mu.calls = w.mu.calls[:n]
+func (l *callList) remove(c *foreignCall) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := len(l.calls) - 1
+	last := l.calls[n]
+	l.calls[c.slot], last.slot = last, c.slot
+	l.calls[n] = nil
+	l.calls = l.calls[:n]
+}
+
+// each visits every call under way, with its list locked.
+func (w *callWatch) each(visit func(*foreignCall)) {
+	for i := range w.lists {
+		l := &w.lists[i]
+		l.mu.Lock()
+		for _, c := range l.calls {
+			visit(c)
+		}
+		l.mu.Unlock()
+	}
 }
 
 // stuckNow returns the stuck machines as of the last tick.
@@ -86,12 +125,10 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 
 // tick ages the calls. It returns the oldest stuck call of each group, and how many savers of data groups are in a machine's code.
 func (w *callWatch) tick(cfg *Config) (stuck map[wire.GroupID]MachineStuck, savers int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	stuck = map[wire.GroupID]MachineStuck{}
-	for _, c := range w.mu.calls {
+	w.each(func(c *foreignCall) {
 		if c.inside.Load() {
-			continue
+			return
 		}
 		if c.group != wire.MetadataGroup && bySaver(c.method) {
 			savers++
@@ -100,7 +137,7 @@ func (w *callWatch) tick(cfg *Config) (stuck map[wire.GroupID]MachineStuck, save
 		if age > max(stuckElections*cfg.ElectionTimeout, stuck[c.group].For) {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}
-	}
+	})
 	return stuck, savers
 }
 

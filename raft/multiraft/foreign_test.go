@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -285,25 +286,82 @@ func TestQueriesBesideApply(t *testing.T) {
 		e := c.running()
 		defer c.killAll()
 		defer close(gates["slow"])
-		ask := func(kind readKind, request string, want wire.Code) {
+		ask := func(op operation, request string, want wire.Code) {
 			t.Helper()
-			answer, err := e.query(within(time.Second), 1, []byte(request), kind)
+			answer, err := e.query(within(time.Second), 1, []byte(request), op)
 			if wire.CodeOf(err) != want || err == nil && string(answer) != request {
 				t.Errorf("%s: %q, %v", request, answer, err)
 			}
 		}
-		ask(readLinear, "slow", wire.CodeTimeout)
-		ask(readLinear, "bad", wire.CodeInternal)
-		ask(readLinear, "beside the slow one", 0)
+		ask(opQuery, "slow", wire.CodeTimeout)
+		ask(opQuery, "bad", wire.CodeInternal)
+		ask(opQuery, "beside the slow one", 0)
 		wait := e.Submit(within(time.Minute), 1, nil)
 		synctest.Wait()
-		ask(readStale, "beside Apply", 0)
-		ask(readLinear, "not before what is committed", wire.CodeTimeout)
+		ask(opQueryStale, "beside Apply", 0)
+		ask(opQuery, "not before what is committed", wire.CodeTimeout)
 		time.AfterFunc(time.Second/2, func() { close(gates["Apply"]) })
-		ask(readLinear, "after it", 0)
+		ask(opQuery, "after it", 0)
 		if _, err := wait(); err != nil {
 			t.Error(err)
 		}
 		wantCode(t, e.RemoveGroup(within(time.Second), 1), wire.CodeTimeout) // Close waits for the slow query
+	})
+}
+
+func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
+			return &concurrent{hooked{hook: func(called string) {
+				if called == "Apply" {
+					panic("midway")
+				}
+				time.Sleep(time.Second)
+			}}}
+		}
+		e := c.running()
+		defer c.killAll()
+		time.AfterFunc(time.Second/2, func() { _, _ = e.Propose(within(time.Second), 1, nil) })
+		_, err := e.QueryStale(within(time.Minute), 1, nil)
+		wantCode(t, err, wire.CodeQuarantined)
+	})
+}
+
+// A Goexit ends the only applier in the middle of its jobs. Another one takes over, and each request gets its own answer.
+func TestGoexitLosesNoQueuedRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1, 2)
+		c.config = func(cfg *Config) { cfg.ApplyWorkers, cfg.MaxApplyWorkers = 1, 1 }
+		e := c.running()
+		defer c.killAll()
+		c.nodes[1].machines[2].onQuery = func([]byte) { time.Sleep(time.Second) }
+		c.nodes[1].machines[1].onApply = func([]Command) error { runtime.Goexit(); return nil }
+		c.nodes[1].machines[1].onQuery = func(request []byte) {
+			if wire.Code(request[0]) != 0 {
+				runtime.Goexit()
+			}
+		}
+		queued := func(op operation, size int, want ...wire.Code) {
+			_, _ = e.QueryStale(within(time.Millisecond), 2, nil) // occupies the applier
+			requests := make([]request, len(want))
+			for i, code := range want {
+				requests[i] = request{group: 1, op: op, data: append(make([]byte, size), byte(code))}
+				requests[i].begin(e, nil)
+				synctest.Wait()
+			}
+			for i, code := range want {
+				ctx := within(time.Minute)
+				if _, err := requests[i].wait(ctx); wire.CodeOf(err) != code || ctx.Err() != nil {
+					t.Errorf("operation %d, request %d: %v, want %v", op, i, err, code)
+				}
+			}
+		}
+		queued(opQueryStale, 0, 0, wire.CodeInternal, wire.CodeInternal, 0)
+		queued(opPropose, maxApplyBytes/4, slices.Repeat([]wire.Code{wire.CodeUnknownOutcome}, 6)...)
+		mustPropose(t, e, 2, "goes on")
+		if got := e.bytes.Load(); got != 0 {
+			t.Errorf("%d bytes are still reserved", got)
+		}
 	})
 }

@@ -7,23 +7,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forwardOp is what a forwarded request asks for. Numbers are part of the wire format.
-type forwardOp uint8
+// operation is what a forwarded request asks for. Numbers are part of the wire format.
+type operation uint8
 
 const (
-	opPropose    forwardOp = 1 // data is a command; reply [index, term, value]
-	opQuery      forwardOp = 2 // data is a request; reply [0, 0, answer]
-	opQueryStale forwardOp = 3 // the same
-	opChange     forwardOp = 4 // data is a change; reply [index, term, nil]
-	opTransfer   forwardOp = 5 // data is [node]; reply [0, 0, nil]
+	opPropose    operation = 1 // data is a command; reply [index, term, value]
+	opQuery      operation = 2 // data is a request; reply [0, 0, answer]
+	opQueryStale operation = 3 // the same
+	opChange     operation = 4 // data is a change; reply [index, term, nil]
+	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
 
 	maxForwardOp = opTransfer
+
+	// These are never forwarded, so their numbers may change.
+	opBarrier = maxForwardOp + 1
+	opWait    = maxForwardOp + 2
 )
 
 // forwardRequest is [group, op, data].
 type forwardRequest struct {
 	group wire.GroupID
-	op    forwardOp
+	op    operation
 	data  []byte
 }
 
@@ -34,11 +38,46 @@ func (r *forwardRequest) append(dst []byte) []byte {
 	return appendCommand(dst, r.data)
 }
 
+// forwardRequest returns r in the form that travels to another node.
+func (r *request) forwardRequest() forwardRequest {
+	req := forwardRequest{group: r.group, op: r.op, data: r.data}
+	switch r.op {
+	case opChange:
+		req.data = wire.AppendChangeSet(nil, r.change)
+	case opTransfer:
+		req.data = appendTransfer(nil, r.target)
+	}
+	return req
+}
+
+func appendTransfer(dst []byte, to wire.NodeID) []byte {
+	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(to))
+}
+
+// readData fills r from the data of a forwardRequest.
+func (r *request) readData(data []byte) error {
+	in := wire.NewReader(data)
+	switch r.op {
+	case opChange:
+		r.change = new(wire.ReadChangeSet(in))
+	case opTransfer:
+		in.Array(1)
+		r.target = wire.NodeID(in.UintMax(uint64(wire.MaxNodeID)))
+	default:
+		r.data = data
+		return nil
+	}
+	if err := in.Done(); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Group: r.group, Cause: err}
+	}
+	return nil
+}
+
 // readForwardRequest decodes what a peer sent. Data aliases b.
 func readForwardRequest(b []byte) (forwardRequest, error) {
 	r := wire.NewReader(b)
 	r.Array(3)
-	req := forwardRequest{group: wire.GroupID(r.UintMax(wire.MaxNumber)), op: forwardOp(r.UintMax(uint64(maxForwardOp))), data: r.Bytes()}
+	req := forwardRequest{group: wire.GroupID(r.UintMax(wire.MaxNumber)), op: operation(r.UintMax(uint64(maxForwardOp))), data: r.Bytes()}
 	if r.Err() == nil && req.op == 0 {
 		r.Fail("forward op", wire.ErrInvalid)
 	}
@@ -66,21 +105,12 @@ func readForwardReply(b []byte) (Result, error) {
 
 // ProposeAt is Propose at node to, which need not lead the group; it does not forward again (D40).
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
-	if len(data) > MaxCommandBytes {
-		return Result{}, e.failed(&wire.Error{Code: wire.CodeTooLarge, Group: id})
-	}
 	return e.forward(ctx, to, forwardRequest{group: id, op: opPropose, data: data})
 }
 
 // QueryAt is Query with the machine of node to, which must hold a replica.
 func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
 	res, err := e.forward(ctx, to, forwardRequest{group: id, op: opQuery, data: request})
-	return res.Value, readOnly(err)
-}
-
-// QueryStaleAt is QueryStale with the machine of node to, which must hold a replica.
-func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
-	res, err := e.forward(ctx, to, forwardRequest{group: id, op: opQueryStale, data: request})
 	return res.Value, readOnly(err)
 }
 
@@ -103,7 +133,8 @@ func readOnly(err error) error {
 
 // forward sends req to another node and returns its answer. The wait ends with ctx or with the engine.
 func (e *Engine) forward(ctx context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
-	if err := e.beginForward(&req); err != nil {
+	encoded, err := e.beginForward(&req)
+	if err != nil {
 		return Result{}, e.failed(err)
 	}
 	defer e.bytes.Add(-req.cost())
@@ -111,24 +142,27 @@ func (e *Engine) forward(ctx context.Context, to wire.NodeID, req forwardRequest
 	defer cancel(nil)
 	defer context.AfterFunc(e.life, func() { cancel(context.Cause(e.life)) })()
 
-	reply, err := e.cfg.Transport.Forward(ctx, to, req.append(make([]byte, 0, len(req.data)+16)))
+	reply, err := e.cfg.Transport.Forward(ctx, to, encoded)
 	return e.endForward(req.group, reply, err)
 }
 
 // cost is the room that the request takes while it is under way.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
-// beginForward takes room for req, which the caller gives back, or says why there is none.
-func (e *Engine) beginForward(req *forwardRequest) error {
+// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the hop has ended.
+func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
+	if req.op == opPropose && len(req.data) > MaxCommandBytes {
+		return nil, &wire.Error{Code: wire.CodeTooLarge, Group: req.group}
+	}
 	if e.closing.Load() {
-		return &wire.Error{Code: wire.CodeStopped, Group: req.group}
+		return nil, &wire.Error{Code: wire.CodeStopped, Group: req.group}
 	}
 	if e.bytes.Add(req.cost()) > e.nodeRoom() {
 		e.bytes.Add(-req.cost())
-		return &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
+		return nil, &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
 	}
 	e.stats.forwarded.Add(1)
-	return nil
+	return req.append(make([]byte, 0, len(req.data)+16)), nil
 }
 
 // endForward reads what became of a forwarded request.
@@ -146,42 +180,39 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 // HandleForward serves a request that another node forwarded, from here: it never takes a second hop, and
 // answers CodeNotLeader with the leader's name instead (D40). The transport bounds how many run at once.
 func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-	req, g, err := e.forwarded(from, request)
+	r, err := e.forwarded(from, request)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	var res Result
-	switch req.op {
-	case opPropose:
-		res, err = e.proposeHere(ctx, g, req.data, nil)
-	case opQuery:
-		res.Value, err = e.query(ctx, req.group, req.data, readLinear)
-	case opQueryStale:
-		res.Value, err = e.query(ctx, req.group, req.data, readStale)
-	case opChange:
-		res, err = e.handleChange(ctx, g, req.data)
-	case opTransfer:
-		err = e.handleTransfer(ctx, g, req.data)
-	}
-	if err != nil {
-		return nil, typed(req.group, err, wire.CodeInternal)
-	}
-	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
+	return r.reply(e.do(ctx, &r))
 }
 
-// forwarded reads what another node asks for and finds the group that it is for.
-func (e *Engine) forwarded(from wire.NodeID, request []byte) (forwardRequest, *group, error) {
-	req, err := readForwardRequest(request)
+// forwarded decodes the request of another node and finds its group.
+func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
+	req, err := readForwardRequest(encoded)
 	if err != nil {
-		return req, nil, e.failed(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
+		return request{}, e.failed(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
 	}
 	g, err := e.group(req.group)
-	if err == nil && req.op != opTransfer && req.op != opChange && g.clogged() {
-		err = e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+	if err != nil {
+		return request{}, err
 	}
-	return req, g, err
+	if req.op != opTransfer && req.op != opChange && g.clogged() {
+		return request{}, e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+	}
+	r := request{group: g.id, g: g, op: req.op, fromPeer: true}
+	err = r.readData(req.data)
+	return r, err
+}
+
+// reply returns the outcome of r in the form that travels back to the node that forwarded it.
+func (r *request) reply(res Result, err error) ([]byte, error) {
+	if err != nil {
+		return nil, r.g.typed(err)
+	}
+	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
 }
 
 // typed returns err as a *wire.Error, with code if it is none.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -184,19 +183,4 @@ func mix(xs ...uint64) uint64 {
 		h ^= h >> 31
 	}
 	return h
-}
-
-// vetted refuses a command that the machine could not read.
-func (g *group) vetted(data []byte, set *wire.ChangeSet) error {
-	if g.vet == nil || set != nil {
-		return nil
-	}
-	err := g.e.foreign(g.id, "Vet", func(*foreignCall) error { return g.vet(data) })
-	if abort, ok := err.(*guard.Abort); ok {
-		return g.requestAborted(wire.CodeBadRequest, "Vet", abort)
-	}
-	if err != nil {
-		return g.errorf(wire.CodeBadRequest, "the state machine cannot read this command: %v", err)
-	}
-	return nil
 }

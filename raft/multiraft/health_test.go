@@ -50,7 +50,7 @@ func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 			}
 		}
 		_, err := leader.engine.QueryAt(within(time.Second), sick.id, 1, nil)
-		if sick.engine.hint(err) != leader.id {
+		if w, ok := errors.AsType[*wire.Error](err); !ok || w.Code != wire.CodeNotLeader || w.Leader != leader.id {
 			t.Errorf("a forwarded read is not sent to the leader: %v", err)
 		}
 	})

@@ -77,10 +77,10 @@ func newInbox(maxBytes int) *inbox {
 	return &inbox{wake: make(chan struct{}, 1), maxBytes: maxBytes}
 }
 
-// ring wakes the owner, now or when it comes back.
-func (b *inbox) ring() {
+// ring wakes the goroutine that waits on wake, now or when it next waits. wake has capacity 1.
+func ring(wake chan<- struct{}) {
 	select {
-	case b.wake <- struct{}{}:
+	case wake <- struct{}{}:
 	default:
 	}
 }
@@ -93,7 +93,7 @@ func (b *inbox) put(f func(in *mail)) bool {
 		f(&b.mu.in)
 	}
 	b.mu.Unlock()
-	b.ring()
+	ring(b.wake)
 	return open
 }
 

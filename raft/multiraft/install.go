@@ -23,9 +23,7 @@ type taking struct {
 // OfferSnapshot says that a peer would like to send a snapshot, m being the MsgSnapshot that it put in front. It returns nil when the
 // data is to be received, else the *wire.Error that says why not: it is not lacking, or the replica is not in service.
 func (e *Engine) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	answered := make(chan error, 1)
-	e.offerSnapshot(m, func(err error) { answered <- err })
-	return e.await(ctx, m.Group, answered)
+	return e.await(ctx, m.Group, func(then func(error)) { e.offerSnapshot(m, then) })
 }
 
 // offerSnapshot is OfferSnapshot whose end then is told, by a worker or at once.
@@ -98,9 +96,7 @@ func (g *group) outOfService() *wire.Error {
 // InstallSnapshot says that the store holds snapshot s of group id, whole and durable. It returns when the machine has taken it over and
 // the log is about to move, or when it turned out not to be needed. Errors are *wire.Error; after each the replica is what it was.
 func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	ended := make(chan error, 1)
-	e.installSnapshot(id, s, func(err error) { ended <- err })
-	return e.await(ctx, id, ended)
+	return e.await(ctx, id, func(then func(error)) { e.installSnapshot(id, s, then) })
 }
 
 // installSnapshot is InstallSnapshot whose end then is told, by a worker or at once.
@@ -203,7 +199,7 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 // begin starts the accounts of a group's log whose machine has got to applied.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.newest, s.bytes = e.newest(g.id)
-	s.told, s.grown = applied, 0
+	s.told = applied
 	g.snapshot.Store(uint64(s.newest))
 	// Nobody has counted what a machine of its own memory had applied before this start.
 	uncounted := int64(applied-min(applied, s.newest)) * uncountedEntryBytes

@@ -29,6 +29,10 @@ const (
 	MaxCommandBytes = 1<<20 + 64<<10
 	// commandOverhead is what a waiting command costs beside its bytes.
 	commandOverhead = 128
+	// maxReusedBytes bounds the buffer that a pooled proposal keeps. Its spare capacity is not counted in NodeBytes.
+	maxReusedBytes = 512
+	// callShards is the number of lists of foreign calls: enough that two running groups rarely share a lock.
+	callShards = 64
 
 	// defaultNodeBytes and defaultGroupBytes bound what waits in the node and in one group: a node survives
 	// full queues within its memory, and one group cannot take everybody's share.

@@ -89,12 +89,7 @@ func newLogWriter(e *Engine) *logWriter {
 	return &logWriter{e: e, wake: make(chan struct{}, 1), told: make([]delivery, e.cfg.Workers)}
 }
 
-func (l *logWriter) ring() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *logWriter) ring() { ring(l.wake) }
 
 // submit queues a worker's turn and empties b.
 func (l *logWriter) submit(w *worker, b *logBatch) {

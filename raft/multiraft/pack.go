@@ -60,6 +60,15 @@ func appendCommand(dst, data []byte) []byte {
 	return wire.AppendBytes(dst, data)
 }
 
+// AppendCommands appends the commands that a state machine gets from e to dst. Only data entries have any.
+// The commands share their memory with e.
+func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
+	if e.Kind != wire.EntryData {
+		return dst, nil
+	}
+	return unpack(dst, e)
+}
+
 // unpack appends the commands of e to dst. Their data alias the entry. An entry that cannot be understood is an
 // error for the whole replica, never skipped (F17).
 func unpack(dst []Command, e *wire.Entry) ([]Command, error) {

@@ -3,115 +3,94 @@ package multiraft
 import (
 	"bytes"
 	"context"
-	"errors"
+	"slices"
 
 	"flotilla/internal/assert"
+	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 )
 
 // proposal is a command, or a change of the membership, on its way through a group's log.
 type proposal struct {
 	caller
-	g      *group
-	data   []byte
-	change *wire.ChangeSet // nil for a command
-	empty  bool            // an entry without content
-	cost   int
+	g       *group
+	data    []byte
+	change  *wire.ChangeSet // nil for a command
+	empty   bool            // an entry without content
+	cost    int
+	buffer  []byte // memory for data that is reused with the proposal
+	vetting foreignCall
 }
 
 // Propose has data applied by group id's machine and returns its result. On another node than the leader's the
 // request takes one hop to the leader known here (P18). Errors are *wire.Error, whose codes say whether data was
 // applied (N7); without a known leader it fails at once with CodeNoLeader. data is copied.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
-	g, err := e.group(id)
-	if err != nil {
-		return Result{}, err
-	}
-	if to := g.leaderElsewhere(); to != wire.NoNode {
-		return e.ProposeAt(ctx, to, id, data)
-	}
-	result, err := e.proposeHere(ctx, g, data, nil)
-	if to := e.hint(err); to != wire.NoNode {
-		return e.ProposeAt(ctx, to, id, data)
-	}
-	return result, err
+	return e.do(ctx, &request{group: id, op: opPropose, data: data})
 }
 
 // Submit is Propose in two halves. It copies data and returns without waiting; wait, called once, does the rest.
 // While this node leads the group, commands enter the log in the order of the calls of Submit.
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
-	g, err := e.group(id)
-	if err != nil {
-		return func() (Result, error) { return Result{}, err }
-	}
-	if g.leaderElsewhere() != wire.NoNode || ctx.Err() != nil {
-		data = bytes.Clone(data)
+	r := &request{group: id, op: opPropose, data: data}
+	r.begin(e, context.Cause(ctx))
+	if r.hop != wire.NoNode { // the leader may change before wait is called, so start again then
+		data := bytes.Clone(data)
 		return func() (Result, error) { return e.Propose(ctx, id, data) }
 	}
-	p, err := e.beginProposal(g, data, nil, nil)
-	if err != nil {
-		return func() (Result, error) { return Result{}, e.failed(err) }
+	return func() (Result, error) { return r.wait(ctx) }
+}
+
+// Barrier commits an empty entry in a group that this node leads, waits until it is applied here, and returns its index.
+// A majority has then recorded on disk that all earlier entries are committed. On other nodes it fails with CodeNotLeader.
+func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, error) {
+	result, err := e.do(ctx, &request{group: id, op: opBarrier})
+	return result.Index, err
+}
+
+// beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the replica.
+// The proposal holds copies, because the caller may leave while the worker reads it.
+func (r *request) beginProposal() error {
+	g := r.g
+	if len(r.data) > MaxCommandBytes {
+		return g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(r.data), MaxCommandBytes)
 	}
-	data = p.data
-	return func() (Result, error) {
-		result, err := e.awaitProposal(ctx, p)
-		if to := e.hint(err); to != wire.NoNode {
-			return e.ProposeAt(ctx, to, id, data)
+	if r.change != nil {
+		r.change.Changes = slices.Clone(r.change.Changes)
+	}
+	p := g.e.newProposal(g, r.data, r.change)
+	p.empty, p.tell = r.op == opBarrier, r.tell
+	if r.op == opPropose && g.vet != nil {
+		if err := p.vet(); err != nil {
+			return err
 		}
-		return result, err
 	}
-}
-
-// hint returns the other node that err names as leader.
-func (e *Engine) hint(err error) wire.NodeID {
-	var w *wire.Error
-	if err == nil || !errors.As(err, &w) || w.Code != wire.CodeNotLeader || w.Leader == e.cfg.Self {
-		return wire.NoNode
-	}
-	return w.Leader
-}
-
-// proposeHere proposes to the local core, whatever its role.
-func (e *Engine) proposeHere(ctx context.Context, g *group, data []byte, set *wire.ChangeSet) (Result, error) {
-	if err := context.Cause(ctx); err != nil {
-		return Result{}, e.failed(&wire.Error{Code: wire.CodeTimeout, Group: g.id, Cause: err})
-	}
-	p, err := e.beginProposal(g, data, set, nil)
-	if err != nil {
-		return Result{}, e.failed(err)
-	}
-	return e.awaitProposal(ctx, p)
-}
-
-// awaitProposal waits for the outcome of p, which must not be used afterwards.
-func (e *Engine) awaitProposal(ctx context.Context, p *proposal) (Result, error) {
-	out, answered := p.wait(ctx, p.g.id)
-	if !answered {
-		return Result{}, e.failed(out.err)
-	}
-	e.recycle(p)
-	return out.result, out.err
-}
-
-// beginProposal leaves a proposal with the local core, or says why not. Its outcome goes to tell, or to whoever waits.
-func (e *Engine) beginProposal(g *group, data []byte, set *wire.ChangeSet, tell func(outcome)) (*proposal, error) {
-	if len(data) > MaxCommandBytes {
-		return nil, g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(data), MaxCommandBytes)
-	}
-	data = bytes.Clone(data) // the caller may leave while the worker packs it
-	if err := g.vetted(data, set); err != nil {
-		return nil, err
-	}
-	p := e.newProposal(g, data, set)
-	p.tell = tell
 	if err := g.reserve(p.cost); err != nil {
-		return nil, err
+		return err
 	}
 	if !g.w.inbox.propose(p) {
 		g.release(p.cost)
-		return nil, g.stopped()
+		return g.stopped()
 	}
-	return p, nil
+	r.proposal, r.local = p, &p.caller
+	return nil
+}
+
+// vet refuses a command that the machine could not read.
+func (p *proposal) vet() (err error) {
+	g := p.g
+	if g.e.cfg.NoGoexit { // unlike foreign, this allocates nothing
+		g.e.inline(&p.vetting, g.id, "Vet", func() error { return g.vet(p.data) }, func(result error) { err = result })
+	} else {
+		err = g.e.foreign(g.id, "Vet", func(*foreignCall) error { return g.vet(p.data) })
+	}
+	if abort, ok := err.(*guard.Abort); ok {
+		return g.requestAborted(wire.CodeBadRequest, "Vet", abort)
+	}
+	if err != nil {
+		return g.errorf(wire.CodeBadRequest, "the state machine cannot read this command: %v", err)
+	}
+	return nil
 }
 
 // newProposal returns a proposal that nobody else holds.
@@ -120,13 +99,20 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	if !ok {
 		p = &proposal{caller: caller{done: make(chan outcome, 1)}}
 	}
-	p.g, p.data, p.change, p.cost = g, data, set, len(data)+commandOverhead
+	p.g, p.change, p.cost = g, set, len(data)+commandOverhead
+	if g.vet != nil || len(data) > maxReusedBytes { // Vet may keep the command
+		p.data = bytes.Clone(data)
+	} else {
+		p.buffer = append(p.buffer[:0], data...)
+		p.data = p.buffer
+	}
 	p.state.Store(callerWaiting)
 	return p
 }
 
 // recycle takes back a proposal whose outcome its caller has read.
-func (e *Engine) recycle(p *proposal) {
+func (p *proposal) recycle() {
+	e := p.g.e
 	p.g, p.data, p.change, p.empty, p.tell = nil, nil, nil, false, nil
 	e.proposals.Put(p)
 }

@@ -12,26 +12,28 @@ import (
 
 // serveReads answers the parked reads that the applied index has reached.
 func (a *applier) serveReads(g *group) {
-	n := g.run.reached(wire.Index(g.applied.Load()))
-	for due := g.run.parked[:n]; len(due) > 0; {
-		due = g.serve(due)
+	if n := g.run.reached(wire.Index(g.applied.Load())); n > 0 {
+		a.serve(g, n)
 	}
-	g.run.parked = slices.Delete(g.run.parked, 0, n)
 	if fault := g.fault.Load(); fault != nil {
 		g.run.drop(fault)
 	}
 }
 
-// serve answers reads up to and including the first one that fails, and returns the rest.
-// They share one foreign call, because that costs more than a typical query.
-func (g *group) serve(reads []*read) []*read {
-	asking := false
-	err := g.e.foreign(g.id, "Query", func(c *foreignCall) error {
-		for ; len(reads) > 0; reads = reads[1:] {
-			switch r, fault := reads[0], g.fault.Load(); {
+// serve answers and removes the first n parked reads. They share one foreign call until a query fails, because such a call
+// costs more than a typical query.
+func (a *applier) serve(g *group, n int) {
+	served, asking := 0, false
+	defer func() { g.run.parked = slices.Delete(g.run.parked, 0, served) }() // also after a Goexit
+	ask := func() error {
+		for ; served < n; served++ {
+			asking = false
+			switch r, fault := g.run.parked[served], g.fault.Load(); {
 			case fault != nil:
 				r.finish(nil, fault)
-			case r.kind == readWait || r.beside || r.gone():
+			case r.gone():
+				r.release()
+			case r.op == opWait || r.beside:
 				r.finish(nil, nil)
 			default:
 				asking = true
@@ -40,18 +42,21 @@ func (g *group) serve(reads []*read) []*read {
 					return err
 				}
 				asking = false
-				c.age.Store(0)
+				a.call.age.Store(0)
 				r.finish(bytes.Clone(value), nil)
 			}
 		}
 		return nil
-	})
-	if err == nil {
-		return nil
 	}
-	assert.That(asking, "answer a read of group %d: %v", g.id, err)
-	reads[0].finish(nil, g.queryError("Query", err))
-	return reads[1:]
+	for served < n {
+		a.callMachine(g, "Query", ask, func(err error) {
+			if err != nil {
+				assert.That(asking, "answer a read of group %d: %v", g.id, err)
+				g.run.parked[served].finish(nil, g.queryError("Query", err))
+				served++
+			}
+		})
+	}
 }
 
 // queryError returns what the caller of a query gets for err. A panic is not retryable: every replica would panic alike.
@@ -63,17 +68,17 @@ func (g *group) queryError(method string, err error) error {
 }
 
 // queryBeside has a ConcurrentQuerier answer r, whose index is applied, without an applier. The results are those of caller.wait.
-func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, answered bool) {
+func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wire.Error) {
 	if err := g.take(r.cost); err != nil {
-		return outcome{err: err}, true
+		return outcome{err: err}, nil
 	}
 	defer g.release(r.cost)
 	select {
 	case g.readers <- struct{}{}:
 	case <-ctx.Done():
-		return outcome{}, false
+		return outcome{}, r.leave(g.id, context.Cause(ctx))
 	case <-g.e.done:
-		return outcome{err: g.stopped()}, true
+		return outcome{err: g.stopped()}, nil
 	}
 	started := g.e.appliers.spawn(func() {
 		defer func() { <-g.readers }()
@@ -82,15 +87,20 @@ func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, answered
 			return
 		}
 		var value []byte
-		err := g.e.foreign(g.id, "QueryConcurrent", func(*foreignCall) (err error) {
+		g.e.inline(new(foreignCall), g.id, "QueryConcurrent", func() (err error) {
 			value, err = g.machine.(ConcurrentQuerier).QueryConcurrent(r.request)
 			return err
+		}, func(err error) {
+			err = g.queryError("QueryConcurrent", err)
+			if fault := g.fault.Load(); fault != nil { // the query may have seen what a failed Apply left behind
+				err = fault
+			}
+			r.answer(outcome{result: Result{Value: bytes.Clone(value)}, err: err})
 		})
-		r.answer(outcome{result: Result{Value: bytes.Clone(value)}, err: g.queryError("QueryConcurrent", err)})
 	})
 	if !started {
 		<-g.readers
-		return outcome{err: g.stopped()}, true
+		return outcome{err: g.stopped()}, nil
 	}
 	return r.wait(ctx, g.id)
 }

@@ -10,32 +10,37 @@ import (
 	"flotilla/raft/wire"
 )
 
-// readKind says what a read waits for.
-type readKind uint8
-
-const (
-	readLinear readKind = iota // a read index, then the machine having applied it
-	readStale                  // nothing
-	readWait                   // the machine having applied an index; there is no request
-)
-
 // read is a caller that waits for a state of the machine. Owner: first the worker, then the applier.
 type read struct {
 	caller
 	g       *group
-	kind    readKind
+	op      operation // opQuery, opQueryStale or opWait
 	request []byte
 	index   wire.Index
 	cost    int
 	beside  bool // finish only says that the index is applied: queryBeside asks the machine
 }
 
-// finish answers r and gives its room back. Called once.
+// finish releases and answers r.
 func (r *read) finish(value []byte, err error) {
+	r.release()
+	r.answer(outcome{result: Result{Value: value}, err: err})
+}
+
+// release returns r's reserved bytes. A read that is skipped because its caller left gets only this, and no answer:
+// caller.wait looks for an answer once more after leaving, and would take an empty one for the machine's.
+func (r *read) release() {
 	if r.cost > 0 {
 		r.g.release(r.cost)
 	}
-	r.answer(outcome{result: Result{Index: r.index, Value: value}, err: err})
+}
+
+// recycle returns an answered read to the pool. If its caller left, the engine may still hold it, so it is not reused.
+func (r *read) recycle() {
+	if e := r.g.e; !r.gone() {
+		*r = read{caller: caller{done: r.done}}
+		e.reads.Put(r)
+	}
 }
 
 // Query has group id's local machine answer request as of now: everything that was acknowledged anywhere before
@@ -48,66 +53,47 @@ func (e *Engine) Query(ctx context.Context, id wire.GroupID, request []byte) ([]
 
 // QueryStale has group id's local machine answer request from whatever state it is in.
 func (e *Engine) QueryStale(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
-	return e.query(ctx, id, request, readStale)
+	return e.query(ctx, id, request, opQueryStale)
 }
 
-func (e *Engine) query(ctx context.Context, id wire.GroupID, request []byte, kind readKind) ([]byte, error) {
-	g, err := e.group(id)
-	if err != nil {
-		return nil, err
-	}
-	if err := context.Cause(ctx); err != nil {
-		return nil, e.failed(&wire.Error{Code: wire.CodeTimeout, Group: id, Cause: err})
-	}
-	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g, kind: kind, request: request, beside: g.readers != nil}
-	if err := e.beginRead(r); err != nil {
-		return nil, e.failed(err)
-	}
-	out, answered := r.waitOrDetour(ctx)
-	if r.beside && answered && out.err == nil {
-		out, answered = g.queryBeside(ctx, r)
-	}
-	switch {
-	case !answered:
-		return nil, e.failed(g.overdue(context.Cause(ctx)))
-	case out.err != nil:
-		return nil, e.failed(out.err)
-	}
-	e.stats.reads.Add(1)
-	return out.result.Value, nil
+func (e *Engine) query(ctx context.Context, id wire.GroupID, query []byte, op operation) ([]byte, error) {
+	result, err := e.do(ctx, &request{group: id, op: op, data: query})
+	return result.Value, err
 }
 
-// beginRead leaves r with whoever has to look at it first, or says why not.
-func (e *Engine) beginRead(r *read) error {
-	g := r.g
-	r.cost = len(r.request) + commandOverhead
-	if r.kind == readLinear && e.fenced.Load() {
+// beginRead reserves room for a query and queues it.
+func (r *request) beginRead() error {
+	g, cost := r.g, len(r.data)+commandOverhead
+	if r.op == opQuery && g.e.fenced.Load() {
 		return g.errorf(wire.CodeStorage, "the log is fenced: ask another node")
 	}
-	if err := g.take(r.cost); err != nil { // a full disk keeps nobody from reading
+	if err := g.take(cost); err != nil { // not reserve: reads go on when the disk is full
 		return err
 	}
-	r.request = bytes.Clone(r.request) // the caller may leave while the machine reads it
-	open := false
-	if r.kind == readStale {
-		open = e.appliers.read(r)
-	} else {
-		open = g.w.inbox.read(r)
-	}
-	if !open {
-		g.release(r.cost)
-		return g.stopped()
-	}
-	return nil
+	return r.queueRead(cost)
 }
 
-// overdue says why a read or a wait did not end in time.
-func (g *group) overdue(cause error) *wire.Error {
-	code := wire.CodeTimeout
-	if g.view.Load().leader == wire.NoNode {
-		code = wire.CodeNoLeader
+// queueRead hands a linearizable read to the worker, which gets it a read index. Other reads go straight to the machine.
+func (r *request) queueRead(cost int) error {
+	g := r.g
+	rd, ok := g.e.reads.Get().(*read)
+	if !ok {
+		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
-	return &wire.Error{Code: code, Group: g.id, Cause: cause}
+	rd.g, rd.op, rd.index, rd.cost, rd.tell = g, r.op, r.index, cost, r.tell
+	rd.request = bytes.Clone(r.data) // the caller may leave while the machine reads it
+	rd.beside = g.readers != nil && r.op != opWait && r.tell == nil
+	if r.op == opQuery {
+		ok = g.w.inbox.read(rd)
+	} else {
+		ok = g.e.appliers.read(rd)
+	}
+	if !ok {
+		rd.release()
+		return g.stopped()
+	}
+	r.read, r.local = rd, &rd.caller
+	return nil
 }
 
 // readRound is one call of Core.ReadIndex on behalf of all reads that had come until then.
@@ -150,7 +136,7 @@ func withoutGone(reads []*read) []*read {
 	return slices.DeleteFunc(reads, func(r *read) bool {
 		gone := r.gone()
 		if gone {
-			r.finish(nil, nil)
+			r.release()
 		}
 		return gone
 	})

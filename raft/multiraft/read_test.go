@@ -175,3 +175,20 @@ func TestLateReadAnswer(t *testing.T) {
 		t.Error("answered by an old round")
 	}
 }
+
+// The engine may skip a read between its caller's leaving and that caller's last look for an answer. That is no success.
+func TestSkippedReadIsNotAnswered(t *testing.T) {
+	c := newCluster(t, 1, 1)
+	h := newHand(c)
+	h.lead(c.nodes[1])
+	e := c.nodes[1].engine
+	for _, op := range []operation{opQuery, opQueryStale} {
+		r := request{group: 1, op: op}
+		r.begin(e, nil)
+		_ = r.local.leave(1, nil)
+		h.settle()
+		if len(r.local.done) != 0 || e.bytes.Load() != 0 {
+			t.Errorf("operation %d: %d answers, %d bytes reserved", op, len(r.local.done), e.bytes.Load())
+		}
+	}
+}

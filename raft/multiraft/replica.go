@@ -15,9 +15,7 @@ import (
 // it up. A replica that is here already is left as it is; a log without a replica, as a crash in between leaves it, is taken up.
 // CodeOverloaded while an earlier call for the group is not done, whose caller may have left: it goes on.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
-	made := make(chan error, 1)
-	e.createGroup(cfg, origin, func(err error) { made <- err })
-	return e.await(ctx, cfg.ID, made)
+	return e.await(ctx, cfg.ID, func(then func(error)) { e.createGroup(cfg, origin, then) })
 }
 
 // createGroup is CreateGroup whose end then is told, by a worker or at once.
@@ -58,9 +56,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 // LayGroup makes the log of a replica that begins after snapshot s, which the store holds with s.Membership in effect; durable when it
 // returns. CreateGroup takes it up. Errors as CreateGroup's; CodeConflict when there is a log already.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	laid := make(chan error, 1)
-	e.layGroup(id, s, func(err error) { laid <- err })
-	return e.await(ctx, id, laid)
+	return e.await(ctx, id, func(then func(error)) { e.layGroup(id, s, then) })
 }
 
 func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
@@ -100,9 +96,7 @@ func busy(id wire.GroupID) *wire.Error {
 // left of one without a replica is let go of as well. nil means that there is none and that none is being made. CodeOverloaded while an
 // earlier call for the group is not done. Peers are told that the group is unknown here. Once begun it goes on when ctx has ended.
 func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
-	ended := make(chan error, 1)
-	e.removeGroup(id, func(err error) { ended <- err })
-	return e.await(ctx, id, ended)
+	return e.await(ctx, id, func(then func(error)) { e.removeGroup(id, then) })
 }
 
 // removeGroup is RemoveGroup whose end then is told, by a worker or at once.
@@ -176,7 +170,9 @@ func (g *group) closeMachine() error {
 }
 
 // await waits for the end of something that goes on without its caller.
-func (e *Engine) await(ctx context.Context, id wire.GroupID, ended <-chan error) error {
+func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then func(error))) error {
+	ended := make(chan error, 1)
+	start(func(err error) { ended <- err })
 	select {
 	case err := <-ended:
 		return err
@@ -196,72 +192,5 @@ func (w *worker) commitAlone(done func(), updates ...wire.LogUpdate) {
 		b.marks = append(b.marks, durableMark{w: w, done: func() {}})
 	}
 	b.marks = append(b.marks, durableMark{w: w, done: done})
-	if w.outstanding == 0 {
-		w.stallTicks = 0
-	}
-	w.outstanding++
-	w.e.log.submit(w, &b)
-}
-
-// Barrier has an entry without content committed in a group that this node leads, and applied here, and returns its index. A
-// majority then holds on disk that everything before it is committed. CodeNotLeader elsewhere.
-func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, error) {
-	g, err := e.group(id)
-	if err != nil {
-		return 0, err
-	}
-	p, err := e.beginBarrier(g, nil)
-	if err != nil {
-		return 0, e.failed(err)
-	}
-	result, err := e.awaitProposal(ctx, p)
-	return result.Index, err
-}
-
-func (e *Engine) beginBarrier(g *group, tell func(outcome)) (*proposal, error) {
-	p := e.newProposal(g, nil, nil)
-	p.empty, p.tell = true, tell
-	if err := g.reserve(p.cost); err != nil {
-		return nil, err
-	}
-	if !g.w.inbox.propose(p) {
-		g.release(p.cost)
-		return nil, g.stopped()
-	}
-	return p, nil
-}
-
-// CreateGroup is Engine.CreateGroup.
-func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
-	s.e.createGroup(cfg, origin, then)
-}
-
-// LayGroup is Engine.LayGroup.
-func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, then func(error)) {
-	s.e.layGroup(id, at, then)
-}
-
-// RemoveGroup is Engine.RemoveGroup.
-func (s *Stepper) RemoveGroup(id wire.GroupID, then func(error)) { s.e.removeGroup(id, then) }
-
-// Barrier is Engine.Barrier.
-func (s *Stepper) Barrier(id wire.GroupID, done func(error)) *Call {
-	c := &Call{s: s, id: id, done: resultless(done)}
-	g, err := s.e.group(id)
-	if err != nil {
-		c.finish(Result{}, err)
-		return c
-	}
-	var p *proposal
-	p, err = s.e.beginBarrier(g, func(out outcome) {
-		c.local = nil
-		s.e.recycle(p)
-		c.finish(out.result, out.err)
-	})
-	if err != nil {
-		c.finish(Result{}, s.e.failed(err))
-		return c
-	}
-	c.local = &p.caller
-	return c
+	w.submitLog(&b)
 }

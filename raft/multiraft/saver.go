@@ -41,10 +41,7 @@ func (s *saver) put(x errand) {
 		x.refuse()
 		return
 	}
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	ring(s.wake)
 }
 
 // run does the next errand; false when there is none.

@@ -120,6 +120,19 @@ func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier, returnW
 // Save writes or removes the next snapshot; false when there is none.
 func (s *Stepper) Save() bool { return s.e.remover.run() || s.e.saver.run() }
 
+// CreateGroup is Engine.CreateGroup.
+func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
+	s.e.createGroup(cfg, origin, then)
+}
+
+// LayGroup is Engine.LayGroup.
+func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, then func(error)) {
+	s.e.layGroup(id, at, then)
+}
+
+// RemoveGroup is Engine.RemoveGroup.
+func (s *Stepper) RemoveGroup(id wire.GroupID, then func(error)) { s.e.removeGroup(id, then) }
+
 // OfferSnapshot is Engine.OfferSnapshot.
 func (s *Stepper) OfferSnapshot(m wire.Message, then func(error)) { s.e.offerSnapshot(m, then) }
 

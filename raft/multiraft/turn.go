@@ -280,14 +280,18 @@ func (w *worker) handOut() { w.out.flush(w) }
 
 // persist hands this turn's log updates of all groups to the log writer.
 func (w *worker) persist() {
-	if len(w.batch.updates) == 0 {
-		return
+	if len(w.batch.updates) > 0 {
+		w.submitLog(&w.batch)
 	}
+}
+
+// submitLog hands b to the log writer and counts it as outstanding.
+func (w *worker) submitLog(b *logBatch) {
 	if w.outstanding == 0 {
 		w.stallTicks = 0
 	}
 	w.outstanding++
-	w.e.log.submit(w, &w.batch)
+	w.e.log.submit(w, b)
 }
 
 // apply lets changes of membership take effect and hands committed entries to the machines.
@@ -310,20 +314,13 @@ func (w *worker) answerReads() {
 
 // finish ends the turn. A group whose core has more to say is visited again at once.
 func (w *worker) finish() (again bool) {
-	visited := w.active
-	w.active = w.active[:0:0]
-	for _, g := range visited {
+	w.active = slices.DeleteFunc(w.active, func(g *group) bool {
 		g.active = false
-	}
-	for _, g := range visited {
 		if !w.fenced {
-			more := false
-			w.call(g, func(core *raft.Core) { more = core.HasReady() })
-			if more {
-				w.activate(g)
-			}
+			w.call(g, func(core *raft.Core) { g.active = core.HasReady() })
 		}
-	}
+		return !g.active
+	})
 	if w.draining {
 		w.checkDrained()
 	}

@@ -25,29 +25,17 @@ func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 // Wait returns nil once Applied has reached index. Otherwise a *wire.Error: CodeTimeout or CodeNoLeader when
 // ctx ended first, CodeQuarantined or CodeStopped when the group is gone.
 func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
-	r, err := w.begin(index, nil)
-	if r == nil {
-		return err
-	}
-	out, answered := r.wait(ctx, w.g.id)
-	if !answered {
-		return w.g.overdue(context.Cause(ctx))
-	}
-	return out.err
+	_, err := w.g.e.do(ctx, &request{group: w.g.id, g: w.g, op: opWait, index: index})
+	return err
 }
 
-// begin returns who waits for index to be told, nil when there is nothing to wait for.
-func (w *Watcher) begin(index wire.Index, tell func(outcome)) (*read, error) {
-	g := w.g
-	if w.Applied() >= index {
-		return nil, nil
+// beginWait parks a read without a query at the machine, unless the index is applied already.
+func (r *request) beginWait() error {
+	if wire.Index(r.g.applied.Load()) >= r.index {
+		return nil
 	}
-	if fault := g.fault.Load(); fault != nil {
-		return nil, fault
+	if fault := r.g.fault.Load(); fault != nil {
+		return fault
 	}
-	r := &read{caller: caller{done: make(chan outcome, 1), tell: tell}, g: g, kind: readWait, index: index}
-	if !g.e.appliers.read(r) {
-		return nil, g.stopped()
-	}
-	return r, nil
+	return r.queueRead(0)
 }

@@ -95,10 +95,15 @@ func (w *worker) adopt(g *group) {
 // evict ends a quarantined group's part in the loop.
 func (w *worker) evict(g *group) {
 	g.core = nil
-	g.answerAll(g.fault.Load())
+	g.standDown(g.fault.Load())
+}
+
+// standDown fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
+func (g *group) standDown(why *wire.Error) {
+	g.answerAll(why)
 	v := g.view.Load()
 	if v.role == raft.Leader {
-		w.e.stats.led.Add(-1)
+		g.e.stats.led.Add(-1)
 	}
 	g.view.Store(&view{role: raft.Follower, term: v.term, members: v.members})
 }

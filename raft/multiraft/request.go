@@ -1,0 +1,143 @@
+package multiraft
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"flotilla/raft/wire"
+)
+
+// request is one proposal, query, membership change, leader transfer, barrier or wait, from its start to its outcome.
+// The Engine blocks on it in wait. The Stepper drives it with callbacks (call.go).
+//
+//	begin --> waits here (local) -- answered, left --> done (out)
+//	  |            | answered "not the leader"           ^
+//	  |            v                                     |
+//	  +-----> goes to the leader (hop) ----- reply ------+
+//
+// A request that is refused, or has nothing to wait for, is done when begin returns.
+type request struct {
+	group    wire.GroupID
+	op       operation
+	data     []byte          // the command or the query
+	change   *wire.ChangeSet // for opChange
+	target   wire.NodeID     // for opTransfer
+	index    wire.Index      // for opWait
+	fromPeer bool            // another node forwarded it
+	tell     func(outcome)   // the Stepper's callback for the local answer; nil if wait is used
+
+	g        *group
+	local    *caller     // not nil while the request waits here
+	proposal *proposal   // holds local for opPropose, opChange and opBarrier
+	read     *read       // holds local for opQuery, opQueryStale and opWait
+	hop      wire.NodeID // the node to forward it to, else NoNode
+	out      outcome     // valid when neither local nor hop is set
+}
+
+// do runs r to its end.
+func (e *Engine) do(ctx context.Context, r *request) (Result, error) {
+	r.begin(e, context.Cause(ctx))
+	return r.wait(ctx)
+}
+
+// begin starts r and does not wait for the group. If the caller's context has ended already, expired is its cause.
+func (r *request) begin(e *Engine, expired error) {
+	if r.g == nil {
+		if r.g, r.out.err = e.group(r.group); r.out.err != nil {
+			return
+		}
+	}
+	switch leader := r.g.view.Load().leader; {
+	case r.op == opWait:
+		r.fail(r.beginWait())
+	case r.op == opTransfer && leader == r.target: // nothing to do
+	case r.mayHop() && leader != wire.NoNode && leader != e.cfg.Self:
+		r.hop = leader
+	case expired != nil:
+		r.fail(&wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: expired})
+	case r.op == opTransfer:
+		r.fail(r.beginTransfer())
+	case r.op == opQuery || r.op == opQueryStale:
+		r.fail(r.beginRead())
+	default:
+		r.fail(r.beginProposal())
+	}
+}
+
+// mayHop reports whether r may be forwarded to the leader. A request takes one hop at most, because two nodes can each
+// take the other for the leader.
+func (r *request) mayHop() bool {
+	return !r.fromPeer && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
+}
+
+// fail makes err the outcome and counts it in Stats, unless it is nil. A failed wait is not counted.
+func (r *request) fail(err error) {
+	if err == nil {
+		return
+	}
+	r.out = outcome{err: err}
+	if r.op != opWait {
+		r.g.e.stats.count(wire.CodeOf(err))
+	}
+}
+
+// answered takes the local answer. Afterwards r is done, or goes to the leader that the answer names.
+func (r *request) answered(out outcome) {
+	e := r.g.e
+	r.local, r.out = nil, out
+	if w, ok := errors.AsType[*wire.Error](out.err); ok && r.mayHop() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
+		r.hop = w.Leader
+	}
+	if p := r.proposal; p != nil { // settle has counted it
+		if r.hop != wire.NoNode {
+			r.data = bytes.Clone(p.data) // the caller of Submit may have reused its buffer
+		}
+		p.recycle()
+		return
+	}
+	r.fail(out.err)
+	if r.read != nil {
+		if out.err == nil && r.op != opWait {
+			e.stats.reads.Add(1)
+		}
+		r.read.recycle()
+	}
+}
+
+// left ends r after its caller gave up. err is what caller.leave returned.
+func (r *request) left(err *wire.Error) {
+	if r.read != nil && r.g.view.Load().leader == wire.NoNode {
+		err.Code = wire.CodeNoLeader
+	}
+	r.local = nil
+	r.fail(err)
+}
+
+// wait blocks until r is done or ctx ends.
+func (r *request) wait(ctx context.Context) (Result, error) {
+	if r.local != nil {
+		if out, left := r.waitHere(ctx); left != nil {
+			r.left(left)
+		} else {
+			r.answered(out)
+		}
+	}
+	if r.hop != wire.NoNode {
+		return r.g.e.forward(ctx, r.hop, r.forwardRequest())
+	}
+	return r.out.result, r.out.err
+}
+
+// waitHere is caller.wait with the two things that a Stepper lacks: the detour and concurrent queries.
+func (r *request) waitHere(ctx context.Context) (out outcome, left *wire.Error) {
+	if r.op == opQuery {
+		out, left = r.read.waitOrDetour(ctx)
+	} else {
+		out, left = r.local.wait(ctx, r.group)
+	}
+	if r.read != nil && r.read.beside && left == nil && out.err == nil {
+		return r.g.queryBeside(ctx, r.read)
+	}
+	return out, left
+}

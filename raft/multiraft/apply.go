@@ -11,25 +11,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyJob is something for a group's machine: committed entries, or a read.
+// applyJob is one piece of work for a group's machine: committed entries, a read, a freeze, an install or the replica's removal.
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
 	waiters []waiter     // by rising index
 	read    *read
-	freeze  *wire.Snapshot // the state that the machine has now is this one: freeze it
+	freeze  *wire.Snapshot // freeze the machine's current state as this snapshot
 	install *taking
-	last    func() // the group was ended: nothing of it is run after this
+	last    func() // the replica was removed; the machine is not called after this
 }
 
-// waiter are the proposals that went into the entry at index.
+// waiter holds the proposals that went into the entry at index.
 type waiter struct {
 	index wire.Index
 	props []*proposal
 }
 
-// refuse answers those who wait for a job that is not going to be run. Commands in the log may still be
-// applied elsewhere.
+// refuse fails the requests of a job that will not run. The outcome of its commands is unknown: other replicas may apply them.
 func (j *applyJob) refuse(why *wire.Error) {
 	for _, w := range j.waiters {
 		for _, p := range w.props {
@@ -41,8 +40,8 @@ func (j *applyJob) refuse(why *wire.Error) {
 	}
 }
 
-// applyGroup is the worker's part of applying: changes of membership take effect here, before the machine
-// sees what follows them (P9), and the proposals that are in the entries are found.
+// applyGroup is the worker's part of applying. It matches entries with their proposals, and makes membership changes take effect
+// before the machine sees later entries.
 func (w *worker) applyGroup(job *applyJob) {
 	g := job.g
 	w.call(g, func(*raft.Core) {
@@ -57,7 +56,7 @@ func (w *worker) applyGroup(job *applyJob) {
 			if e.Kind == wire.EntryChange {
 				w.applyChange(g, e)
 			}
-			if w.due(g, e) { // exactly here: the machine gets no further before
+			if w.due(g, e) { // split the job, so that the state is frozen at exactly this entry
 				rest := entries[i+1:]
 				job.entries = job.entries[:len(job.entries)-len(rest)]
 				w.submit(job)
@@ -114,8 +113,8 @@ type span struct {
 	waiting []*proposal
 }
 
-// run serves everything queued for g: committed entries in as few Apply calls as the limit allows, then
-// the reads they make possible. A machine without space keeps entries waiting, never reads of what there is.
+// run serves everything queued for g: first committed entries, in as few Apply calls as the limit allows, then the reads that are
+// due. If the machine has no space, entries are held back, but reads of the applied state go on.
 func (a *applier) run(g *group) {
 	a.done = 0
 	stuck := a.fails(g, a.resume(g))
@@ -145,7 +144,7 @@ func (a *applier) run(g *group) {
 	a.serveReads(g)
 }
 
-// fails deals with the outcome of a call of the machine and reports whether g waits for space now.
+// fails handles an error of the machine. For wire.ErrNoSpace it holds the batch and returns true. Any other error quarantines g.
 func (a *applier) fails(g *group, err error) (stuck bool) {
 	switch {
 	case err == nil:
@@ -200,8 +199,8 @@ func (a *applier) gather(g *group, job *applyJob) error {
 	return nil
 }
 
-// flush applies the batch. Only after the machine has returned does the applied index move (P11), are proposals
-// answered, and does the worker learn of it; a batch without commands moves it as well (F32).
+// flush applies the batch. After the machine has returned, it advances the applied index, answers the proposals and tells the
+// worker. A batch without commands advances the index too.
 func (a *applier) flush(g *group) error {
 	if len(a.spans) == 0 {
 		return nil
@@ -260,13 +259,13 @@ func (a *applier) settle(results [][]byte) {
 	}
 }
 
-// abandon answers those whose commands were in a batch that the machine did not survive.
+// abandon fails the proposals in the batch with g's fault, and empties the batch.
 func (a *applier) abandon(g *group) {
 	a.refuse(g, g.fault.Load())
 	a.clear()
 }
 
-// refuse answers those whose commands are in a batch that is not going to be applied.
+// refuse fails the proposals of a batch that will not be applied.
 func (b *applyBatch) refuse(g *group, why *wire.Error) {
 	for _, s := range b.spans {
 		job := applyJob{g: g, waiters: []waiter{{props: s.waiting}}}

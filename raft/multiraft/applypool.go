@@ -8,9 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyPool is the queue between the workers and the appliers. A group with something to do is in it once, and
-// is run by one applier at a time; any applier may be next. So a machine that takes its time
-// keeps one applier busy, and the pool adds another one for the other groups.
+// applyPool is the queue between the workers and the appliers. A group with work is queued once, and any applier may run it, but
+// only one at a time. A slow machine therefore occupies one applier, and the pool adds another for the other groups.
 type applyPool struct {
 	e       *Engine
 	crowded chan struct{} // capacity 1: wakes grow
@@ -29,9 +28,9 @@ type applyState struct {
 	scheduled bool       // guarded by the pool: in runnable, or being run
 	running   bool       // guarded by the pool
 
-	// Owned by the applier that runs the group: reads by rising index; given is that of the machine's last command, or of a state taken over.
-	given   wire.Index
-	parked  []*read
+	// Owned by the applier that runs the group.
+	given   wire.Index // of the last command applied, or of the last snapshot restored
+	parked  []*read    // by rising index
 	sweepAt int
 	held    held
 }
@@ -49,7 +48,8 @@ func (p *applyPool) submit(job applyJob) {
 	}
 }
 
-// last has do called when nothing of g is run any more, by the applier that ran it last; false after close.
+// last has an applier call do after g's earlier jobs. g must have a fault, so that later jobs are refused. It returns false after
+// close.
 func (p *applyPool) last(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
 
 // read queues r, unless it needs no applier; false after close.
@@ -61,7 +61,7 @@ func (p *applyPool) read(r *read) bool {
 	return p.put(r.g, &applyJob{g: r.g, read: r})
 }
 
-// put queues job, or without one has g run once more to look at its fault or at what it holds; false after close.
+// put queues job and returns false after close. A nil job just runs g again, to notice a fault or to retry a held batch.
 func (p *applyPool) put(g *group, job *applyJob) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,7 +150,7 @@ func (p *applyPool) close() {
 	p.mu.metadata.cond.Broadcast()
 }
 
-// abandon answers all who still wait in g, after close. Those in a machine that does not return are left to it.
+// abandon fails g's waiting requests after close. If an applier is still inside the machine, it keeps the requests that it holds.
 func (p *applyPool) abandon(g *group) {
 	p.mu.Lock()
 	queue, running := g.run.queue, g.run.running
@@ -165,8 +165,8 @@ func (p *applyPool) abandon(g *group) {
 	}
 }
 
-// park keeps r until the applied index reaches its index. Those who gave up are looked for whenever the
-// number has doubled, so that they cannot pile up.
+// park keeps r until the applied index reaches r.index. Whenever the number of parked reads has doubled, it removes those whose
+// callers have left.
 func (s *applyState) park(r *read) {
 	if len(s.parked) >= max(s.sweepAt, minSweep) {
 		s.parked = withoutGone(s.parked)

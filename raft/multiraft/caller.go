@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Result is what a command left behind.
+// Result is the outcome of an applied command.
 type Result struct {
 	// Index and Term are those of the entry that carried the command.
 	Index wire.Index
@@ -24,20 +24,20 @@ type outcome struct {
 
 // The states of a caller.
 const (
-	callerWaiting uint32 = iota // nothing was begun for it
-	callerTaken                 // its owner began: leaving now leaves an unknown outcome
-	callerGone                  // it left; nobody reads the outcome
+	callerWaiting uint32 = iota // the worker has not taken the request yet
+	callerTaken                 // the worker has taken it, so it may have an effect
+	callerGone                  // the caller has left
 )
 
-// caller is someone outside the loop who waits for one outcome. The engine answers exactly once, also those
-// who left: the channel has room for it.
+// caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome. The engine answers at most
+// once, and always if the caller stays. Answering never blocks, even if the caller has left.
 type caller struct {
 	state atomic.Uint32
 	done  chan outcome  // capacity 1
 	tell  func(outcome) // called instead of filling done, when not nil: it must not block
 }
 
-// take begins; false when the caller has left already.
+// take marks the request as begun. It returns false if the caller has left already.
 func (c *caller) take() bool { return c.state.CompareAndSwap(callerWaiting, callerTaken) }
 
 // gone reports whether the caller has left.

@@ -7,17 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Change has a set of changes of group id's membership committed and applied here, or on the leader. One set
-// at a time (F13); learners are promoted by the loop when they have caught up (P14). A set that moves more than one
-// voter has brought about a joint configuration when this returns, which the leader leaves by itself (GroupStatus
-// tells when). CodeConflict: the membership is not the one that set was meant for. set is copied.
+// Change commits a change of group id's membership, and returns when the leader has applied it. set is copied. Only one set can
+// be under way at a time. The loop promotes learners by itself when they have caught up. If set moves more than one voter, the
+// group is in a joint configuration when Change returns; the leader leaves it by itself, and GroupStatus shows when. CodeConflict
+// means that the membership is not the one that set expects.
 func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	_, err := e.do(ctx, &request{group: id, op: opChange, change: &set})
 	return err
 }
 
-// applyChange makes the change in e take effect. One that fails stops nothing (P9): the core refuses it
-// everywhere alike.
+// applyChange makes the change in e take effect. An illegal change is reported and skipped, because every replica refuses it
+// alike.
 func (w *worker) applyChange(g *group, e *wire.Entry) {
 	members, err := g.core.ApplyChange(*e)
 	if err != nil {
@@ -35,7 +35,7 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 	}
 }
 
-// promoteLearners proposes to make voters of learners that have caught up, one of a group at a time (P14). If
+// promoteLearners proposes to make voters of learners that have caught up, one of a group at a time. If
 // another change is under way the core refuses, and names the learner again later.
 func (w *worker) promoteLearners() {
 	for _, g := range w.active {
@@ -61,13 +61,13 @@ type transferWait struct {
 	age int // ticks
 }
 
-// TransferLeader hands group id's leadership to a voter and returns when this node has seen it there.
+// TransferLeader hands group id's leadership to a voter. It returns when the old leader has seen that voter take over.
 func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.do(ctx, &request{group: id, op: opTransfer, target: to})
 	return err
 }
 
-// TransferLeaderAt is TransferLeader at node at, which need not lead the group; it does not forward again (D40).
+// TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not forward again.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.forward(ctx, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
 	return err
@@ -95,7 +95,7 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		t.answer(outcome{err: g.fault.Load()})
 		return
 	}
-	g.transfer = append(g.transfer, t) // before the core is called: a panic answers it
+	g.transfer = append(g.transfer, t) // first, so that evict answers it if the core panics
 	w.visit(g, func(core *raft.Core) {
 		if err := core.TransferTo(t.to); err != nil {
 			g.transfer = g.transfer[:len(g.transfer)-1]
@@ -104,7 +104,7 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 	})
 }
 
-// settleTransfers answers those who wait for a transfer when a leader is known.
+// settleTransfers answers the waiting transfers once another node is known to lead.
 func (g *group) settleTransfers(leader wire.NodeID) {
 	kept := g.transfer[:0]
 	for _, t := range g.transfer {
@@ -124,7 +124,7 @@ func (g *group) settleTransfers(leader wire.NodeID) {
 	g.transfer = kept
 }
 
-// ageTransfers ends those that two election timeouts did not bring about.
+// ageTransfers counts a tick, and fails all waiting transfers once one has waited for two election timeouts.
 func (g *group) ageTransfers() {
 	for _, t := range g.transfer {
 		if t.age++; t.age > 2*g.e.cfg.electionTicks() {

@@ -13,10 +13,10 @@ import (
 // joinGrace is how long Close waits, after ctx has ended, for goroutines that are inside the disk or a machine.
 const joinGrace = 5 * time.Second
 
-// Close refuses new work, hands leaderships over and lets what is under way end, both for as long as ctx
-// and two election timeouts allow; then it ends everything in flight with CodeStopped or
-// CodeUnknownOutcome and waits for every goroutine (P7, P8). It may be called any number of times, all calls
-// return when the engine has stopped. An error says that a goroutine is stuck in the disk or in a machine.
+// Close refuses new work, hands leaderships over and lets requests finish, until ctx ends or two election timeouts have passed.
+// Then it fails the remaining requests with CodeStopped or CodeUnknownOutcome and waits for every goroutine. It may be called
+// repeatedly; each call returns when the engine has stopped. An error means that a goroutine is stuck in the disk or in a
+// machine.
 func (e *Engine) Close(ctx context.Context) error { return e.stop(ctx) }
 
 // Kill stops as a crash would, as far as peers and callers can tell, and waits for every goroutine.
@@ -69,7 +69,7 @@ func (e *Engine) beginDrain() {
 	}
 }
 
-// checkDrained reports, at the end of a turn, that nothing is left to hand over or to wait for.
+// checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait for.
 func (w *worker) checkDrained() {
 	for _, g := range w.groups {
 		if g.core == nil || w.fenced {
@@ -85,8 +85,7 @@ func (w *worker) checkDrained() {
 	close(w.drained)
 }
 
-// halt closes the doors, joins the goroutines and answers everybody who still waits. Nothing gets in after a
-// door is closed, so nobody is missed (F35).
+// halt closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is missed.
 func (e *Engine) halt(ctx context.Context) error {
 	e.end(errStopped)
 	left := make([]mail, len(e.workers))
@@ -137,7 +136,7 @@ func (e *Engine) join(ctx context.Context) error {
 	}
 }
 
-// abandon answers everybody who waits for this worker, after its goroutine has returned.
+// abandon fails the requests that wait for this worker. Its goroutine must have returned.
 func (w *worker) abandon(left *mail) {
 	for _, p := range left.proposals {
 		p.settle(Result{}, p.g.stopped())

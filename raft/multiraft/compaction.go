@@ -7,19 +7,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// logMarks tell how many bytes of a log lie behind an index, as exactly as the marks are close.
+// logMarks estimates how many bytes of log follow an index, from marks at regular distances.
 type logMarks struct {
 	total int64 // bytes of all entries counted
 	marks []logMark
 }
 
-// logMark says that the entry at index was counted when total was reached.
+// logMark records the running total after the entry at index.
 type logMark struct {
 	index wire.Index
 	total int64
 }
 
-// start forgets everything: the log is counted from index on, bytes of it are behind index already.
+// start resets the count. The log begins after base, and the entries from there to index take bytes.
 func (m *logMarks) start(base, index wire.Index, bytes int64) {
 	m.total = bytes
 	m.marks = append(m.marks[:0], logMark{index: base})
@@ -28,7 +28,7 @@ func (m *logMarks) start(base, index wire.Index, bytes int64) {
 	}
 }
 
-// add counts an entry and reports whether it was marked: one in step bytes is.
+// add counts an entry. It sets a mark every step bytes, and reports whether it did.
 func (m *logMarks) add(index wire.Index, size, step int64) bool {
 	m.total += size
 	if n := len(m.marks); n > 0 && m.total-m.marks[n-1].total < step {
@@ -38,7 +38,7 @@ func (m *logMarks) add(index wire.Index, size, step int64) bool {
 	return true
 }
 
-// before returns the last marked index that has at least so many bytes of log behind it, 0 for none.
+// before returns the last marked index that is followed by at least bytes of log, 0 for none.
 func (m *logMarks) before(bytes int64) wire.Index {
 	at, _ := slices.BinarySearchFunc(m.marks, m.total-bytes, func(k logMark, total int64) int {
 		if k.total <= total {
@@ -52,7 +52,7 @@ func (m *logMarks) before(bytes int64) wire.Index {
 	return m.marks[at-1].index
 }
 
-// forget lets go of the marks below index.
+// forget drops the marks below index.
 func (m *logMarks) forget(index wire.Index) {
 	at, _ := slices.BinarySearchFunc(m.marks, index, func(k logMark, index wire.Index) int {
 		if k.index < index {
@@ -63,16 +63,17 @@ func (m *logMarks) forget(index wire.Index) {
 	m.marks = slices.Delete(m.marks, 0, at)
 }
 
-// compact lets go of the log that the newest snapshot stands for, but for TailBytes, and for what the core keeps for followers that
-// answer. Those have as much room as the state takes, since a snapshot would send that; so has a transfer, after which its follower
-// needs the log from there on: it would need the next snapshot otherwise, for ever. And the machine here: one of its own disk knows of
-// no entries but those with commands, so the log is there from the last one on, or a start would have it take over what it has.
+// compact drops the log up to the newest snapshot, with three exceptions.
+// The last TailBytes stay.
+// Entries stay that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state,
+// beyond which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
+// Entries after g.kept stay. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
 func (w *worker) compact(g *group, core *raft.Core) {
 	s := &g.snaps
-	s.newest, s.bytes = w.e.newest(g.id) // one that was found damaged stands for nothing any more
+	s.newest, s.bytes = w.e.newest(g.id) // a damaged snapshot may have been set aside
 	g.snapshot.Store(uint64(s.newest))
 	if s.newest > g.handed {
-		return // a peer's, and not installed: should it turn out damaged, all there is is an older one
+		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
 	to := min(s.newest, s.told, wire.Index(g.kept.Load()), s.log.before(w.e.cfg.TailBytes))
 	least := s.log.before(max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes))

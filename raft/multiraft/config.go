@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config is what an engine is made of. Zero values of optional fields mean the defaults named.
+// Config configures an engine. An optional field left at zero gets the default that its comment names.
 type Config struct {
 	// Self is this node.
 	Self wire.NodeID
@@ -20,36 +20,36 @@ type Config struct {
 	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait for one, more than
 	// ApplyWorkers are started. It bounds those that write their snapshots likewise. Default 256, or ApplyWorkers if that is more.
 	MaxApplyWorkers int
-	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per call. Panics are still contained.
+	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per call of Vet and of the
+	// snapshot methods. Panics are still contained.
 	NoGoexit bool
 	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them, default 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
-	// Seed feeds randomness. It must differ from start to start (mix in the incarnation): read requests
-	// of an earlier life are told apart by it.
+	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it keeps answers to an earlier
+	// start's reads from confirming new ones.
 	Seed uint64
-	// Log and Transport stay the caller's, who closes them after Close.
+	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore
 	Transport Transport
-	// Snapshots and Courier likewise; without Snapshots no log is ever compacted, without a Courier no snapshot is sent.
+	// Snapshots and Courier are closed by the caller too. Without Snapshots no log is compacted; without a Courier no snapshot is
+	// sent.
 	Snapshots SnapshotStore
 	Courier   Courier
-	// SnapshotBytes is how many bytes of log make it worth while to take a new snapshot of a group, unless the state is much larger
-	// (snapshot.go). Default 64 MiB. TailBytes of log are kept behind a snapshot for followers that are a little behind.
-	// Default a quarter of SnapshotBytes.
+	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large state, less with many groups.
+	// Default 64 MiB. TailBytes of log survive a compaction, for followers that lag a little. Default a quarter of SnapshotBytes.
 	SnapshotBytes int64
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node under way at once. Default 2.
 	SnapshotSends int
-	// EpochBump makes the command that is proposed on group 0 once each time this node becomes its leader
-	// (P20); nil for none.
+	// EpochBump makes the command that this node proposes to group 0 each time it becomes that group's leader. It may be nil.
 	EpochBump func(wire.Term) []byte
-	// Promote says whether a learner that has caught up is to become a voter of the group (P14): placement may want
+	// Promote says whether a learner that has caught up is to become a voter of the group: placement may want
 	// it to stay one. Called by workers often, it must not block. Nil promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
-	// Events is told what happened, from the engine's goroutines: it must not block. Nil for nobody.
+	// Events receives the events, in the engine's goroutines. It must not block, and may be nil.
 	Events func(Event)
-	// Now reads the clock by which turns and commits are measured; nothing is decided by it. Nil for time.Now.
+	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default time.Now.
 	Now func() time.Time
 	// NodeBytes and GroupBytes bound the commands and requests waiting here. Defaults 64 MiB and 8 MiB.
 	NodeBytes  int

@@ -5,9 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// watchDisk counts, once a tick, how long this worker has been waiting for the disk. After an election
-// timeout it offers the groups it leads to others (D21). Cores with something on its way to the disk step
-// down by themselves then; this moves those that are idle too, before somebody needs them.
+// watchDisk counts the ticks for which this worker has waited for the disk. After an election timeout it hands its leaderships
+// over. A core with a pending write steps down by itself; this also moves idle groups, before a request needs them.
 func (w *worker) watchDisk() {
 	w.ticked.Store(w.e.ticks.Load())
 	w.stallTicks++
@@ -24,7 +23,7 @@ func (w *worker) watchDisk() {
 	}
 	w.stalled = hangs
 	if w.draining {
-		w.handOver() // who was no successor yet may be one now
+		w.handOver() // a follower may have caught up since the last try
 	}
 }
 
@@ -44,15 +43,14 @@ func (w *worker) handOver() (led int) {
 	return led
 }
 
-// Busy reports whether the disk is slow right now: a commit of the log has been under way for longer than one should take. What is not
-// urgent should give way then (N6).
+// Busy reports whether the current log commit has taken longer than slowCommit. Background disk work should slow down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
 	return since != 0 && e.cfg.Now().UnixNano()-since > int64(slowCommit)
 }
 
 // fence stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
-// differ now, so no group may vote, acknowledge or lead from here (D20). Called by the log writer.
+// differ now, so no group may vote, acknowledge or lead from here. Called by the log writer.
 func (e *Engine) fence(err error) {
 	if e.fenced.Swap(true) {
 		return
@@ -65,7 +63,7 @@ func (e *Engine) fence(err error) {
 	e.emit(LogFenced{Err: err})
 }
 
-// fence lets the groups of one worker fall silent. The last thing that leaves is the word to take over.
+// fence silences the groups of one worker. Their last messages ask followers to take over.
 func (w *worker) fence() {
 	for _, g := range w.groups {
 		w.lastWord(g)
@@ -75,8 +73,8 @@ func (w *worker) fence() {
 	w.batch.reset()
 }
 
-// lastWord orders the best placed follower of a group led here to take over, whether or not it holds everything:
-// TimeoutNow asserts nothing about a log.
+// lastWord sends TimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a fenced
+// log, because the message claims nothing about the log.
 func (w *worker) lastWord(g *group) {
 	v := g.view.Load()
 	if g.core == nil || v.role != raft.Leader {

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D21, D22: a leader whose disk hangs stops heartbeating and loses its groups; the others go on; when the disk comes back it
+// A leader whose disk hangs stops heartbeating and loses its groups; the others go on; when the disk comes back it
 // follows, catches up, and can lead again.
 func TestHungDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestHungDisk(t *testing.T) {
 			t.Error("nobody was told")
 		}
 		before, _ := old.engine.GroupStatus(1)
-		time.Sleep(10 * time.Second) // D20: no candidacy from a node that cannot persist
+		time.Sleep(10 * time.Second) // no candidacy from a node that cannot persist
 		if s, _ := c.other(old).engine.GroupStatus(1); s.Leader == old.id || s.Leader == wire.NoNode {
 			t.Errorf("group led by %d", s.Leader)
 		}
@@ -65,7 +65,7 @@ func TestHungDisk(t *testing.T) {
 	})
 }
 
-// D20: a commit error fences the log: the node says so, is silent from then on, and callers get typed errors. No
+// A commit error fences the log: the node says so, is silent from then on, and callers get typed errors. No
 // restart of the node happens, no election is won by it.
 func TestFailedCommitFencesTheNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestNoSpaceHeals(t *testing.T) {
 	})
 }
 
-// P4: a group whose records are corrupt is quarantined at the start; the node starts with the others.
+// A group whose records are corrupt is quarantined at the start; the node starts with the others.
 func TestCorruptGroupAtStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -184,7 +184,7 @@ func TestCorruptGroupAtStart(t *testing.T) {
 	})
 }
 
-// D20: a fenced node answers a transfer at once, and does not call its core for it.
+// A fenced node answers a transfer at once, and does not call its core for it.
 func TestTransferOnAFencedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -342,7 +342,7 @@ func TestNoSpaceGoesOnVoting(t *testing.T) {
 	})
 }
 
-// D20: what a core had to say when the log was fenced is not said any more.
+// What a core had to say when the log was fenced is not said any more.
 func TestFencedCoreIsNotAsked(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	n := c.prepare(1)

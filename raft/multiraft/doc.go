@@ -1,14 +1,13 @@
-// Package multiraft is the loop that drives every raft group of a node: it takes in messages, proposals
-// and reads, steps the cores, sends what they say grouped by peer, makes their logs durable with one disk
-// commit for all groups, applies what is committed, and answers who waits.
+// Package multiraft is the loop that drives every raft group of a node. It takes in messages, proposals and reads, steps the
+// cores, sends their messages grouped by peer, writes the logs of all groups in one disk commit, applies committed entries and
+// answers callers.
 //
-// It hides goroutines and batching: a few workers own all cores (no goroutine, timer, channel or lock per
-// group), one log writer serves the disk, a few appliers run the state machines. What it guarantees stands in
-// docs/promises.md under P1 to P18; how, in DESIGN.md. It reaches the world through the ports of ports.go
-// only, and tells what happened through Config.Events and Stats.
+// A few workers own all cores, one log writer serves the disk, and a pool of appliers runs the state machines. No group has a
+// goroutine or a timer of its own. The engine reaches the outside only through the interfaces in ports.go, and reports through
+// Config.Events and Stats. DESIGN.md explains the loop. To follow a request, start in request.go; caller.leave in caller.go says
+// what happens to a proposal when its caller leaves.
 //
-// The engine owns the machines given to AddGroup; the log store and the transport stay the caller's, who
-// closes them after Close has returned.
+// The engine owns the machines given to AddGroup. The caller closes the log store and the transport after Close has returned.
 //
 //	e, err := multiraft.New(multiraft.Config{Self: 1, Log: store, Transport: transport, Seed: seed})
 //	err = e.AddGroup(multiraft.GroupConfig{ID: 7, Machine: machine})

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P5, F21: an inbox that is full of bulk still takes liveness in, and that has its bound too.
+// An inbox that is full of bulk still takes liveness in, and that has its bound too.
 func TestFullInboxTakesLiveness(t *testing.T) {
 	b := newInbox(64 << 10)
 	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}}}
@@ -27,7 +27,7 @@ func TestFullInboxTakesLiveness(t *testing.T) {
 	}
 }
 
-// P6: a refusal is never refused in turn, or two nodes without a group would refuse each other for ever.
+// A refusal is never refused in turn, or two nodes without a group would refuse each other for ever.
 func TestRefusalsAreNotRefused(t *testing.T) {
 	var s sorting
 	for kind, want := range map[wire.MessageType]int{wire.MsgGroupRefused: 0, wire.MsgHeartbeat: 1, wire.MsgAppend: 1} {

@@ -22,13 +22,13 @@ type Engine struct {
 	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool
 	groups         sync.Map // wire.GroupID -> *group
-	moving         sync.Map // wire.GroupID of replicas that are being made or ended
+	moving         sync.Map // wire.GroupID of replicas that are being created or removed
 
 	proposals sync.Pool // of *proposal
 	reads     sync.Pool // of *read
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
-	sends     atomic.Int64 // transfers under way
+	sends     atomic.Int64 // outgoing snapshot transfers
 	ticks     atomic.Int64 // since the start
 	stats     counters
 
@@ -77,8 +77,8 @@ func New(cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// AddGroup takes up a group that the log store holds, before or after Start. A group whose records or state cannot be
-// trusted is taken up quarantined: that is no error, its status and an event tell it (P4).
+// AddGroup starts a replica whose log is in the store, before or after Start. If its records or its state are damaged, the
+// replica is added in quarantine. That is no error: its status and an event report it.
 func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)
@@ -131,7 +131,7 @@ func (e *Engine) keepTime() {
 	}
 }
 
-// tick lets one tick pass for everybody.
+// tick passes a tick to every worker, and has the log writer retry if the disk was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
 	for _, w := range e.workers {
@@ -155,7 +155,7 @@ func (e *Engine) lookup(id wire.GroupID) *group {
 	return nil
 }
 
-// group returns group id for a caller from outside, or why there is nothing to be had from it.
+// group returns group id for a request. It fails if the engine is closing or has no such replica.
 func (e *Engine) group(id wire.GroupID) (*group, error) {
 	if e.closing.Load() {
 		return nil, e.failed(&wire.Error{Code: wire.CodeStopped, Group: id})

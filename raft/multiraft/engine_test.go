@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P18: propose at each of three nodes, with the result.
+// Propose at each of three nodes, with the result.
 func TestProposeAtEachNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)

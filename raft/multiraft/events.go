@@ -9,13 +9,13 @@ import (
 // Event is something that happened in the engine, one of the types below.
 type Event any
 
-// GroupQuarantined says that this node's replica of Group was taken out of service (P4).
+// GroupQuarantined says that this node's replica of Group was taken out of service.
 type GroupQuarantined struct {
 	Group wire.GroupID
 	Err   error
 }
 
-// LeaderChanged says whom this node takes for Group's leader now; NoNode for nobody.
+// LeaderChanged reports Group's leader as this node knows it, NoNode for none.
 type LeaderChanged struct {
 	Group  wire.GroupID
 	Term   wire.Term
@@ -35,7 +35,7 @@ type ChangeRefused struct {
 	Err   error
 }
 
-// GroupRefused says that Peer does not serve Group (P6). It is told again when the reason changes, or when Peer has
+// GroupRefused says that Peer does not serve Group. It is told again when the reason changes, or when Peer has
 // served the group in between.
 type GroupRefused struct {
 	Group  wire.GroupID
@@ -43,11 +43,11 @@ type GroupRefused struct {
 	Reason wire.RefuseCode
 }
 
-// NodeReady says that the readiness latch flipped (P13).
+// NodeReady says that the channel of Engine.Ready was closed.
 type NodeReady struct{ Term wire.Term }
 
 // DiskStalled says that a log commit has been under way for an election timeout: the groups that one worker
-// leads are handed away (D21). DiskRecovered ends it.
+// leads are handed away. DiskRecovered ends it.
 type DiskStalled struct{ Led int }
 
 // DiskRecovered says that commits go on after DiskStalled.
@@ -113,15 +113,15 @@ type SnapshotDamaged struct {
 	Err   error
 }
 
-// SnapshotSending says that the Courier was asked to send Peer a snapshot of Group, SnapshotSent how that ended: well when Err is nil.
-// Peer may have refused it before anything was sent, as often as it was offered.
+// SnapshotSending says that the Courier was asked to send Peer a snapshot of Group. It is emitted for each offer, even a refused
+// one.
 type SnapshotSending struct {
 	Group wire.GroupID
 	Peer  wire.NodeID
 	Index wire.Index
 }
 
-// SnapshotSent is the end of what SnapshotSending began.
+// SnapshotSent ends a SnapshotSending. Err is nil if Peer has the snapshot.
 type SnapshotSent struct {
 	Group wire.GroupID
 	Peer  wire.NodeID
@@ -130,10 +130,10 @@ type SnapshotSent struct {
 }
 
 // LogFenced says that a commit failed with an unknown outcome: no group acts here any more until the
-// next start (D20).
+// next start.
 type LogFenced struct{ Err error }
 
-// emit tells ev to whoever listens.
+// emit passes ev to Config.Events.
 func (e *Engine) emit(ev Event) {
 	if e.cfg.Events != nil {
 		e.cfg.Events(ev)

@@ -7,13 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// operation is what a forwarded request asks for. Numbers are part of the wire format.
+// operation is what a request asks for. The numbers up to maxForwardOp are part of the wire format.
 type operation uint8
 
 const (
 	opPropose    operation = 1 // data is a command; reply [index, term, value]
 	opQuery      operation = 2 // data is a request; reply [0, 0, answer]
-	opQueryStale operation = 3 // the same
+	opQueryStale operation = 3 // as opQuery; served, but not sent by this version
 	opChange     operation = 4 // data is a change; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
 
@@ -103,7 +103,7 @@ func readForwardReply(b []byte) (Result, error) {
 	return res, r.Done()
 }
 
-// ProposeAt is Propose at node to, which need not lead the group; it does not forward again (D40).
+// ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
 	return e.forward(ctx, to, forwardRequest{group: id, op: opPropose, data: data})
 }
@@ -120,7 +120,7 @@ func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) e
 	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
 }
 
-// readOnly corrects what a lost reply says: a request that changes nothing has no unknown outcome.
+// readOnly turns CodeUnknownOutcome into CodeUnreachable, for a request that changes nothing.
 func readOnly(err error) error {
 	var w *wire.Error
 	if errors.As(err, &w) && w.Code == wire.CodeUnknownOutcome {
@@ -146,7 +146,7 @@ func (e *Engine) forward(ctx context.Context, to wire.NodeID, req forwardRequest
 	return e.endForward(req.group, reply, err)
 }
 
-// cost is the room that the request takes while it is under way.
+// cost is the number of bytes that the request reserves while it is under way.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
 // beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the hop has ended.
@@ -165,7 +165,7 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	return req.append(make([]byte, 0, len(req.data)+16)), nil
 }
 
-// endForward reads what became of a forwarded request.
+// endForward turns the transport's reply or error into the outcome of a forwarded request.
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
 		return Result{}, e.failed(typed(id, err, wire.CodeUnknownOutcome))
@@ -177,8 +177,8 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 	return res, nil
 }
 
-// HandleForward serves a request that another node forwarded, from here: it never takes a second hop, and
-// answers CodeNotLeader with the leader's name instead (D40). The transport bounds how many run at once.
+// HandleForward serves a request that another node forwarded. It never forwards again: if the request needs the leader and that
+// is another node, it returns CodeNotLeader with the leader's id. The transport bounds how many calls run at once.
 func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	r, err := e.forwarded(from, request)
 	if err != nil {
@@ -215,7 +215,7 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
 }
 
-// typed returns err as a *wire.Error, with code if it is none.
+// typed returns err as a *wire.Error. Any other error is wrapped with code.
 func typed(id wire.GroupID, err error, code wire.Code) *wire.Error {
 	var w *wire.Error
 	if errors.As(err, &w) {

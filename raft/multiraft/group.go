@@ -15,12 +15,12 @@ type group struct {
 	e       *Engine
 	w       *worker
 	machine StateMachine               // called by the applier that runs the group
-	vet     func(command []byte) error // nil takes all
+	vet     func(command []byte) error // nil accepts every command
 	readers chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
 
 	// Owned by the worker.
 	core        *raft.Core
-	active      bool // the queued bit: on the worker's list of this turn
+	active      bool // it is in worker.active
 	incoming    []*proposal
 	pending     pendingBook
 	reads       readBook
@@ -33,16 +33,16 @@ type group struct {
 	refused     map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
 	appliedTerm wire.Term                       // of the last entry the machine applied
 	seen        uint64                          // the applied index as of the last tick
-	snaps       snapshots                       // but for its machine, which never changes
+	snaps       snapshots                       // anyone may read snaps.machine, which never changes
 
 	// Written by one, read by anyone.
 	view    atomic.Pointer[view] // by the worker
 	commit  atomic.Uint64        // by the worker
 	applied atomic.Uint64        // by the applier
-	kept    atomic.Uint64        // by the applier: a machine of its own disk says so much at the next start, or more
+	kept    atomic.Uint64        // by the applier: a machine on disk restarts at this index or later
 	// snapshot is the index of the newest one here, by the worker.
 	snapshot atomic.Uint64
-	fault    atomic.Pointer[wire.Error] // by the first who quarantines
+	fault    atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
 	stuck    atomic.Bool                // by the applier: the machine has no space
 	still    atomic.Int64               // by the worker: ticks without progress
 	steady   atomic.Int64               // by the worker: ticks since the leader changed
@@ -100,7 +100,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		state, cfg.Applied, g.appliedTerm = r.state, r.applied, r.term
 	}
 	if g.appliedTerm == 0 {
-		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // unknown is as good as none
+		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
 	g.handed = cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
@@ -119,7 +119,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.snaps.begin(e, g, cfg.Applied)
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 	} else {
-		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // alone: the node starts without it (P4)
+		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // the node starts with its other groups
 	}
 	return g, nil
 }
@@ -132,7 +132,7 @@ func (g *group) leaderElsewhere() wire.NodeID {
 	return wire.NoNode
 }
 
-// reserve takes n bytes of room for a command, or says why not.
+// reserve is take for a proposal. It also fails while the log or the machine cannot write.
 func (g *group) reserve(n int) error {
 	if g.e.fenced.Load() || g.e.full.Load() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
@@ -143,7 +143,7 @@ func (g *group) reserve(n int) error {
 	return g.take(n)
 }
 
-// take takes n bytes of room, or says that there is none.
+// take reserves n bytes within GroupBytes and NodeBytes. It fails if they do not fit or the replica has a fault.
 func (g *group) take(n int) error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
@@ -170,7 +170,7 @@ func (g *group) errorf(code wire.Code, format string, args ...any) *wire.Error {
 	return &wire.Error{Code: code, Group: g.id, Detail: fmt.Sprintf(format, args...)}
 }
 
-// stopped says that the engine takes nothing more.
+// stopped returns the error for a request that meets a stopped engine.
 func (g *group) stopped() *wire.Error { return &wire.Error{Code: wire.CodeStopped, Group: g.id} }
 
 // mix hashes numbers into one (splitmix64).

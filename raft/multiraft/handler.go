@@ -5,14 +5,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleMessages takes in one frame of a peer. It keeps the entries of msgs and nothing else, and does not
-// block. Messages of groups not served here are refused one by one, all in one Send (P6).
+// HandleMessages queues one frame of messages from a peer and does not block. It keeps their entries, but not the slice msgs.
+// Each message for a group that is not served here gets a refusal, all in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	s := e.newSorting()
 	for i := range msgs {
 		m := &msgs[i]
 		if m.From != from || m.To != e.cfg.Self {
-			e.stats.foreign.Add(1) // spoofed or misrouted (D58)
+			e.stats.foreign.Add(1) // spoofed or misrouted
 			continue
 		}
 		g := e.lookup(m.Group)
@@ -70,8 +70,8 @@ func (e *Engine) putBack(s *sorting) {
 	e.sortings.Put(s)
 }
 
-// HandlePeer learns that a peer came, went, or says goodbye. After a goodbye the groups it led elect at once,
-// without waiting for their election timeouts; others do not move.
+// HandlePeer tells the engine that a peer connected, was lost or said goodbye. After a goodbye, the groups that the peer led hold
+// elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	if event == wire.PeerUp {
 		return // the next heartbeat finds out by itself

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D58: a message that names another sender than its connection's, or another receiver, reaches no core and is counted.
+// A message that names another sender than its connection's, or another receiver, reaches no core and is counted.
 func TestForeignMessages(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h := newHand(c)

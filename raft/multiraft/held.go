@@ -2,8 +2,8 @@ package multiraft
 
 import "flotilla/raft/wire"
 
-// held is what a group's machine had no space for: the batch it refused and the jobs that came behind it. The core
-// hands out no more than MaxCommittedBytes before it is applied, which bounds it. Owned by the applier that runs the group.
+// held is the batch for which a machine had no space, and the jobs queued behind it. The core's MaxCommittedBytes bounds it.
+// Owner: the applier that runs the group.
 type held struct {
 	batch applyBatch
 	jobs  []applyJob
@@ -17,7 +17,7 @@ func (a *applier) hold(g *group, why error) {
 	}
 }
 
-// resume gives the machine again what it had no space for, and puts what came behind it before the jobs of now.
+// resume retries the held batch, and puts the held jobs in front of the new ones.
 func (a *applier) resume(g *group) error {
 	if len(g.run.held.batch.spans) == 0 {
 		return nil
@@ -39,7 +39,7 @@ func (g *group) freed() {
 	}
 }
 
-// drop answers all who wait for what is held.
+// drop fails the requests in the held batch and jobs.
 func (h *held) drop(g *group, why *wire.Error) {
 	h.batch.refuse(g, why)
 	for i := range h.jobs {

@@ -25,7 +25,7 @@ func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 }
 
 // A machine without space is given the same entries again until it has some: nothing is quarantined, lost or applied
-// twice, whoever waits gets its result, commands are refused by type meanwhile and reads of what there is go on.
+// twice, each caller gets its result, commands are refused by type meanwhile and reads of what there is go on.
 func TestMachineWithoutSpaceHeals(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -106,7 +106,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 	})
 }
 
-// Who waits for a machine without space is answered when the node stops, and the engine can stop.
+// A caller that waits for a machine without space is answered when the node stops, and the engine can stop.
 func TestStopWithoutSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)

@@ -26,8 +26,7 @@ type letter struct {
 	m wire.Message
 }
 
-// durableMark says that a group's log is durable up to a token; one with done that a group was made or let go of, whose
-// worker calls it.
+// durableMark says that g's log is durable up to token. For an update from commitAlone, the worker calls done instead.
 type durableMark struct {
 	w     *worker
 	g     *group
@@ -42,7 +41,7 @@ type appliedMark struct {
 	term  wire.Term
 }
 
-// order is something rare to be done by the owner of the groups.
+// order is a function that the worker runs at the start of a turn. It serves for infrequent work.
 type order func(w *worker)
 
 // reset empties m and keeps its memory; nothing stays reachable from it.
@@ -59,11 +58,11 @@ func (m *mail) reset() {
 	}
 }
 
-// inbox is the door of a worker: a swapped pair of mails. Nothing is taken in after close, so what
-// came before can be answered for and what comes after is refused at once (P7).
+// inbox collects a worker's mail, which each turn swaps for an empty one. After close it accepts nothing, so every request is
+// either answered by the shutdown or refused at once.
 type inbox struct {
 	wake chan struct{} // capacity 1
-	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives (F21).
+	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
 	maxBytes int
 
 	mu struct {
@@ -112,8 +111,8 @@ func (b *inbox) order(o order) bool {
 	return b.put(func(in *mail) { in.orders = append(in.orders, o) })
 }
 
-// deliver takes letters in and returns how many were dropped because the inbox is full. Liveness gets in up to
-// twice the limit, so that bulk cannot starve it.
+// deliver queues letters and returns how many it dropped because the inbox is full. Control messages such as votes and heartbeats
+// may use twice the limit, so that appends cannot starve them.
 func (b *inbox) deliver(letters []letter) (dropped int) {
 	b.put(func(in *mail) {
 		for i := range letters {
@@ -133,8 +132,8 @@ func (b *inbox) deliver(letters []letter) (dropped int) {
 	return dropped
 }
 
-// tick counts a tick. Ticks that a slow turn missed are one: a node that has no time must not
-// conclude that others are silent.
+// tick records a tick. Ticks missed during a slow turn count as one, so that an overloaded node does not take its peers for
+// silent.
 func (b *inbox) tick() { b.put(func(in *mail) { in.ticks = 1 }) }
 
 // persisted tells that turns of this worker are durable, and which tokens were in them.

@@ -13,20 +13,19 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// taking is a snapshot on its way into this replica: from the store into the machine, then the log moves. Owner: the worker, but
-// for the constant fields.
+// taking is the install of a stored snapshot into this replica; snapshotstream/DESIGN.md has the steps. Immutable.
 type taking struct {
 	state wire.Snapshot
 	then  func(error)
 }
 
-// OfferSnapshot says that a peer would like to send a snapshot, m being the MsgSnapshot that it put in front. It returns nil when the
-// data is to be received, else the *wire.Error that says why not: it is not lacking, or the replica is not in service.
+// OfferSnapshot asks whether to receive the snapshot that a peer announces with the MsgSnapshot m. It returns nil to accept. It
+// returns a *wire.Error if the replica does not need the snapshot, is installing another one, or is out of service.
 func (e *Engine) OfferSnapshot(ctx context.Context, m wire.Message) error {
 	return e.await(ctx, m.Group, func(then func(error)) { e.offerSnapshot(m, then) })
 }
 
-// offerSnapshot is OfferSnapshot whose end then is told, by a worker or at once.
+// offerSnapshot is OfferSnapshot with a callback, which must not block.
 func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
 	g, err := e.receiver(m.Group)
 	if err == nil && (m.Type != wire.MsgSnapshot || m.To != e.cfg.Self || m.From == e.cfg.Self) {
@@ -74,7 +73,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 		then(g.takesNoSnapshots())
 		return
 	}
-	if g.snaps.taking != nil { // the sender keeps the log for it (sent)
+	if g.snaps.taking != nil { // on this code the sender keeps its log: see group.installs
 		then(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
 	}
@@ -85,7 +84,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	then(nil)
 }
 
-// outOfService says why a replica takes nothing: its own fault, or the log's.
+// outOfService returns the replica's fault, or else the error for a fenced log.
 func (g *group) outOfService() *wire.Error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
@@ -93,16 +92,17 @@ func (g *group) outOfService() *wire.Error {
 	return g.errorf(wire.CodeStorage, "the log is fenced")
 }
 
-// InstallSnapshot says that the store holds snapshot s of group id, whole and durable. It returns when the machine has taken it over and
-// the log is about to move, or when it turned out not to be needed. Errors are *wire.Error; after each the replica is what it was.
+// InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store. It returns nil when the
+// machine has restored it and the log is about to move, or if it is no longer needed. Errors are *wire.Error. A failed install
+// leaves the replica unchanged or quarantined. If ctx ends, the install goes on.
 func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(then func(error)) { e.installSnapshot(id, s, then) })
 }
 
-// installSnapshot is InstallSnapshot whose end then is told, by a worker or at once.
+// installSnapshot is InstallSnapshot with a callback, which must not block.
 func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	g, err := e.receiver(id)
-	if err == nil && g.snaps.machine == nil { // never written after the group was made
+	if err == nil && g.snaps.machine == nil { // safe to read: it never changes
 		err = g.takesNoSnapshots()
 	}
 	if err != nil {
@@ -114,8 +114,8 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(err
 	}
 }
 
-// beginInstall has the machine take over a snapshot once it has applied what it was given before; nothing more is handed out
-// meanwhile (I18).
+// beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
+// (I18).
 func (w *worker) beginInstall(g *group, t *taking) {
 	if w.fenced || g.core == nil {
 		t.then(g.outOfService())
@@ -134,7 +134,8 @@ func (w *worker) beginInstall(g *group, t *taking) {
 	}
 }
 
-// install is the applier's part: data first, then the applied index, which watchers see jump (P12, F30).
+// install is the applier's part. It restores the data before it advances the applied index, so a watcher is never ahead of the
+// data.
 func (a *applier) install(g *group, t *taking) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	admit := g.excludeReaders()
@@ -155,10 +156,10 @@ func (a *applier) install(g *group, t *taking) error {
 	return nil
 }
 
-// installed learns that the machine has taken a snapshot over, or is what it was.
+// installed is the worker's part after the restore. If err is not nil, the machine is unchanged.
 func (w *worker) installed(g *group, t *taking, err error) {
 	if g.snaps.taking != t || g.core == nil {
-		return // ended meanwhile, and answered
+		return // the replica stopped meanwhile, and drop has answered
 	}
 	g.snaps.taking = nil
 	if err != nil {
@@ -178,7 +179,7 @@ func (w *worker) installed(g *group, t *taking, err error) {
 	t.then(err)
 }
 
-// jump takes in that everything up to a snapshot was applied at once.
+// jump advances the worker's state of g to the installed snapshot s.
 func (w *worker) jump(g *group, s *wire.Snapshot) {
 	g.handed, g.appliedTerm = s.Index, s.Term
 	g.pending.jump(g, s.Index, s.Term)
@@ -196,19 +197,19 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 	w.e.latch(g)
 }
 
-// begin starts the accounts of a group's log whose machine has got to applied.
+// begin resets the byte counts of a log whose machine is at index applied.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.newest, s.bytes = e.newest(g.id)
 	s.told = applied
 	g.snapshot.Store(uint64(s.newest))
-	// Nobody has counted what a machine of its own memory had applied before this start.
+	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it.
 	uncounted := int64(applied-min(applied, s.newest)) * uncountedEntryBytes
 	s.log.start(min(applied, s.newest), applied, uncounted)
 	s.grown = uncounted
 }
 
-// jump settles what was proposed up to a snapshot's end: it may be in there, or something else. What lies behind it of an earlier
-// term never can be (N7).
+// jump fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because the snapshot
+// does not say which entries it includes. Later proposals of an earlier term can never commit.
 func (b *pendingBook) jump(g *group, index wire.Index, term wire.Term) {
 	for b.len() > 0 {
 		p := b.entries[b.head]
@@ -226,7 +227,7 @@ func (b *pendingBook) jump(g *group, index wire.Index, term wire.Term) {
 	}
 }
 
-// restoreError says that a machine could not take over a state that is right.
+// restoreError means that a machine failed to restore an intact snapshot.
 type restoreError struct{ cause error }
 
 // Error returns the cause.
@@ -235,11 +236,12 @@ func (e *restoreError) Error() string { return fmt.Sprintf("restore the state ma
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
 
-// load has a machine take over the state of a snapshot; g is nil at its start. Errors: *restoreError for the machine's own, which may be
-// anything by then; the store's, wire.ErrNoSpace and that of an end meanwhile leave the machine as it was.
+// load restores m from the stored snapshot at index at. g is nil while the replica starts. After a *restoreError the machine's
+// state is undefined. Other errors leave it unchanged: those of the store, wire.ErrNoSpace, and a stop of the engine or the
+// replica.
 func (e *Engine) load(m Snapshotter, g *group, id wire.GroupID, at wire.Index) error {
 	var broken error
-	panicked := false // in the middle of what: also when the state ended early
+	panicked := false // a panic leaves the machine undefined, even if a damaged snapshot caused it
 	err := e.cfg.Snapshots.Load(id, at, func(r io.Reader) error {
 		from := &witness{Reader: r, e: e, g: g}
 		err := e.foreign(id, "Restore", func(c *foreignCall) error {

@@ -5,7 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// notice takes in what a Ready says of leadership.
+// notice publishes the role, term and leader of rd, and reacts if they changed.
 func (w *worker) notice(g *group, rd *raft.Ready) {
 	if v := g.view.Load(); rd.Role != v.role || rd.Term != v.term || rd.Leader != v.leader {
 		g.view.Store(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
@@ -40,7 +40,7 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	w.e.latch(g)
 }
 
-// bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership (P20). It is called in the
+// bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called in the
 // turn in which the new leader's no-op leaves, and again if the core had no room for it.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumped == term {
@@ -52,8 +52,8 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	}
 }
 
-// waitOutLeader counts the ticks since leadership was lost with commands under way. A new leader's first
-// commit tells what became of them; if none comes in time, it stays unknown (N7).
+// waitOutLeader counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
+// that does not arrive within two election timeouts, they fail with CodeUnknownOutcome.
 func (g *group) waitOutLeader() {
 	if g.lostLead++; g.lostLead > 2*g.e.cfg.electionTicks() {
 		g.lostLead = 0
@@ -61,8 +61,7 @@ func (g *group) waitOutLeader() {
 	}
 }
 
-// latch flips the readiness latch, once per start, when group 0 has applied here an entry of the current
-// leader's term (P13). Called by the worker of group 0.
+// latch closes the channel of Ready when its condition holds. Only the worker of group 0 gets that far.
 func (e *Engine) latch(g *group) {
 	if g.id != wire.MetadataGroup || e.isReady.Load() {
 		return
@@ -74,6 +73,5 @@ func (e *Engine) latch(g *group) {
 	}
 }
 
-// Ready returns a channel that is closed once per start, when group 0 has applied here an entry of the
-// current leader's term (P13). It stays closed: nobody can be too late to see it (F34).
+// Ready returns a channel that is closed once group 0 has applied here an entry of the current leader's term. It stays closed.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }

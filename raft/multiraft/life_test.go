@@ -16,7 +16,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P7, F35: every call that comes before, during or after Close ends, with a type that tells the truth; nothing is missed.
+// Every call that comes before, during or after Close ends, with a type that tells the truth; nothing is missed.
 func TestCloseMissesNobody(t *testing.T) {
 	for _, courtesy := range []string{"close", "kill"} {
 		t.Run(courtesy, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestCloseHandsOver(t *testing.T) {
 	})
 }
 
-// P7, F34: a caller that looked before the doors closed and comes through them after is refused, not forgotten.
+// A caller that looked before the doors closed and comes through them after is refused, not forgotten.
 func TestDoorsStayClosed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -216,7 +216,7 @@ func TestCloseWithHungDisk(t *testing.T) {
 	})
 }
 
-// P8: two hundred restarts in one process leave no goroutine behind. Real time, as the process is asked.
+// Two hundred restarts in one process leave no goroutine behind. Real time, as the process is asked.
 func TestTwoHundredRestarts(t *testing.T) {
 	c := newCluster(t, 1, 0, 1, 2)
 	c.config = func(cfg *Config) { cfg.Heartbeat, cfg.ElectionTimeout = time.Millisecond, 3*time.Millisecond }
@@ -254,7 +254,7 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 	}
 }
 
-// P13, F34: ready once group 0 has applied an entry of the current leader's term here, whoever looks and when.
+// Ready once group 0 has applied an entry of the current leader's term here, for early and late observers alike.
 func TestReadinessLatch(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
@@ -299,7 +299,7 @@ func isClosed(ch <-chan struct{}) bool {
 	}
 }
 
-// P14: a learner that has caught up is promoted by the loop, by one change, without anybody asking.
+// A learner that has caught up is promoted by the loop, by one change, without anybody asking.
 func TestLearnersArePromoted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
@@ -342,7 +342,7 @@ func TestLearnersArePromoted(t *testing.T) {
 }
 
 // Two voters are exchanged in one step, by order of a node that does not lead: the loop leaves the joint configuration
-// by itself. The same order again is refused with its type across the network, as the membership has changed (D52).
+// by itself. The same order again is refused with its type across the network, as the membership has changed.
 func TestVotersAreExchanged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
@@ -380,7 +380,7 @@ func TestVotersAreExchanged(t *testing.T) {
 	})
 }
 
-// D55: a node that was removed while it was away is told so by type when it comes back asking for votes.
+// A node that was removed while it was away is told so by type when it comes back asking for votes.
 func TestRemovedNodeIsTold(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1)
@@ -459,7 +459,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// D45: a machine on disk may have applied changes of membership that the store was never told of. They count: for the
+// A machine on disk may have applied changes of membership that the store was never told of. They count: for the
 // status, and for who is a stranger to a leader.
 func TestMembershipAheadOfTheStore(t *testing.T) {
 	c := newCluster(t, 1)

@@ -2,7 +2,7 @@ package multiraft
 
 import "time"
 
-// Limits of the loop. Every queue here has one (style 5).
+// Limits of the loop. Every queue is bounded.
 const (
 	// maxWorkers: beyond eight, the log writer and the appliers are what a node waits for.
 	maxWorkers = 8
@@ -44,7 +44,7 @@ const (
 	// comes in meanwhile is packed together.
 	maxOutstandingBatches = 2
 
-	// slowCommit is where callers notice: a commit takes half a millisecond on a good disk, some with others who write to it.
+	// slowCommit is the commit time that callers notice. A good disk takes half a millisecond, a shared one a few.
 	slowCommit = 5 * time.Millisecond
 
 	// maxCommitBytes bounds one disk commit unless one turn alone is larger: beyond it a commit takes longer than an
@@ -58,7 +58,7 @@ const (
 	// share the next one.
 	maxReadRounds = 2
 
-	// minSweep is the number of parked callers below which nobody looks for those who gave up.
+	// minSweep is the number of parked reads from which park looks for abandoned ones.
 	minSweep = 64
 
 	// defaultSnapshotBytes: a start replays up to that much of each group's log, some seconds; a smaller figure would write
@@ -69,20 +69,20 @@ const (
 	// SnapshotBytes at the same time: together they bound what a node's logs take.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
-	// stateShare: a state is written again when the log has grown by this part of it, so that disk use stays below twice the state
-	// and that part, and writing below five bytes for each of the log.
+	// stateShare: a large state is written again when the log has grown by 1/stateShare of its size. That bounds disk use to two
+	// states and that much log, and disk writes to five bytes per byte of log.
 	stateShare = 4
-	// marksPerTail is how exactly TailBytes is kept.
+	// marksPerTail is the number of logMarks per TailBytes, and so the precision of compaction.
 	marksPerTail = 8
-	// tailsForFollowers is how much more than TailBytes a leader keeps for followers that answer, at least.
+	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small the state is.
 	tailsForFollowers = 4
 	// snapshotPause is how many election timeouts pass between two tries to write a snapshot.
 	snapshotPause = 5
-	// savePieceBytes of a state are written between two looks at whether the engine stops.
+	// savePieceBytes is how much of a state is written between two checks for a stop.
 	savePieceBytes = 256 << 10
-	// maxSnapshotAsks bounds the callers who wait for a snapshot of one group: some may have left.
+	// maxSnapshotAsks bounds the waiting calls of MakeSnapshot per group, including abandoned ones.
 	maxSnapshotAsks = 64
-	// uncountedEntryBytes is what an entry is taken for that this start has not seen.
+	// uncountedEntryBytes is the assumed size of an entry that was applied before this start.
 	uncountedEntryBytes = 256
 
 	// maxForwardBytes bounds a forwarded request: a command and its frame.

@@ -13,8 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// logBatch is what goes to disk together: updates of any groups of any workers in the order they were handed over,
-// whom to tell of each, and the turns they came from.
+// logBatch is one disk commit: updates from any groups and workers, in the order they were submitted.
 type logBatch struct {
 	updates []wire.LogUpdate
 	marks   []durableMark // one for each update
@@ -54,8 +53,8 @@ func (b *logBatch) reset() {
 	b.updates, b.marks, b.turns = b.updates[:0], b.marks[:0], b.turns[:0]
 }
 
-// logWriter is the one goroutine that waits for the disk. While a batch is being written all workers queue
-// the next one: idle means commit at once, busy means everything together (N3). No delay is ever added.
+// logWriter is the goroutine that writes the log. When idle, it commits at once. Whatever the workers submit during a commit goes
+// into the next one together. It never waits to fill a batch.
 type logWriter struct {
 	e    *Engine
 	wake chan struct{} // capacity 1
@@ -75,7 +74,7 @@ type logWriter struct {
 	// Owned by the goroutine.
 	writing logBatch
 	began   time.Time  // the commit under way
-	more    bool       // turns were left in the queue by it
+	more    bool       // that commit left turns in the queue
 	told    []delivery // by worker
 }
 
@@ -135,7 +134,7 @@ func (l *logWriter) begin() bool {
 	return len(l.writing.turns) > 0 && !l.e.fenced.Load()
 }
 
-// finish writes the batch and tells what came of it.
+// finish writes the batch and tells the workers the outcome.
 func (l *logWriter) finish() {
 	l.since.Store(l.began.UnixNano())
 	err := l.write(l.writing.updates)
@@ -164,8 +163,8 @@ func (l *logWriter) finish() {
 	}
 }
 
-// full reports whether so much waits for the disk that appends of leaders must be dropped. Each group's is bounded
-// by what its leader has in flight; over all groups of a node whose disk hangs or is full that is no bound.
+// full reports whether so much waits for the disk that incoming appends must be dropped. Each leader bounds what it has in
+// flight, but with many groups and a hung or full disk the sum would exhaust memory.
 func (l *logWriter) full() bool { return l.bytes.Load() > int64(l.e.cfg.NodeBytes) }
 
 // take moves turns from the queue to the batch, up to maxCommitBytes but at least one, and reports whether some are
@@ -189,9 +188,9 @@ func (l *logWriter) take() (more bool) {
 	return more
 }
 
-// commitSmall makes durable, on a disk without space for entries, what groups without entries in the batch have
-// in it: terms and votes, so that this node still helps to elect leaders elsewhere. Then it is out of the batch:
-// written again behind what comes later, it would take a term back, which the store refuses for good.
+// commitSmall runs when the disk has no space for the batch. It commits the updates of groups without entries in it, such as
+// terms and votes, so that this node still takes part in elections. Those updates then leave the batch: writing one again later
+// could lower a term, and the store would refuse that and fence.
 func (l *logWriter) commitSmall() error {
 	blocked := map[wire.GroupID]bool{}
 	for i := range l.writing.updates {
@@ -213,7 +212,7 @@ func (l *logWriter) commitSmall() error {
 	}
 	if err := l.write(small.updates); err != nil {
 		if errors.Is(err, wire.ErrNoSpace) {
-			return nil // not even that
+			return nil // retried with the batch
 		}
 		return err
 	}
@@ -229,7 +228,7 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 			err = fmt.Errorf("panic in the log store: %v", r)
 		}
 	}()
-	if len(updates) == 0 { // all of it was small
+	if len(updates) == 0 { // commitSmall has written them all
 		return nil
 	}
 	l.entered.Store(l.e.ticks.Load())

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P4: a panic or an error of one group's machine on every node takes that group out of service; 99 others go on.
+// A panic or an error of one group's machine on every node takes that group out of service; 99 others go on.
 func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		var groups []wire.GroupID
@@ -64,7 +64,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	})
 }
 
-// P4, P6, F20: a replica quarantined on one node alone is refused to its peers by type; the group and
+// A replica quarantined on one node alone is refused to its peers by type; the group and
 // the node's other groups go on.
 func TestQuarantineOnOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestQuarantineOnOneNode(t *testing.T) {
 	})
 }
 
-// P4: a broken invariant in one group's core, here in one call of its owner, takes out that replica alone.
+// A broken invariant in one group's core, here in one call of its owner, takes out that replica alone.
 func TestPanickingCore(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -115,7 +115,7 @@ func TestPanickingCore(t *testing.T) {
 	})
 }
 
-// P6, F20: a group that is missing on one node is refused for that group alone.
+// A group that is missing on one node is refused for that group alone.
 func TestGroupMissingOnOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -140,7 +140,7 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 	})
 }
 
-// P10, F31, D16: under load, leader changes and restarts each machine gets data entries only, in log order, each exactly
+// Under load, leader changes and restarts each machine gets data entries only, in log order, each exactly
 // once per process life, with growing places; all machines agree; what was acknowledged is there once.
 func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -240,7 +240,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 		}
 	}
 	bumps := c.nodes[1].machines[0].commands()
-	for i, cmd := range bumps { // P20: once for each acquisition of leadership
+	for i, cmd := range bumps { // once for each acquisition of leadership
 		if string(cmd.Data) != fmt.Sprintf("bump %d", cmd.Term) || i > 0 && bumps[i-1].Term == cmd.Term {
 			t.Errorf("bump %d: %q in term %d", i, cmd.Data, cmd.Term)
 		}
@@ -250,7 +250,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 	}
 }
 
-// D16: restarted fifty times, a machine that only appends holds each command once.
+// Restarted fifty times, a machine that only appends holds each command once.
 func TestFiftyRestarts(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -272,7 +272,7 @@ func TestFiftyRestarts(t *testing.T) {
 	})
 }
 
-// P9, F32: a batch that holds only changes and empty entries moves the applied index; a change takes effect before
+// A batch that holds only changes and empty entries moves the applied index; a change takes effect before
 // the machine sees what follows it.
 func TestChangesBeforeWhatFollows(t *testing.T) {
 	c := newCluster(t, 1, 1)
@@ -314,7 +314,7 @@ func TestChangesBeforeWhatFollows(t *testing.T) {
 	}
 }
 
-// P11, P12, F30: the applied index moves after the machine has returned, and waiters with it: reached, timed out, or
+// The applied index moves after the machine has returned, and waiters with it: reached, timed out, or
 // group gone.
 func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -400,7 +400,7 @@ func TestSlowMachine(t *testing.T) {
 	})
 }
 
-// P6: a peer that refuses a group is told of once, not with every heartbeat it answers: a node without a thousand groups
+// A peer that refuses a group is told of once, not with every heartbeat it answers: a node without a thousand groups
 // would flood the logs of all others. It is told of again when it has served the group in between.
 func TestRefusalIsToldOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

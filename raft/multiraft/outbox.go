@@ -5,7 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outbox collects one turn's messages of all groups by peer and lane, so that each peer costs one Send a lane (P5).
+// outbox collects one turn's messages of all groups by peer and lane, so that each peer costs one Send a lane.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // those with messages, in the order of their first one
@@ -33,7 +33,7 @@ func (o *outbox) add(m wire.Message) {
 	b.lanes[lane] = append(b.lanes[lane], m)
 }
 
-// flush sends everything, liveness of all peers before bulk. A peer out of reach counts as one failure (P6).
+// flush sends the control messages for all peers, then the appends. An unreachable peer counts as one failure.
 func (o *outbox) flush(w *worker) {
 	for _, lane := range [...]wire.Lane{wire.LaneControl, wire.LaneAppend} {
 		for _, b := range o.touched {

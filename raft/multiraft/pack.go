@@ -17,8 +17,8 @@ const maxUnpackedCommands = 1 << 16
 // packOverhead bounds what packing adds to one command.
 const packOverhead = 5
 
-// batchOf returns how many of props, from the first, go into the next entry: commands up to the limits, of
-// which the first always fits, or one change of the membership, or one entry without content.
+// batchOf returns how many of props go into the next entry, at least one. Commands are packed up to the limits. A membership
+// change or a barrier gets an entry of its own.
 func batchOf(props []*proposal) int {
 	size := 0
 	for n, p := range props {
@@ -70,7 +70,7 @@ func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
 }
 
 // unpack appends the commands of e to dst. Their data alias the entry. An entry that cannot be understood is an
-// error for the whole replica, never skipped (F17).
+// error for the whole replica, never skipped.
 func unpack(dst []Command, e *wire.Entry) ([]Command, error) {
 	var r wire.Reader
 	r.Reset(e.Data)

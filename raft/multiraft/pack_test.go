@@ -54,7 +54,7 @@ func TestBatchOf(t *testing.T) {
 	}
 }
 
-// F17: what cannot be understood is an error, never skipped.
+// What cannot be understood is an error, never skipped.
 func TestUnpackRefuses(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"empty":             {},

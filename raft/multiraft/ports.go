@@ -10,11 +10,11 @@ import (
 // Transport carries messages to other nodes. The engine calls it; implementations are safe for
 // concurrent use and Send never blocks.
 type Transport interface {
-	// Send queues one turn's messages for one peer on one lane (P5). It reads msgs before it returns and
+	// Send queues one turn's messages for one peer on one lane. It reads msgs before it returns and
 	// keeps nothing of the slice. Errors are *wire.Error: CodeUnreachable without a connection,
 	// CodeOverloaded when the lane is full; then none of msgs is sent, and the engine tells the cores.
 	Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error
-	// Forward carries one request to the peer's HandleForward and returns its reply (P18). Errors are
+	// Forward carries one request to the peer's HandleForward and returns its reply. Errors are
 	// *wire.Error; CodeUnknownOutcome once the request may have left, CodeUnreachable before.
 	Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
@@ -22,9 +22,9 @@ type Transport interface {
 // LogStore is the durable log of all groups of a node. Commit is called by one goroutine; the readers by
 // any number of others at the same time. What Commit was given is visible to readers when it returns nil.
 type LogStore interface {
-	// Commit makes a batch durable, all of it or none, in one disk commit (N3); a group may have several updates in it.
-	// wire.ErrNoSpace says that nothing was attempted: the same updates come again. Any other error has an unknown
-	// outcome: the store is fenced and answers wire.ErrFenced from then on. Entries and members are kept.
+	// Commit makes a batch durable, atomically and in one disk commit. A group may have several updates in it. wire.ErrNoSpace
+	// means that nothing was attempted, and the engine retries the updates. After any other error the outcome is unknown, and the
+	// store must return wire.ErrFenced from then on. The store may keep the slices of entries and members.
 	Commit(batch []wire.LogUpdate) error
 	// State returns what the store holds of group g, and whether it holds it.
 	State(g wire.GroupID) (wire.GroupState, bool)
@@ -43,72 +43,74 @@ type Command struct {
 	Data []byte
 }
 
-// StateMachine is what a group replicates. The engine calls it from one goroutine at a time, so it
-// needs no lock of its own. Apply must be deterministic: no clock, no randomness, no I/O outside.
-// An error of Apply, but wire.ErrNoSpace, quarantines the group on this node.
-// So does a panic or a runtime.Goexit in any method but a query. A machine that
-// is an io.Closer is closed when its replica was ended by RemoveGroup, not when the node stops.
+// StateMachine is what a group replicates. The engine calls it from one goroutine at a time, so it needs no lock. Apply must be
+// deterministic: no clock, no randomness, no outside I/O. An error from Apply other than wire.ErrNoSpace quarantines the replica.
+// So does a panic or a runtime.Goexit in any method except a query. If the machine is an io.Closer, RemoveGroup closes it;
+// stopping the engine does not.
 type StateMachine interface {
-	// Apply applies commands in log order (P10) and returns one result for each; results may be nil. It runs once
-	// per command and process life, and again after a restart from the applied index given at AddGroup. The batch is
-	// valid during the call, its commands' data for ever; callers get copies of the results. wire.ErrNoSpace
-	// says that nothing of the batch was applied or attempted: the same batch comes again.
+	// Apply applies commands in log order and returns one result for each, or nil. It gets each command once; after a restart it
+	// continues after GroupConfig.Applied. The batch is valid only during the call, but the commands' Data may be kept. Callers
+	// get copies of the results. wire.ErrNoSpace means that nothing of the batch was attempted, and the engine retries it.
 	Apply(batch []Command) (results [][]byte, err error)
-	// Query answers a read-only request from the present state. An error is the caller's, not the group's;
-	// so is a panic. The request is a copy, and the caller gets a copy of the answer.
+	// Query answers a read-only request from the current state. An error or a panic fails only this request. The request is a
+	// copy, and the caller gets a copy of the answer.
 	Query(request []byte) ([]byte, error)
 }
 
 // ConcurrentQuerier is a state machine that answers reads while it applies commands.
 type ConcurrentQuerier interface {
 	StateMachine
-	// QueryConcurrent is called instead of Query, by several goroutines at once and beside every method but Restore and Close.
-	// It must see all of each Apply that has returned, and of one under way whole commands in their order or nothing.
+	// QueryConcurrent is called instead of Query, by several goroutines at once and beside every method except Restore and Close.
+	// It must see all of each Apply that has returned. Of an Apply under way it may see only whole commands, in order.
+	// That also holds if Apply fails or panics midway. The engine discards answers once it knows of the failure, but a deferred
+	// Unlock in Apply lets a query in before that. So publish a command's changes only when they are complete.
 	// The answer must not change after the call. A Stepper calls Query.
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
-// Snapshotter is a state machine whose state can leave it and come back. The log of a group whose machine is none is kept as a whole.
+// Snapshotter is a state machine that can save and restore its state. With any other machine, the group's log is never compacted.
 type Snapshotter interface {
 	StateMachine
-	// Freeze returns the present state, which stays what it is while Apply goes on. It must be cheap: nothing of the group is
-	// applied meanwhile. Of a machine that keeps its state on disk, all of it is durable when Freeze returns.
+	// Freeze returns a view of the current state that later calls of Apply do not change. It must be cheap, because the group
+	// applies nothing meanwhile. If the machine keeps its state on disk, all of it must be durable when Freeze returns.
 	Freeze() (Frozen, error)
-	// Restore replaces the state by the one that state holds, of all entries up to and including at, and is done when it has read
-	// io.EOF: any other error of state means that the bytes read before it are worth nothing. An error leaves the machine
-	// as it was; all but wire.ErrNoSpace quarantine the group.
+	// Restore replaces the machine's state with the one read from state, which includes all entries up to at. It must read until
+	// io.EOF: after any other read error, the bytes read so far cannot be trusted. If it fails, it must leave the machine
+	// unchanged. An error of its own other than wire.ErrNoSpace quarantines the replica.
 	Restore(at wire.Index, state io.Reader) error
 }
 
 // Frozen is a state that does not change. Its methods are called from one goroutine, but not the machine's.
 type Frozen interface {
-	// WriteTo writes the state. Equal states of all replicas are equal bytes, so that one node can continue what another began.
+	// WriteTo writes the state. Equal states must give equal bytes on all replicas, so that one node can resume another's
+	// transfer.
 	io.WriterTo
-	// Close lets go of it. It is called once, whether or not it was written.
+	// Close releases the state. It is called once, whether or not WriteTo was.
 	io.Closer
 }
 
-// SnapshotStore keeps the snapshots of all groups of a node: whole and durable or not there, the newest two of each. It is safe
-// for concurrent use.
+// SnapshotStore keeps the newest two snapshots of each group of a node. A snapshot is visible only when it is complete and
+// durable. The store is safe for concurrent use.
 type SnapshotStore interface {
 	// Newest returns the newest snapshot of group g and how many bytes its state has; it does not wait for the disk.
 	Newest(g wire.GroupID) (s wire.Snapshot, bytes int64, ok bool)
 	// Save makes a snapshot of what write writes and returns nil when it is durable, or when there is one as new already.
 	Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error
-	// Load has read read the state of g's snapshot at i up to io.EOF, and returns read's error or why the state
-	// cannot be trusted: snapshotstream.ErrCorrupt, then it is not offered again.
+	// Load passes the state of g's snapshot at i to read, which reads until io.EOF. It returns read's error, or
+	// snapshotstream.ErrCorrupt if the snapshot is damaged. Newest does not return a damaged snapshot again.
 	Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error
-	// Drop removes everything of group g; what is being read stays until it has been.
+	// Drop removes all snapshots of group g. Reads under way can finish.
 	Drop(g wire.GroupID) error
 }
 
 // Courier carries snapshots to other nodes.
 type Courier interface {
-	// Send begins to carry a snapshot of m.Group to m.To and returns at once: the one at m.Index, or another one that the SnapshotStore
-	// holds at least or above, if the receiver has a part of that (N5). m goes in front of the data: before it takes any, the other
-	// node's courier asks Engine.OfferSnapshot, and when it holds all of it, Engine.InstallSnapshot. moved is called now and then as
-	// the receiver holds more; done once: with nil when the receiver holds it whole and durable, else with why not, soon after ctx
-	// has ended. Both may be called from any goroutine, and from within Send.
+	// Send starts to transfer a snapshot of m.Group to m.To and returns at once. It sends the snapshot at m.Index, or resumes
+	// another stored one with an index of least or more if the receiver has a part of that.
+	// The receiving courier passes m to Engine.OfferSnapshot before it accepts data, and calls Engine.InstallSnapshot when it has
+	// all.
+	// moved is called now and then as the transfer progresses. done is called once, at the latest soon after ctx ends; nil means
+	// that the receiver holds the snapshot durably. Both may be called from any goroutine, and from within Send.
 	Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error))
 }
 
@@ -124,7 +126,7 @@ type GroupConfig struct {
 	Applied wire.Index
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.
 	Since wire.Index
-	// Vet, when not nil, judges a command before this node proposes it, for itself or another; its error refuses it with
-	// CodeBadRequest. In the log, a command that the machine cannot read takes the group down on every node (F17).
+	// Vet, if not nil, checks a command before this node proposes it, forwarded commands included. An error refuses the command
+	// with CodeBadRequest. Once in the log, a command that the machine cannot read would take the group down on every node.
 	Vet func(command []byte) error
 }

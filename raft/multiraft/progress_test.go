@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// N13: a leader whose followers are heard and take nothing in says that its group is stuck, until they do; groups that
+// A leader whose followers are heard and take nothing in says that its group is stuck, until they do; groups that
 // have nothing to do, and those that others lead, are not.
 func TestStuckGroupsAreKnown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

@@ -22,9 +22,10 @@ type proposal struct {
 	vetting foreignCall
 }
 
-// Propose has data applied by group id's machine and returns its result. On another node than the leader's the
-// request takes one hop to the leader known here (P18). Errors are *wire.Error, whose codes say whether data was
-// applied (N7); without a known leader it fails at once with CodeNoLeader. data is copied.
+// Propose has group id's machine apply data and returns the result. data is copied. If another node leads the group, the request
+// is forwarded to it, once. If no leader is known, it fails at once with CodeNoLeader.
+// Errors are *wire.Error, and the code says whether the command may have been applied. If ctx ends before the loop has taken the
+// command, it is dropped: CodeTimeout. If ctx ends later, the command goes on and may be applied: CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
 	return e.do(ctx, &request{group: id, op: opPropose, data: data})
 }
@@ -93,7 +94,7 @@ func (p *proposal) vet() (err error) {
 	return nil
 }
 
-// newProposal returns a proposal that nobody else holds.
+// newProposal returns a proposal from the pool, with a copy of data.
 func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *proposal {
 	p, ok := e.proposals.Get().(*proposal)
 	if !ok {
@@ -110,14 +111,14 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	return p
 }
 
-// recycle takes back a proposal whose outcome its caller has read.
+// recycle returns p to the pool. Its caller must have read the outcome.
 func (p *proposal) recycle() {
 	e := p.g.e
 	p.g, p.data, p.change, p.empty, p.tell = nil, nil, nil, false, nil
 	e.proposals.Put(p)
 }
 
-// settle answers p and gives its room back. Called once, by whoever holds p then.
+// settle answers p and releases its reserved bytes. The current owner of p calls it, once.
 func (p *proposal) settle(result Result, err error) {
 	g := p.g
 	g.release(p.cost)
@@ -129,15 +130,15 @@ func (p *proposal) settle(result Result, err error) {
 	p.answer(outcome{result: result, err: err})
 }
 
-// pendingEntry are the proposals that went into one entry, in the order of the entry's commands.
+// pendingEntry holds the proposals that went into one entry, in the order of the entry's commands.
 type pendingEntry struct {
 	index wire.Index
 	term  wire.Term
 	props []*proposal
 }
 
-// pendingBook keeps the proposals under way of one group in the order they were proposed, so terms never
-// fall in it and within a term indexes rise. Owner: the worker.
+// pendingBook holds a group's uncommitted proposals in the order they were proposed. Terms never fall in it, and within a term
+// indexes rise. Owner: the worker.
 type pendingBook struct {
 	entries []pendingEntry
 	head    int // entries before it are settled
@@ -158,9 +159,9 @@ func (b *pendingBook) add(p pendingEntry) {
 	b.entries = append(b.entries, p)
 }
 
-// commit learns that the entry at index carries term for good. It returns the proposals in this entry, and
-// settles those that now never can be: terms in a log only rise, so whatever an earlier term proposed at
-// this index or beyond was superseded (N7).
+// commit records that the entry at index is committed with term, and returns the proposals in it. It fails the proposals that can
+// no longer commit. For example, once index 7 has committed in term 3, a proposal at index 9 of term 2 is lost, because terms
+// never fall along a log.
 func (b *pendingBook) commit(g *group, index wire.Index, term wire.Term) []*proposal {
 	for b.len() > 0 {
 		p := b.entries[b.head]

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// N7: a command that a deposed leader had in its log is answered by the new leader's first commit: not applied.
+// A command that a deposed leader had in its log is answered by the new leader's first commit: not applied.
 func TestOutcomeNotApplied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -39,7 +39,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 	})
 }
 
-// N7: the caller leaves while the command is under way, or nobody can ever tell: unknown.
+// The caller leaves while the command is under way, or nobody can ever tell: unknown.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -62,12 +62,12 @@ func TestOutcomeUnknown(t *testing.T) {
 			t.Errorf("%d bytes wait for nobody", got)
 		}
 		if got := old.engine.Stats().Errors[wire.CodeUnknownOutcome]; got == 0 {
-			t.Error("no unknown outcome counted") // P17
+			t.Error("no unknown outcome counted")
 		}
 	})
 }
 
-// N7: a caller that leaves before its command was begun knows that nothing happened.
+// A caller that leaves before its command was begun knows that nothing happened.
 func TestOutcomeTimeoutBeforeTakenIn(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newHand(c)
@@ -94,7 +94,7 @@ func TestOutcomeTimeoutBeforeTakenIn(t *testing.T) {
 	wantCode(t, err, wire.CodeTimeout)
 }
 
-// The pending book: what is committed settles what it supersedes (N7).
+// The pending book: what is committed settles what it supersedes.
 func TestPendingBook(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	n := newHand(c).c.nodes[1]
@@ -136,7 +136,7 @@ func TestPendingBook(t *testing.T) {
 	}
 }
 
-// P18: without a known leader Propose says so at once.
+// Without a known leader Propose says so at once.
 func TestNoLeaderAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -151,7 +151,7 @@ func TestNoLeaderAtOnce(t *testing.T) {
 	})
 }
 
-// D40: a forwarded request is never forwarded again, also where two nodes take each other for the leader.
+// A forwarded request is never forwarded again, also where two nodes take each other for the leader.
 func TestForwardOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -206,7 +206,7 @@ func TestRefusedRequests(t *testing.T) {
 	})
 }
 
-// F21: what waits is bounded in bytes, for one group and for the node; more is refused by type, and room comes back.
+// What waits is bounded in bytes, for one group and for the node; more is refused by type, and room comes back.
 func TestOverload(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
@@ -247,7 +247,7 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// F21: messages that come faster than turns are bounded too; bulk goes first.
+// Messages that come faster than turns are bounded too; bulk goes first.
 func TestInboxIsBounded(t *testing.T) {
 	b := newInbox(1000)
 	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Data: make([]byte, 600)}}}}

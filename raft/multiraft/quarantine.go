@@ -8,9 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// quarantine takes this node's replica of the group out of service, for good until the next start (P4): its
-// callers get CodeQuarantined, its peers a refusal, its core and machine are not called again. Any
-// goroutine may call it; the first cause stays. All other groups go on.
+// quarantine takes the replica out of service until the next start. Callers get CodeQuarantined, peers get a refusal, and core
+// and machine are not called again. Any goroutine may call it; the first cause is kept. Other groups go on.
 func (g *group) quarantine(cause error) {
 	fault := &wire.Error{
 		Code: wire.CodeQuarantined, Group: g.id, Cause: cause,
@@ -25,8 +24,8 @@ func (g *group) quarantine(cause error) {
 	g.e.appliers.put(g, nil)
 }
 
-// Quarantine takes this node's replica of group id out of service because of cause, as damage found by others does, and reports
-// whether one is here.
+// Quarantine takes this node's replica of group id out of service, for damage found outside the engine. It reports whether the
+// replica exists.
 func (e *Engine) Quarantine(id wire.GroupID, cause error) bool {
 	g := e.lookup(id)
 	if g == nil {
@@ -41,13 +40,13 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 	return wire.Message{Type: wire.MsgGroupRefused, Group: m.Group, From: m.To, To: m.From, Term: m.Term, Context: uint64(why)}
 }
 
-// refusedBy learns that a peer does not serve g. That is no word about the peer's other groups (F20).
+// refusedBy records that a peer does not serve g. The peer's other groups are not affected.
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
 	g.core.Unreachable(m.From)
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
-		return // told already: it answers every heartbeat so
+		return // report it once, not for every refused heartbeat
 	}
 	if g.refused == nil {
 		g.refused = map[wire.NodeID]wire.RefuseCode{}
@@ -57,14 +56,14 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.emit(GroupRefused{Group: g.id, Peer: m.From, Reason: why})
 }
 
-// tellRefusing makes known which peers do not serve g.
+// tellRefusing publishes g.refused for Status.
 func (g *group) tellRefusing() {
 	peers := slices.Sorted(maps.Keys(g.refused))
 	g.refusing.Store(&peers)
 }
 
-// isStranger reports whether m asks for a vote on behalf of a node that, as the leader knows, is no member:
-// it was removed, and is told so (D55).
+// isStranger reports whether this node leads g and m is a vote request from a non-member. Such a node is told that it was
+// removed.
 func (w *worker) isStranger(g *group, m *wire.Message) bool {
 	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {
 		return false

@@ -43,10 +43,10 @@ func (r *read) recycle() {
 	}
 }
 
-// Query has group id's local machine answer request as of now: everything that was acknowledged anywhere before
-// the call is in the answer. It asks the leader for a read index, waits until the machine has applied it, and
-// tries again by itself when leadership moves, until ctx ends (D36) or no leader has been known for two election timeouts. Errors are *wire.Error, or what
-// StateMachine.Query returned. While the disk here hangs or is full, the leader's machine answers instead.
+// Query is a linearizable read of group id's local machine: the answer includes every write acknowledged before the call. It gets
+// a read index from the leader and waits until the machine has applied that. If leadership moves, it tries again until ctx ends
+// or no leader has been known for two election timeouts. While the local disk hangs or is full, the leader's machine answers
+// instead. Errors are *wire.Error, or what StateMachine.Query returned.
 func (e *Engine) Query(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	return e.queryOrDetour(ctx, id, request)
 }
@@ -105,12 +105,12 @@ type readRound struct {
 
 // readBook keeps one group's reads until they have an index. Owner: the worker.
 type readBook struct {
-	// next is the number of the next round. It never repeats, also not by a restart (its start is drawn from
-	// Config.Seed): an answer to an earlier question never serves a later one (D31).
+	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer read. So each start begins at a
+	// value drawn from Config.Seed.
 	next    uint64
 	waiting []*read
 	rounds  []readRound
-	// refused says that the last round was: the next one waits for a tick or a leader.
+	// refused is set when the core refused the last round. The next one waits for a tick or a leader.
 	refused bool
 	// leaderless counts the ticks for which no leader has been known.
 	leaderless int
@@ -168,9 +168,9 @@ func (b *readBook) answer(g *group, a raft.Read) {
 	}
 }
 
-// tick lets rounds age; one without an answer for limit ticks is asked again under a new number, so that
-// no read ever waits for a lost message. Without a leader for as long, every read is refused: an election is worth
-// waiting for, a lost majority is not. It reports whether there is something to ask.
+// tick ages the rounds and reports whether reads wait for a new one. A round that has no answer after limit ticks is repeated
+// under a new number, because a message may be lost. If no leader is known for limit ticks, all reads fail: that is longer than
+// an election, so the majority is probably lost.
 func (b *readBook) tick(g *group, limit int) bool {
 	b.leaderless++
 	if g.view.Load().leader != wire.NoNode {

@@ -48,7 +48,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 	})
 }
 
-// D36: a read whose question or answer is lost, or whose leader goes away, is asked again and ends in an answer or
+// A read whose question or answer is lost, or whose leader goes away, is asked again and ends in an answer or
 // with its context; it holds up nobody.
 func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestParkedReadsAreSwept(t *testing.T) {
 	})
 }
 
-// D31: an answer to a round that is over serves no read.
+// An answer to a round that is over serves no read.
 func TestLateReadAnswer(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newHand(c)

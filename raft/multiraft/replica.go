@@ -11,14 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup makes this node's replica of a group that begins with the membership origin, durable when it returns, and takes
-// it up. A replica that is here already is left as it is; a log without a replica, as a crash in between leaves it, is taken up.
-// CodeOverloaded while an earlier call for the group is not done, whose caller may have left: it goes on.
+// CreateGroup durably creates and starts this node's replica of a group whose first membership is origin. An existing replica is
+// left alone. If only its log exists, as after a crash or LayGroup, the replica starts from that. If ctx ends, the work goes on,
+// and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
 	return e.await(ctx, cfg.ID, func(then func(error)) { e.createGroup(cfg, origin, then) })
 }
 
-// createGroup is CreateGroup whose end then is told, by a worker or at once.
+// createGroup is CreateGroup with a callback, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
 	if !e.claim(cfg.ID) {
 		then(busy(cfg.ID))
@@ -41,7 +41,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 		return
 	}
 	update := wire.LogUpdate{Group: cfg.ID, Create: true, SetMembership: true, Membership: origin}
-	e.forget(cfg.ID, func(err error) { // an earlier replica's, which a crash left behind
+	e.forget(cfg.ID, func(err error) { // a crash may have left snapshots of an earlier replica
 		if err != nil {
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
@@ -53,8 +53,8 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 	})
 }
 
-// LayGroup makes the log of a replica that begins after snapshot s, which the store holds with s.Membership in effect; durable when it
-// returns. CreateGroup takes it up. Errors as CreateGroup's; CodeConflict when there is a log already.
+// LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must be in the store. CreateGroup
+// then starts the replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(then func(error)) { e.layGroup(id, s, then) })
 }
@@ -80,8 +80,8 @@ func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	}
 }
 
-// claim takes hold of a group whose replica here is to be made or ended; false while somebody else does. Whoever has it deletes it
-// from moving at the end, also when nobody waits for that any more.
+// claim reserves group id for one creation or removal, and returns false if another is under way. The operation must delete id
+// from e.moving when it ends, even if its caller has left.
 func (e *Engine) claim(id wire.GroupID) bool {
 	_, held := e.moving.LoadOrStore(id, true)
 	return !held
@@ -91,15 +91,15 @@ func busy(id wire.GroupID) *wire.Error {
 	return &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "its replica here is being made or ended"}
 }
 
-// RemoveGroup ends this node's replica of a group: whoever waits for it is answered, CodeUnknownOutcome for commands in the
-// log, CodeUnknownGroup else; when its machine is left alone, its log let go of, durably, and its snapshots after it, it returns. What is
-// left of one without a replica is let go of as well. nil means that there is none and that none is being made. CodeOverloaded while an
-// earlier call for the group is not done. Peers are told that the group is unknown here. Once begun it goes on when ctx has ended.
+// RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log, then drops the snapshots. It
+// also drops a log or snapshots that have no replica. nil means that no replica exists or is being created.
+// Waiting commands that are in the log get CodeUnknownOutcome, other requests CodeUnknownGroup. Peers are told that the group is
+// unknown. If ctx ends, the work goes on, and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
 	return e.await(ctx, id, func(then func(error)) { e.removeGroup(id, then) })
 }
 
-// removeGroup is RemoveGroup whose end then is told, by a worker or at once.
+// removeGroup is RemoveGroup with a callback, which must not block.
 func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	if !e.claim(id) {
 		then(busy(id))
@@ -121,7 +121,8 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 		w.groups = slices.DeleteFunc(w.groups, func(other *group) bool { return other == g })
 		e.dropLog(w, g.id, func(err error) { then(errors.Join(closed, err)) })
 	}
-	// The machine first: it may read what the log holds. Then the owner lets go, in whose order the log is written.
+	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier
+	// writes.
 	ordered := e.appliers.last(g, func() {
 		closed = g.closeMachine()
 		if !g.w.inbox.order(leave) {
@@ -133,8 +134,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	}
 }
 
-// removeRest lets go of what is left without a replica: the log of a caller of LayGroup who did not go on, snapshots whose log was gone when
-// a crash came. The group is claimed.
+// removeRest drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
 func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
 	if _, held := e.cfg.Log.State(id); !held {
 		e.dropSnapshots(id, then)
@@ -146,7 +146,8 @@ func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
 	}
 }
 
-// dropLog lets go of the log of a claimed group, and of its snapshots after it: without a log nobody misses a beginning.
+// dropLog drops the log of a claimed group, then its snapshots. In the other order, a crash between the two would look like
+// damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, then func(error)) {
 	w.commitAlone(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
 }
@@ -169,7 +170,7 @@ func (g *group) closeMachine() error {
 	return g.e.foreign(g.id, "Close", func(*foreignCall) error { return c.Close() })
 }
 
-// await waits for the end of something that goes on without its caller.
+// await calls start and waits for its callback. If the wait ends early, the operation goes on.
 func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then func(error))) error {
 	ended := make(chan error, 1)
 	start(func(err error) { ended <- err })
@@ -185,7 +186,8 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then fun
 	}
 }
 
-// commitAlone hands the log writer updates that are no core's, behind all that this worker handed over before.
+// commitAlone submits updates that come from no core, behind this worker's earlier ones. The worker calls done when they are
+// durable.
 func (w *worker) commitAlone(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
 	for range updates[1:] {

@@ -27,7 +27,7 @@ func (m *closable) Close() error {
 	return nil
 }
 
-// D54: a replica is ended under load: everybody who waits is answered, its machine is closed and its log let go of, its peers go on
+// A replica is ended under load: everybody who waits is answered, its machine is closed and its log let go of, its peers go on
 // and hear that the group is unknown here; the same group can be made again at once, and again.
 func TestReplicasEndAndAreMadeAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -130,7 +130,7 @@ func (c *cluster) others(id wire.NodeID) (ids []wire.NodeID) {
 	return ids
 }
 
-// D54: what a crash in the middle of ending a replica leaves, its snapshots, goes when that is asked for again.
+// What a crash in the middle of ending a replica leaves, its snapshots, goes when that is asked for again.
 func TestSnapshotsWithoutALogEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
@@ -150,7 +150,7 @@ func TestSnapshotsWithoutALogEnd(t *testing.T) {
 	})
 }
 
-// D54: who lays a log and leaves before it is taken up leaves nothing for good: it ends as a replica does.
+// RemoveGroup also drops a log from LayGroup whose replica was never started.
 func TestLaidLogEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -193,7 +193,7 @@ func TestQuarantinedReplicaEnds(t *testing.T) {
 	})
 }
 
-// P4: a machine that panics when it is closed takes nobody along: its replica ends, the others go on.
+// A machine that panics when it is closed takes nobody along: its replica ends, the others go on.
 func TestMachinePanicsInClose(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -276,7 +276,7 @@ func TestBarrier(t *testing.T) {
 	})
 }
 
-// N8: nobody says that there is no replica here while one is being made, though the caller who wanted it has left.
+// Nobody says that there is no replica here while one is being made, though the caller who wanted it has left.
 func TestCreationGoesOn(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// saver is a goroutine that does what waits for the disk and is in no hurry, one thing at a time. One writes snapshots, so that states
-// do not compete for the disk with more than the log; one removes them, for whom a state that is being written would take too long.
+// saver is a goroutine that runs slow disk work, one errand at a time, so that snapshots leave disk time for the log. Removing
+// snapshots has a saver of its own, so that it does not wait for a large state to be written.
 type saver struct {
 	wake    chan struct{} // capacity 1
 	helpers atomic.Int64  // further goroutines, started by relieveSaver
@@ -66,7 +66,7 @@ func (s *saver) waiting() bool {
 	return len(s.mu.queue) > 0
 }
 
-// loop runs errands until done is closed. One that has begun is ended by the engine's life.
+// loop runs errands until done is closed. A write under way stops when Engine.life ends.
 func (s *saver) loop(done <-chan struct{}) {
 	for {
 		select {
@@ -122,7 +122,7 @@ func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 		if err != nil {
 			return err
 		}
-		return e.ended(g) // the snapshots of a group that was ended may have been removed before this one was begun
+		return e.ended(g) // a removed replica must not get a snapshot after its others were dropped
 	})
 	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
@@ -138,7 +138,7 @@ type interruptible struct {
 	call *foreignCall
 }
 
-// Write implements io.Writer. A machine may have its whole state in one piece, and the disk a pace.
+// Write implements io.Writer. It splits p, because one large write at the store's pace could delay a stop for long.
 func (w *interruptible) Write(p []byte) (n int, err error) {
 	w.call.pause()
 	defer w.call.resume()
@@ -153,7 +153,7 @@ func (w *interruptible) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// ended says why nothing of g, if there is one already, is to be read or written any more.
+// ended returns an error if the engine has stopped or g has a fault. g may be nil.
 func (e *Engine) ended(g *group) error {
 	if e.life.Err() != nil {
 		return errStopped

@@ -10,23 +10,23 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// errNotAwaited is why a transfer ends that serves nobody any more: the follower got there, left the group, or has another leader.
+// errNotAwaited cancels a transfer whose follower has caught up, has left the group or has another leader.
 var errNotAwaited = errors.New("the snapshot is not awaited any more")
 
-// errSilent is why one ends of which nothing was heard for so long that the follower is sent another one.
+// errSilent cancels a transfer that made no progress for too long; a new one replaces it.
 var errSilent = errors.New("nothing was heard of it for too long: another transfer goes on")
 
-// sending is one transfer to a follower, until the follower goes on with the log from there: until then the log has to stay. Owner: the
-// worker of the group.
+// sending is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until then.
+// Owner: the worker.
 type sending struct {
 	to     wire.NodeID
-	term   wire.Term  // that this node led when it began
-	least  wire.Index // the log goes on from there
+	term   wire.Term  // in which the transfer began
+	least  wire.Index // the log after this index is kept for the follower
 	cancel context.CancelCauseFunc
 }
 
-// answerNeeds begins to send snapshots to the followers named this turn. Whoever finds all transfers of the node taken is named
-// again by the core within an election timeout.
+// answerNeeds starts transfers to the followers that the core named in this turn. If all SnapshotSends slots are taken, the
+// follower is skipped, and the core names it again within an election timeout.
 func (w *worker) answerNeeds(g *group) {
 	needs := g.snaps.needs
 	g.snaps.needs = needs[:0]
@@ -36,11 +36,11 @@ func (w *worker) answerNeeds(g *group) {
 	for _, need := range needs {
 		state, _, ok := w.e.cfg.Snapshots.Newest(g.id)
 		if !ok || state.Index < need.Index {
-			w.takeSnapshot(g) // none, or only older ones than the log's beginning: the newest was found damaged
+			w.takeSnapshot(g) // no snapshot reaches the log's start, because the newest was damaged
 			continue
 		}
 		for _, x := range g.snaps.sends {
-			if x.to == need.Node { // it has failed, or nothing is heard of it; the log stays until another one takes its place
+			if x.to == need.Node { // failed or silent; it holds back compaction until it is replaced
 				x.cancel(errSilent)
 			}
 		}
@@ -50,7 +50,7 @@ func (w *worker) answerNeeds(g *group) {
 	}
 }
 
-// send begins a transfer; the node's place for it is taken already.
+// send starts a transfer. The caller has taken a slot with beginSend.
 func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	left := true
 	defer func() {
@@ -60,7 +60,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	}()
 	m, err := g.core.SendSnapshot(need.Node, state)
 	if err != nil {
-		return // the follower got on, or the core would rather have a newer one: it names it again
+		return // the follower caught up, or the core wants a newer snapshot and will ask again
 	}
 	left = false
 	ctx, cancel := context.WithCancelCause(w.e.life)
@@ -77,14 +77,14 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	})
 }
 
-// report tells the core how a transfer gets on, unless it is let go of: then another one may be under way to the same follower.
+// report tells the core about x's progress. If x was dropped, it does not: the core would credit the transfer that replaced x.
 func (w *worker) report(g *group, x *sending, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, x) {
 		w.visit(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
 	}
 }
 
-// sent learns that a transfer has ended. The follower counts when it says itself that its log has moved.
+// sent handles the end of a transfer. The follower counts as caught up only when it acknowledges that its log has moved.
 func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
 	x.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
@@ -106,14 +106,14 @@ func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
 	}
 }
 
-// installs reports whether the receiver says by err that its machine takes over an earlier snapshot. That may take longer than a leader
-// waits for news; who let go of the log meanwhile would have to send another one, for ever if the log grows fast.
+// installs reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress. Otherwise
+// the leader would compact its log during a long install, and a follower under load would need one snapshot after another.
 func (g *group) installs(err error) bool {
 	said, ok := errors.AsType[*wire.Error](err)
 	return ok && said.Code == wire.CodeOverloaded && said.Group == g.id
 }
 
-// awaited lets go of the transfers that serve nobody any more, and of the log that was kept for them.
+// awaited cancels the transfers that the core no longer waits for, and allows the compaction that they held back.
 func (s *snapshots) awaited(core *raft.Core) {
 	n := len(s.sends)
 	s.sends = slices.DeleteFunc(s.sends, func(x *sending) bool {
@@ -126,22 +126,22 @@ func (s *snapshots) awaited(core *raft.Core) {
 	s.compact = s.compact || len(s.sends) < n
 }
 
-// takeAnother has a snapshot made that is none of those which are here. An idle group has to move for that.
+// takeAnother asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
 func (w *worker) takeAnother(g *group, core *raft.Core) {
 	g.snaps.beyond, _ = w.e.newest(g.id)
-	if st := core.Status(); g.snaps.beyond >= g.handed && st.Last == st.Commit { // else what is under way moves it, or nothing does
-		_, _, _ = core.ProposeEmpty() // who does not lead any more has no need of it
+	if st := core.Status(); g.snaps.beyond >= g.handed && st.Last == st.Commit { // with uncommitted entries, one more would not help
+		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}
 	w.takeSnapshot(g)
 }
 
-// useless reports whether this snapshot will not get there: it is damaged here, or came damaged twice (P36).
+// useless reports whether sending this snapshot again is pointless: it is damaged here, or has arrived damaged twice.
 func useless(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
 	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
 }
 
-// beginSend takes one of the node's places for transfers; false when all are taken.
+// beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
 func (e *Engine) beginSend() bool {
 	if e.sends.Add(1) > int64(e.cfg.SnapshotSends) {
 		e.endSend()

@@ -9,32 +9,32 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshots is what the owner of a group knows of its snapshots and of the log that they stand for.
+// snapshots is the worker's state for a group's snapshots and log compaction. DESIGN.md has a state diagram of the flags.
 type snapshots struct {
-	machine Snapshotter // nil when the log is kept as a whole
-	// newest is the one up to which the log may go, 0 for none; bytes is the size of its state.
+	machine Snapshotter // nil if the group makes no snapshots
+	// newest is the index of the newest stored snapshot, 0 for none; bytes is the size of its state.
 	newest wire.Index
 	bytes  int64
-	// grown is the log since the last one came due by size, in bytes; log says where how much of it lies.
+	// grown counts the bytes of log since a snapshot last came due; log maps indexes to byte positions.
 	grown int64
 	log   logMarks
-	// told is how far the core knows that the machine has applied.
+	// told is the applied index that the core has been told.
 	told wire.Index
-	// making: one is frozen and written. wanted: one more is to be made, and if beyond is not 0 one beyond that index. pause
-	// counts the ticks until the next try after a failure.
+
+	// making is set while a snapshot is frozen and written. wanted asks for one as soon as free allows.
 	making, wanted bool
-	beyond         wire.Index
-	// missed: one came due while another was made. lull counts the ticks since the machine was given something.
+	beyond         wire.Index // if not 0, only a snapshot after this index satisfies wanted
+	// missed is set if a snapshot came due when free was false. It turns into wanted when the group is idle.
 	missed  bool
-	lull    int
-	pause   int
+	lull    int // ticks since the machine was last given an entry
+	pause   int // ticks until the next try after a failure
 	asked   []snapshotAsk
-	compact bool // the log may have become shorter
-	again   int  // ticks until that is looked at once more, 0 for never
+	compact bool // try to compact the log in the next turn
+	again   int  // ticks until compact is set again, 0 for never
 
 	needs  []raft.SnapshotNeed // of this turn
 	sends  []*sending
-	taking *taking
+	taking *taking // the install under way, else nil
 }
 
 // snapshotAsk is a caller of MakeSnapshot.
@@ -43,10 +43,10 @@ type snapshotAsk struct {
 	then func(wire.Snapshot, error)
 }
 
-// due counts an entry that goes to the machine and reports whether a snapshot comes due with it. When depends on nothing but
-// the log and the size of the last state, so replicas of a group make the same ones, and one can go on sending what another
-// one began (N5). A state much larger than SnapshotBytes is not written for so little; its size is taken in powers of two
-// because they differ in when they know it. With many groups each one's log is shorter, so that their sum stays bounded.
+// due counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision uses sizes
+// and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer.
+// With many groups the threshold shrinks, to bound the sum of their logs. For a large state it grows. It grows by doubling,
+// because replicas learn a state's size at different times and should still agree.
 func (w *worker) due(g *group, e *wire.Entry) bool {
 	s, size := &g.snaps, int64(e.Size())
 	if s.machine == nil {
@@ -68,13 +68,13 @@ func (w *worker) due(g *group, e *wire.Entry) bool {
 		return false
 	}
 	s.grown = 0
-	// Else not this one: one at another index would be of use here alone. If the group comes to rest then, one is made all the same.
+	// If the group is busy, skip this snapshot: a delayed one would match no other replica's. tick makes up for it when idle.
 	s.missed = !s.free()
 	return !s.missed
 }
 
-// takeSnapshot has the state that the machine will have when it has applied all that it was given frozen and written. What
-// stands in the way is looked at again when it has gone.
+// takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not possible now, wanted stays set,
+// and tick or saved tries again.
 func (w *worker) takeSnapshot(g *group) {
 	s := &g.snaps
 	s.wanted = true
@@ -101,7 +101,7 @@ func (s *snapshots) free() bool {
 	return s.machine != nil && !s.making && s.taking == nil && s.pause == 0
 }
 
-// saved learns that a snapshot is durable, or why there is none.
+// saved handles the end of an attempt to make a snapshot.
 func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	s := &g.snaps
 	s.making = false
@@ -133,7 +133,7 @@ func (e *Engine) newest(id wire.GroupID) (wire.Index, int64) {
 	return s.Index, bytes
 }
 
-// snapshotFailed tells who asked and whoever listens, and has it tried again after a while.
+// snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
 func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
 	s.pause, s.wanted = snapshotPause*w.e.cfg.electionTicks(), true
@@ -142,7 +142,7 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	s.answer(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
 }
 
-// serve answers those whom a snapshot that is here is late enough for.
+// serve answers the callers of MakeSnapshot for which state is recent enough.
 func (s *snapshots) serve(state wire.Snapshot) {
 	s.asked = slices.DeleteFunc(s.asked, func(a snapshotAsk) bool {
 		if state.Index >= a.from {
@@ -152,7 +152,7 @@ func (s *snapshots) serve(state wire.Snapshot) {
 	})
 }
 
-// answer tells all who asked for a snapshot that there is none.
+// answer fails all callers of MakeSnapshot.
 func (s *snapshots) answer(why *wire.Error) {
 	for _, a := range s.asked {
 		a.then(wire.Snapshot{}, why)
@@ -160,7 +160,7 @@ func (s *snapshots) answer(why *wire.Error) {
 	s.asked = nil
 }
 
-// tick lets time pass for what waits.
+// tick advances the counters and retries what was put off.
 func (s *snapshots) tick(w *worker, g *group) {
 	if s.pause > 0 {
 		s.pause--
@@ -181,7 +181,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 	s.awaited(g.core)
 }
 
-// drop ends everything that is under way for a group that ends here.
+// drop fails the waiting callers, the transfers and the install of a replica that stops.
 func (s *snapshots) drop(why *wire.Error) {
 	s.answer(why)
 	for _, x := range s.sends {
@@ -193,8 +193,8 @@ func (s *snapshots) drop(why *wire.Error) {
 	}
 }
 
-// MakeSnapshot has a snapshot of group id made here that holds all that is applied here now, and returns it, or a later one.
-// Errors are *wire.Error: CodeStorage when it could not be written, CodeBadRequest for a machine that has none.
+// MakeSnapshot returns a local snapshot of group id that includes everything applied here so far, and makes one if necessary.
+// Errors are *wire.Error: CodeStorage if it could not be written, CodeBadRequest if the machine is no Snapshotter.
 func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
 	type answer struct {
 		s   wire.Snapshot
@@ -210,7 +210,7 @@ func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapsh
 	}
 }
 
-// makeSnapshot is MakeSnapshot whose end then is told, by a worker or at once.
+// makeSnapshot is MakeSnapshot with a callback, which must not block.
 func (e *Engine) makeSnapshot(id wire.GroupID, then func(wire.Snapshot, error)) {
 	g, err := e.group(id)
 	if err != nil {
@@ -247,7 +247,7 @@ func (w *worker) askSnapshot(g *group, then func(wire.Snapshot, error)) {
 	}
 }
 
-// keepSnapshots is the phase of a turn that helps followers behind the log and lets go of what snapshots stand for (P2).
+// keepSnapshots is the phase of a turn that starts snapshot transfers and compacts logs.
 func (w *worker) keepSnapshots() {
 	for _, g := range w.active {
 		if g.core == nil {

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P15: a machine that takes longer to take a state over than a leader waits for news of it gets the log from there, and no second state,
+// A machine that takes longer to take a state over than a leader waits for news of it gets the log from there, and no second state,
 // whether or not the leader may send anything more meanwhile.
 func TestInstallThatTakesLong(t *testing.T) {
 	for name, taken := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
@@ -107,7 +107,7 @@ func (f oddFrozen) WriteTo(w io.Writer) (int64, error) { return f.write(w) }
 
 func (f oddFrozen) Close() error { return f.close() }
 
-// P4: a state that panics when it is let go of, or that is none, is the end of its replica and of nothing else.
+// A state that panics when it is let go of, or that is none, is the end of its replica and of nothing else.
 func TestFrozenThatPanics(t *testing.T) {
 	for name, frozen := range map[string]Frozen{
 		"close": oddFrozen{write: func(io.Writer) (int64, error) { return 0, nil }, close: func() error { panic("odd") }},
@@ -145,7 +145,7 @@ func (w slowWriter) Write(p []byte) (int, error) {
 	return w.w.Write(p)
 }
 
-// P7: a state that is written in one piece does not hold up the end of the node.
+// A state that is written in one piece does not hold up the end of the node.
 func TestKillWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
@@ -169,7 +169,7 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 	})
 }
 
-// P7, P8: a large state that is being taken over does not hold up the end of the node, nor that of its replica.
+// A large state that is being taken over does not hold up the end of the node, nor that of its replica.
 func TestEndWhileALargeStateIsTakenOver(t *testing.T) {
 	for name, end := range map[string]func(n *node) error{
 		"node":    func(n *node) error { return n.engine.Close(within(time.Minute)) },
@@ -222,7 +222,7 @@ func (m *slowReader) Restore(_ wire.Index, state io.Reader) (err error) {
 	return err
 }
 
-// P4: a core that fails as its log is to move does not pass for one that has it.
+// A core that fails as its log is to move does not pass for one that has it.
 func TestInstallOfACoreThatFails(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
@@ -235,7 +235,7 @@ func TestInstallOfACoreThatFails(t *testing.T) {
 	}
 }
 
-// F28: a core that fails as a transfer is to begin leaves the node its place for one.
+// A core that fails as a transfer is to begin leaves the node its place for one.
 func TestPlaceOfATransferThatIsNotBegun(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
@@ -254,7 +254,7 @@ func TestPlaceOfATransferThatIsNotBegun(t *testing.T) {
 	}
 }
 
-// D15: the log that only a damaged snapshot stands for is not let go of: a snapshot that was set aside meanwhile counts no more.
+// The log that only a damaged snapshot stands for is not let go of: a snapshot that was set aside meanwhile counts no more.
 func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 8000)
@@ -294,7 +294,7 @@ func (m *memSnaps) setAside(g wire.GroupID) {
 	m.mu.held[g] = slices.Delete(m.mu.held[g], 0, 1)
 }
 
-// P4: a machine that panics is out of service also when it does so because what it reads ends early.
+// A machine that panics is out of service also when it does so because what it reads ends early.
 func TestPanicUponADamagedState(t *testing.T) {
 	snaps := newMemSnaps()
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
@@ -315,7 +315,7 @@ func (panicky) Restore(_ wire.Index, r io.Reader) error {
 	return nil
 }
 
-// F28, F29: the end of a transfer that was given up is no word about the one that has taken its place.
+// The end of a transfer that was given up is no word about the one that has taken its place.
 func TestEndOfATransferThatWasGivenUp(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -363,7 +363,7 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	})
 }
 
-// P12: what a machine had applied before it took a snapshot over may be told of later than that, and takes nothing back.
+// What a machine had applied before it took a snapshot over may be told of later than that, and takes nothing back.
 func TestAppliedMarkBehindAnInstall(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
@@ -375,7 +375,7 @@ func TestAppliedMarkBehindAnInstall(t *testing.T) {
 	}
 }
 
-// P3, P7: replicas are made and ended while a large state of another group is written, and nothing of an ended one comes back.
+// Replicas are made and ended while a large state of another group is written, and nothing of an ended one comes back.
 func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1, 2), 1<<20)

@@ -296,7 +296,7 @@ func withSnapshots(c *cluster, every int64) *cluster {
 	return c
 }
 
-// newLagging starts three nodes of which one is cut off and lacks what the leader's log has let go of.
+// newLagging starts three nodes. One is cut off and lacks entries that the leader has compacted.
 func newLagging(t testing.TB) (c *cluster, leader, behind *node) {
 	t.Helper()
 	c = withSnapshots(newCluster(t, 3, 1), 4000)

@@ -10,7 +10,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// F25, N5: each replica makes its snapshots at the same indexes, and lets go of the log they stand for but for its tail.
+// Each replica makes its snapshots at the same indexes, and lets go of the log they stand for but for its tail.
 func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -31,7 +31,7 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 		if a, b := c.nodes[1].snaps.saved(), c.nodes[2].snaps.saved(); !slices.Equal(a[:5], b[:5]) {
 			t.Errorf("nodes 1 and 2 made snapshots at different indexes: %v and %v", a, b)
 		}
-		for id := range c.nodes { // each comes back from its snapshot and what is left of the log (D16)
+		for id := range c.nodes { // each comes back from its snapshot and what is left of the log
 			c.kill(id)
 			c.start(id)
 			c.leader(1)
@@ -45,7 +45,7 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	})
 }
 
-// P15, P12, F27, F28, F30: a follower behind the log's start is sent one snapshot, its watchers jump when the data is in, and it goes
+// A follower behind the log's start is sent one snapshot, its watchers jump when the data is in, and it goes
 // on with the log from there, under load.
 func TestSnapshotToALaggingFollower(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -82,7 +82,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 	})
 }
 
-// P14, P15: a learner that was made when the log had lost its beginning gets a snapshot and is promoted.
+// A learner that was made when the log had lost its beginning gets a snapshot and is promoted.
 func TestSnapshotToANewLearner(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -112,7 +112,7 @@ func TestSnapshotToANewLearner(t *testing.T) {
 	})
 }
 
-// P37, D18: a receiver that dies between the arrival of a snapshot and its install has the new state after its start, whole.
+// A receiver that dies between the arrival of a snapshot and its install has the new state after its start, whole.
 func TestInstallIsFinishedAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
@@ -152,7 +152,7 @@ func (c *cluster) killOnArrival(behind *node) {
 	<-died
 }
 
-// P37: a start without space for the snapshot that is to be installed goes on with what there was before; it is offered again.
+// A start without space for the snapshot that is to be installed goes on with what there was before; it is offered again.
 func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
@@ -176,7 +176,7 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	})
 }
 
-// D15: the newest snapshot is damaged: the one before it serves as long as the log reaches back to it; without any the
+// The newest snapshot is damaged: the one before it serves as long as the log reaches back to it; without any the
 // replica is out of service and nothing is made up.
 func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -245,7 +245,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 	})
 }
 
-// P4, D15: a damaged snapshot that the disk does not let be set aside is offered again and again: the start does not try it for ever.
+// A damaged snapshot that the disk does not let be set aside is offered again and again: the start does not try it for ever.
 func TestDamagedSnapshotThatStays(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -263,7 +263,7 @@ func TestDamagedSnapshotThatStays(t *testing.T) {
 	})
 }
 
-// P4: a machine that cannot take over a right state is out of service; one without space keeps what it has and is offered it again.
+// A machine that cannot take over a right state is out of service; one without space keeps what it has and is offered it again.
 func TestMachineThatDoesNotRestore(t *testing.T) {
 	for name, broken := range map[string]error{"broken": errors.New("cannot"), "no space": wire.ErrNoSpace} {
 		t.Run(name, func(t *testing.T) {
@@ -293,7 +293,7 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 	}
 }
 
-// P36, D28: a snapshot that is damaged here, or has come damaged twice, is not sent again: another one is made.
+// A snapshot that is damaged here, or has come damaged twice, is not sent again: another one is made.
 func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -312,7 +312,7 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	})
 }
 
-// P36: while the group cannot commit without the follower that takes no snapshot, its log does not grow by what is tried.
+// While the group cannot commit without the follower that takes no snapshot, its log does not grow by what is tried.
 func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -330,7 +330,7 @@ func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	})
 }
 
-// P7, P8, P16, F29: transfers end with the leadership, with the group and with the engine; nothing is left.
+// Transfers end with the leadership, with the group and with the engine; nothing is left.
 func TestTransfersEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -400,7 +400,7 @@ func TestLogMarks(t *testing.T) {
 	}
 }
 
-// F25: a snapshot that could not be written is tried again, whether or not the group goes on.
+// A snapshot that could not be written is tried again, whether or not the group goes on.
 func TestSnapshotIsTriedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
@@ -415,7 +415,7 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 	})
 }
 
-// F25: snapshots that came due while a slow one was made are made up for once the group rests: its log does not stay as it was.
+// Snapshots that came due while a slow one was made are made up for once the group rests: its log does not stay as it was.
 func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)

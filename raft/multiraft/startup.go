@@ -12,17 +12,17 @@ import (
 // errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
-// restored is a replica as its parts on disk are brought together at a start.
+// restored is the state from which a replica starts.
 type restored struct {
 	state   wire.GroupState
 	applied wire.Index
 	term    wire.Term // of the entry at applied
 }
 
-// restore brings machine, snapshot and log of a group together. A snapshot in the store is whole and was announced by a leader: where
-// the log does not hold its end, a crash cut off its install, which is finished here (P37). A damaged one is set aside by the
-// store, and the one before it serves if the log reaches back that far; if nothing serves, the replica cannot run: a
-// machine that is older than the log's beginning would have a gap (D15).
+// restore reconciles a replica's machine, snapshots and log when it starts.
+// A stored snapshot is complete and holds only committed entries. If the log lacks its last entry, a crash interrupted the
+// install, and restore finishes it. If the snapshot is damaged, the store sets it aside, and the previous one serves if the log
+// reaches back to it. If a gap remains between the machine and the log's start, the replica cannot run.
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
 	machine, _ := cfg.Machine.(Snapshotter)
@@ -36,20 +36,20 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 		if err != nil {
 			return r, err
 		}
-		// A machine of its own memory is rather given the log, where that is held, than a whole state.
+		// A machine on disk replays the log if that reaches back far enough, which is cheaper than a restore.
 		if r.applied == 0 || r.applied+1 < r.state.First || lacks && r.applied < s.Index {
 			err := e.load(machine, nil, cfg.ID, s.Index)
 			if errors.Is(err, snapshotstream.ErrCorrupt) {
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				spoiled = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if at, _ := e.newest(cfg.ID); at == s.Index {
-					return r, spoiled // the disk does not let it be set aside: it would be offered for ever
+					return r, spoiled // the store could not set it aside, so this loop would never end
 				}
 				continue
 			}
 			if errors.Is(err, wire.ErrNoSpace) && r.applied+1 >= r.state.First {
 				e.emit(SnapshotFailed{Group: cfg.ID, Err: err})
-				break // as before its install: a leader offers it again
+				break // start from the old state; a leader will offer the snapshot again
 			}
 			if err != nil {
 				return r, fmt.Errorf("snapshot at %d: %w", s.Index, err)
@@ -91,7 +91,7 @@ func (e *Engine) lacks(id wire.GroupID, state *wire.GroupState, s *wire.Snapshot
 	return term != s.Term, nil
 }
 
-// moveLog moves the log of a group to a snapshot that its machine has taken over.
+// moveLog makes the log begin after s, which the machine has restored.
 func (e *Engine) moveLog(r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	if e.started.Load() {

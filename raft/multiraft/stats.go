@@ -16,7 +16,7 @@ var turnBounds = [...]time.Duration{
 // codes is one more than the largest error code counted by its own number.
 const codes = 32
 
-// counters are what the engine counts (P17). All are atomic: whoever counts does not wait.
+// counters are the source of Stats. They are atomic, so counting takes no lock.
 type counters struct {
 	turns, turnNanos                     atomic.Uint64
 	turnMax                              atomic.Int64
@@ -62,12 +62,12 @@ type Stats struct {
 	Errors                   map[wire.Code]uint64
 	StepErrors, ChangeErrors uint64
 	Promotions, Stalls       uint64
-	// Acquisitions counts how often this node became leader of group 0 and asked for a new epoch (P20).
+	// Acquisitions counts how often this node became leader of group 0 and asked for a new epoch.
 	Acquisitions uint64
-	// Snapshots made and not made here, sent whole to followers, and taken over.
+	// Snapshots that were made here, could not be made, were sent completely, and were installed.
 	SnapshotsMade, SnapshotsFailed, SnapshotsSent, SnapshotsInstalled uint64
-	// Groups are here, of them Led are led here, Quarantined are out of service, Pending have callers waiting
-	// for WaitingBytes of requests.
+	// Groups counts the replicas here. Led counts the leaders among them, Quarantined those out of service, and Pending those
+	// with waiting requests. WaitingBytes is the size of all waiting requests.
 	Groups, Led, Quarantined, Pending int
 	WaitingBytes                      int64
 	// Up is true from Start to Close while the log takes commits.

@@ -19,12 +19,12 @@ type GroupStatus struct {
 	// Commit is the last index that is committed and durable here, Applied the last one that the machine has applied.
 	Commit  wire.Index
 	Applied wire.Index
-	// Voters and Learners are the members, sorted; immutable. While voters are being exchanged, Outgoing are those of
-	// before, who have a say as well.
+	// Voters and Learners are the members, sorted and immutable. In a joint configuration, Outgoing are the previous voters,
+	// whose majority is needed too.
 	Voters   []wire.NodeID
 	Learners []wire.NodeID
 	Outgoing []wire.NodeID
-	// Members is all of that as one, with the index of the change that made it.
+	// Members is the whole membership, with the index of the change that made it.
 	Members wire.Membership
 	// SteadyTicks is for how many ticks this node has taken Leader for the leader.
 	SteadyTicks int
@@ -84,7 +84,7 @@ func (g *group) status() GroupStatus {
 	return s
 }
 
-// watchProgress counts the ticks for which the log of a group has held entries and the machine has been given none.
+// watchProgress counts the ticks for which a leader has had unapplied entries and has applied none.
 func (g *group) watchProgress() {
 	applied, waits := g.applied.Load(), false
 	if g.view.Load().role == raft.Leader && applied == g.seen {
@@ -99,8 +99,7 @@ func (g *group) watchProgress() {
 	}
 }
 
-// whyStuck returns why a group led here makes no progress, nil when it does or has nothing to do. Two election
-// timeouts are what a leader with a healthy majority never needs.
+// whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no entry takes two election timeouts.
 func (g *group) whyStuck() error {
 	still := g.still.Load()
 	switch {

@@ -2,11 +2,9 @@ package multiraft
 
 import "flotilla/raft/wire"
 
-// Stepper drives an engine that was never started: nothing runs by itself, nothing waits, and the same steps in the
-// same order do the same. It is what simulators of whole hosts stand on. One goroutine calls everything, of the
-// engine too; there AddGroup, HandleMessages, HandlePeer, Watch and Status work as ever, while whatever waits
-// (Propose, Query, Close, Kill...) has its counterpart here. What calls the log writer's and the appliers' goroutines make
-// in a started engine are the steps Commit and Apply.
+// Stepper drives an engine step by step, for simulators. It starts no goroutine and never blocks, so the same steps give the same
+// results. One goroutine must make all calls, also those on the Engine. AddGroup, HandleMessages, HandlePeer, Watch and Status
+// work on the Engine as usual. Methods that would block, such as Propose, Query and Close, have counterparts here.
 //
 //	s, err := multiraft.NewStepper(cfg, forward)
 //	s.Tick()
@@ -82,8 +80,7 @@ func (s *Stepper) Turn() {
 	}
 }
 
-// BeginCommit takes what waits for the disk and reports whether there is anything: then EndCommit has to follow, now or
-// later. Nothing is written before it.
+// BeginCommit takes the queued log updates and reports whether there are any. If so, EndCommit must follow, and writes them.
 func (s *Stepper) BeginCommit() bool {
 	if s.writing {
 		return false
@@ -97,7 +94,7 @@ func (s *Stepper) BeginCommit() bool {
 	return s.writing
 }
 
-// EndCommit calls the store and tells the workers what came of it.
+// EndCommit calls the store and tells the workers the outcome.
 func (s *Stepper) EndCommit() {
 	if s.writing {
 		s.writing = false
@@ -105,8 +102,8 @@ func (s *Stepper) EndCommit() {
 	}
 }
 
-// Writing returns the updates between BeginCommit and EndCommit, nil when there are none: a crash now leaves all or
-// nothing of them. They are the engine's.
+// Writing returns the updates between BeginCommit and EndCommit, else nil. A crash now keeps all or none of them. Do not change
+// them.
 func (s *Stepper) Writing() []wire.LogUpdate {
 	if !s.writing {
 		return nil
@@ -146,7 +143,7 @@ func (s *Stepper) MakeSnapshot(g wire.GroupID, then func(wire.Snapshot, error)) 
 	s.e.makeSnapshot(g, then)
 }
 
-// Kill is Engine.Kill, and answers those too who wait for another node.
+// Kill is Engine.Kill. It also fails the calls that wait for another node.
 func (s *Stepper) Kill() {
 	s.e.Kill()
 	for len(s.hops) > 0 {
@@ -154,7 +151,7 @@ func (s *Stepper) Kill() {
 	}
 }
 
-// Drain begins what Close does first: leaderships are handed over. Kill ends it, best once Drained.
+// Drain starts to hand leaderships over, as Close does. To finish closing, call Kill once Drained is true.
 func (s *Stepper) Drain() {
 	s.e.closing.Store(true)
 	s.e.beginDrain()

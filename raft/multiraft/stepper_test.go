@@ -153,7 +153,7 @@ func TestStepper(t *testing.T) {
 	}
 }
 
-// TestStepperLeave: who gives up is told so once, and whether the call had been taken in (N7).
+// TestStepperLeave: a caller that leaves is answered once, and learns whether the call had been taken in.
 func TestStepperLeave(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()
@@ -184,7 +184,7 @@ func TestStepperLeave(t *testing.T) {
 	}
 }
 
-// TestStepperEnds: a drained engine has handed over, and a killed one has answered everybody (P7).
+// TestStepperEnds: a drained engine has handed over, and a killed one has answered everybody.
 func TestStepperEnds(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()

@@ -8,11 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// turn is one pass over the groups that have something to do; it returns whether another one should follow
-// at once. The order of the phases is a promise (P2): messages leave first, and among them those that
-// assert durability belong to batches which became durable before this turn (the cores hold them back until
-// Persisted), then this turn's batch goes to the log writer, then what is committed goes to the machines. No
-// phase waits for the network, the disk or a machine (P1).
+// turn is one pass over the groups that have work, and reports whether another should follow at once. No phase waits for the
+// network, the disk or a machine. The order of the phases matters; DESIGN.md explains it.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
 	w.takeIn()
@@ -45,7 +42,7 @@ func (w *worker) takeIn() {
 	}
 }
 
-// tick lets time pass for every group, which costs each little.
+// tick ticks every group of this worker, if a tick has passed.
 func (w *worker) tick() {
 	if w.mail.ticks == 0 || w.fenced {
 		return
@@ -157,7 +154,7 @@ func (w *worker) propose() {
 	for _, p := range w.mail.proposals {
 		switch g := p.g; {
 		case !p.take():
-			g.release(p.cost) // its caller left and was told that nothing happened
+			g.release(p.cost) // dropped: its caller has left with CodeTimeout (caller.leave)
 		case w.fenced:
 			p.settle(Result{}, g.errorf(wire.CodeStorage, "the log is fenced"))
 		case g.core == nil:
@@ -179,7 +176,7 @@ func (w *worker) proposeGroup(g *group) {
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
-		g.incoming = g.incoming[n:] // after: what panics is answered by evict
+		g.incoming = g.incoming[n:] // only now, so that evict answers them if the core panics
 	}
 	g.incoming = nil
 }
@@ -235,8 +232,8 @@ func (w *worker) collect() {
 	}
 }
 
-// readiesPerTurn: a second one carries what the loop itself proposed upon the first, so that a new leader's
-// no-op and the epoch bump are one batch.
+// readiesPerTurn is 2 because the loop may propose in response to the first Ready. A new leader's empty entry and its epoch bump
+// then share one batch.
 const readiesPerTurn = 2
 
 func (w *worker) collectGroup(g *group) {
@@ -275,7 +272,7 @@ func (w *worker) collectGroup(g *group) {
 	}
 }
 
-// handOut sends what the groups have for each peer, together (P5).
+// handOut sends what the groups have for each peer, together.
 func (w *worker) handOut() { w.out.flush(w) }
 
 // persist hands this turn's log updates of all groups to the log writer.

@@ -102,7 +102,7 @@ func (h *hand) propose(n *node, g wire.GroupID, data string) chan outcome {
 	return p.done
 }
 
-// P2, D1, D9: inside a turn messages leave before the batch goes to the disk, nothing that asserts durability leaves
+// Inside a turn messages leave before the batch goes to the disk, nothing that asserts durability leaves
 // before it is durable, and the machine comes after it.
 func TestOrderInsideATurn(t *testing.T) {
 	c := newCluster(t, 3, 1)
@@ -167,7 +167,7 @@ func TestOrderInsideATurn(t *testing.T) {
 	}
 }
 
-// P5, F19: what 1000 groups have for one peer in a turn leaves in one Send a lane, votes and heartbeats first.
+// What 1000 groups have for one peer in a turn leaves in one Send a lane, votes and heartbeats first.
 func TestThousandGroupsOnePeer(t *testing.T) {
 	var groups []wire.GroupID
 	for g := range wire.GroupID(1000) {
@@ -196,7 +196,7 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 	}
 }
 
-// N3: all groups of a node share one disk commit.
+// All groups of a node share one disk commit.
 func TestOneCommitForAllGroups(t *testing.T) {
 	var groups []wire.GroupID
 	for g := range wire.GroupID(64) {
@@ -224,7 +224,7 @@ func TestOneCommitForAllGroups(t *testing.T) {
 	}
 }
 
-// P6: an unreachable peer costs one failure a turn, however many groups have something for it.
+// An unreachable peer costs one failure a turn, however many groups have something for it.
 func TestUnreachablePeerCostsOneFailureATurn(t *testing.T) {
 	var groups []wire.GroupID
 	for g := range wire.GroupID(100) {
@@ -285,7 +285,7 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	}
 }
 
-// P1, F21: a peer that takes messages and never answers delays no turn, and what is queued for it is bounded.
+// A peer that takes messages and never answers delays no turn, and what is queued for it is bounded.
 func TestBlackHolePeer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -306,7 +306,7 @@ func TestBlackHolePeer(t *testing.T) {
 	})
 }
 
-// N2, F18: the latency of a command is disk and network, never a tick.
+// The latency of a command is disk and network, never a tick.
 func TestLatencyIsNoTick(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// F17 P4: a command that the machine could not read is refused before it is proposed, from here and from a
+// A command that the machine could not read is refused before it is proposed, from here and from a
 // peer alike: in the log it would take the group out of service on every node.
 func TestUnreadableCommandIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Watcher tells how far one group's machine has applied here (P12). Safe for concurrent use.
+// Watcher tells how far one group's machine has applied here. Safe for concurrent use.
 type Watcher struct{ g *group }
 
 // Watch returns the watcher of group id.
@@ -18,8 +18,8 @@ func (e *Engine) Watch(id wire.GroupID) (*Watcher, error) {
 	return &Watcher{g: g}, nil
 }
 
-// Applied returns the index up to which everything is visible here. It never falls, and it moves only after the
-// data is in (F30).
+// Applied returns the index up to which the local machine has applied. It never falls, and it rises only after the data is
+// visible.
 func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 
 // Wait returns nil once Applied has reached index. Otherwise a *wire.Error: CodeTimeout or CodeNoLeader when

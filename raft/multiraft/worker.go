@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// worker owns the cores of its groups: nobody else calls them, so they need no lock (P3). Others leave what they
-// want in the inbox; turn takes it out. Fields are the owner's, but for inbox.
+// worker owns the cores of its groups. Only it calls them, so they need no lock. Other goroutines put mail into its inbox, and
+// turn takes it out. They may use only e, number, inbox, ticked and drained.
 type worker struct {
 	e      *Engine
 	number int
@@ -75,8 +75,7 @@ func (w *worker) activate(g *group) {
 	}
 }
 
-// contain turns a panic in one group's core into the end of this one replica (P4). To be deferred around
-// every call of a core.
+// contain turns a panic in g's core into a quarantine of g. Defer it around every call of a core.
 func (w *worker) contain(g *group) {
 	if r := recover(); r != nil {
 		g.quarantine(fmt.Errorf("panic in the core of group %d: %v\n%s", g.id, r, debug.Stack()))
@@ -108,8 +107,8 @@ func (g *group) standDown(why *wire.Error) {
 	g.view.Store(&view{role: raft.Follower, term: v.term, members: v.members})
 }
 
-// answerAll answers everybody who waits in the worker's part of g. Commands that are in the log may yet be applied, by
-// other replicas or after the next start, so their outcome is unknown; the rest had no effect.
+// answerAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or
+// the next start may still apply them.
 func (g *group) answerAll(why *wire.Error) {
 	g.pending.drop(&wire.Error{Code: wire.CodeUnknownOutcome, Group: g.id, Cause: why, Detail: why.Code.String()})
 	for _, p := range g.incoming {

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// sameLog: however a log is cut into batches, its state and results are the same; and equal states are equal bytes.
+// sameLog checks that results and snapshot bytes do not depend on how a log is cut into batches.
 func sameLog(t testing.TB, h *Harness) error {
 	cmds := h.source(1).next(history)
 	one, other := h.New(t), h.New(t)
@@ -37,7 +37,7 @@ func sameLog(t testing.TB, h *Harness) error {
 	)
 }
 
-// queries: they change nothing, and equal states answer alike.
+// queries checks that queries change nothing, and that equal states give equal answers.
 func queries(t testing.TB, h *Harness) error {
 	if h.Query == nil {
 		return nil
@@ -72,8 +72,8 @@ func restored(t testing.TB, h *Harness, s *source, state []byte) (multiraft.Snap
 	return m, about(m.Restore(s.last, bytes.NewReader(state)), "restore %d bytes", len(state))
 }
 
-// frozenStays: what was frozen stays what it was while the machine goes on, also while it is being written, by another goroutine;
-// and the machine does not wait for that. Under -race it finds memory that both use.
+// frozenStays checks that Apply neither changes a frozen state nor waits while another goroutine writes it. With -race it also
+// finds memory that the two share.
 func frozenStays(t testing.TB, h *Harness) error {
 	s := h.source(3)
 	m := h.New(t)
@@ -152,8 +152,7 @@ func (g *gate) Write(b []byte) (int, error) {
 	return g.Writer.Write(b)
 }
 
-// restoredGoesOn: a machine that was behind, or empty, has the same state as the one that wrote it, to the last byte, and does the
-// same from there on.
+// restoredGoesOn checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
 func restoredGoesOn(t testing.TB, h *Harness) error {
 	s := h.source(4)
 	m, behind := h.New(t), h.New(t)
@@ -201,10 +200,11 @@ func restoredGoesOn(t testing.TB, h *Harness) error {
 	return nil
 }
 
-// errStream is how a stream ends that cannot be trusted.
+// errStream is the read error of a damaged stream.
 var errStream = errors.New("the stream cannot be trusted")
 
-// allOrNothing: a state that is cut off, goes on, or whose stream does not end by io.EOF is refused, and the machine is as it was.
+// allOrNothing checks that Restore fails and changes nothing if the state is truncated, has trailing bytes or ends in a read
+// error.
 func allOrNothing(t testing.TB, h *Harness) error {
 	s := h.source(5)
 	m, ahead := h.New(t), h.New(t)
@@ -247,7 +247,7 @@ func allOrNothing(t testing.TB, h *Harness) error {
 	return errors.Join(about(m.Restore(s.last, bytes.NewReader(state)), "the whole state, after all"), isState(m, state))
 }
 
-// spread returns places of something that has n, all if they are few.
+// spread returns offsets spread over n bytes, or all of them if n is small.
 func spread(n int) []int {
 	var at []int
 	for i := 0; i < n; i += 1 + (n-1)/places {
@@ -256,7 +256,8 @@ func spread(n int) []int {
 	return at
 }
 
-// damage: a flipped bit, which whoever keeps and carries states finds first, makes no machine panic; what is refused changes nothing.
+// damage checks that a flipped bit causes no panic, and that a refused state changes nothing. The machine need not detect the
+// damage, because the snapshot store does.
 func damage(t testing.TB, h *Harness) error {
 	s := h.source(6)
 	m := h.New(t)
@@ -276,7 +277,7 @@ func damage(t testing.TB, h *Harness) error {
 		damaged := bytes.Clone(state)
 		damaged[at] ^= 1 << (i % 8)
 		err := victim.Restore(s.last, bytes.NewReader(damaged))
-		if err == nil { // it cannot know, and is something else now
+		if err == nil { // undetected, so the machine has another state now
 			victim = h.New(t)
 			continue
 		}
@@ -287,7 +288,7 @@ func damage(t testing.TB, h *Harness) error {
 	return nil
 }
 
-// anyReader: how a state's bytes come in does not matter.
+// anyReader checks that Restore does not depend on how the reader splits the bytes.
 func anyReader(t testing.TB, h *Harness) error {
 	s := h.source(7)
 	m := h.New(t)
@@ -311,7 +312,7 @@ func anyReader(t testing.TB, h *Harness) error {
 	return nil
 }
 
-// writeErrors: a writer's error ends the writing and is what WriteTo returns; the machine does not mind.
+// writeErrors checks that WriteTo returns the writer's error and leaves the machine unharmed.
 func writeErrors(t testing.TB, h *Harness) error {
 	s := h.source(8)
 	m := h.New(t)
@@ -339,7 +340,7 @@ func writeErrors(t testing.TB, h *Harness) error {
 
 var errFull = errors.New("no room")
 
-// cramped is a writer with so much room.
+// cramped is a writer that fails when its room is used up.
 type cramped struct{ room int }
 
 // Write implements io.Writer.

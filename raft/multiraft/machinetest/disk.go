@@ -10,8 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reopened: after its files were closed and opened a machine is where it was, by its own index, and goes on from there; also
-// right after it was restored.
+// reopened checks that a reopened machine has the same state and index and continues from there, also right after a Restore.
 func reopened(t testing.TB, h *Harness) error {
 	s := h.source(9)
 	m, twin := h.New(t), h.New(t)
@@ -54,8 +53,8 @@ func reopened(t testing.TB, h *Harness) error {
 	return nil
 }
 
-// crashes: a crash may lose what was applied last, but leaves a state that once was, with the index that belongs to it, and from
-// there the log leads on; after Freeze and Restore it loses nothing.
+// crashes checks that a crash leaves an earlier state with the matching index, from which the log can be replayed. Nothing before
+// a Freeze or a Restore may be lost.
 func crashes(t testing.TB, h *Harness) error {
 	s := h.source(10)
 	m, reference := h.New(t), h.New(t)

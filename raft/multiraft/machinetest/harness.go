@@ -11,25 +11,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Harness makes machines of one kind and what they are given.
+// Harness makes the machines under test and their input.
 type Harness struct {
-	// New makes an empty machine, always the same; t's cleanup ends it.
+	// New returns an empty machine, the same each time. It registers any cleanup with t.
 	New func(t testing.TB) multiraft.Snapshotter
-	// Command makes up what a client may have proposed. The suite finds what the commands reach: they should add, replace and take
-	// away, repeat themselves, and be refused now and then.
+	// Command returns a random command. The checks cover only what the commands reach, so they should add, replace, delete,
+	// repeat, and sometimes be refused.
 	Command func(rng *rand.Rand) []byte
-	// Query makes up a request. Nil when there is nothing to be asked.
+	// Query returns a random request. Leave it nil if the machine has no queries.
 	Query func(rng *rand.Rand) []byte
 
-	// Reopen is for machines that keep their state on disk, nil for others: it has m, which is not used any more, let go of its
-	// files and opens them again. It returns the index that the state has reached, too.
+	// Reopen closes m's files and opens them again. It returns the new machine and its applied index; m is not used afterwards.
+	// Leave it nil for a machine in memory.
 	Reopen func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
-	// Crash opens what a start would find on disk if the machine came to its end right now, as Reopen; but m goes on. Nil for
-	// machines in memory.
+	// Crash is like Reopen, but opens what a crash at this moment would leave on disk. m stays in use. Leave it nil for a machine
+	// in memory.
 	Crash func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
 }
 
-// Run holds the machines of h against the contract.
+// Run checks the machines of h against the contract.
 func Run(t *testing.T, h Harness) {
 	for _, c := range checks() {
 		t.Run(c.name, func(t *testing.T) {
@@ -119,7 +119,7 @@ func stateOf(m multiraft.Snapshotter) ([]byte, error) {
 	return b.Bytes(), f.Close()
 }
 
-// write writes f to w and has it keep count.
+// write writes f to w and checks the byte count that WriteTo returns.
 func write(f multiraft.Frozen, w io.Writer) error {
 	c := &counted{Writer: w}
 	n, err := f.WriteTo(c)

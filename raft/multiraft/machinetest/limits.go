@@ -2,7 +2,7 @@ package machinetest
 
 import "time"
 
-// How much the suite does: every kind of command should come a hundred times, and a machine on disk takes milliseconds for a batch.
+// Sizes of the checks: large enough for about a hundred commands of each kind, small enough for a machine on disk.
 const (
 	// history is how many commands make a state.
 	history = 600
@@ -10,8 +10,8 @@ const (
 	onward = 200
 	// batch is how many commands are applied at once where it does not matter.
 	batch = 64
-	// places is at how many places of a state it is cut off or damaged, all of it if it is not longer.
+	// places is the number of offsets at which a state is truncated or damaged.
 	places = 100
-	// patience is how long an Apply may take while a frozen state is being written: for ever is what is looked for.
+	// patience is how long Apply may take while a frozen state is written. It only has to detect a deadlock.
 	patience = 20 * time.Second
 )

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Result is what a command left behind.
+// Result is the outcome of an applied command.
 type Result struct {
 	// Index and Term are those of the entry that carried the command.
 	Index wire.Index
@@ -24,20 +24,20 @@ type outcome struct {
 
 // The states of a caller.
 const (
-	callerWaiting uint32 = iota // nothing was begun for it
-	callerTaken                 // its owner began: leaving now leaves an unknown outcome
-	callerGone                  // it left; nobody reads the outcome
+	callerWaiting uint32 = iota // the worker has not taken the request yet
+	callerTaken                 // the worker has taken it, so it may have an effect
+	callerGone                  // the caller has left
 )
 
-// caller is someone outside the loop who waits for one outcome. The engine answers exactly once, also those
-// who left: the channel has room for it.
+// caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome. The engine answers at most
+// once, and always if the caller stays. Answering never blocks, even if the caller has left.
 type caller struct {
 	state atomic.Uint32
 	done  chan outcome  // capacity 1
 	tell  func(outcome) // called instead of filling done, when not nil: it must not block
 }
 
-// take begins; false when the caller has left already.
+// take marks the request as begun. It returns false if the caller has left already.
 func (c *caller) take() bool { return c.state.CompareAndSwap(callerWaiting, callerTaken) }
 
 // gone reports whether the caller has left.
@@ -52,7 +52,12 @@ func (c *caller) answer(out outcome) {
 	c.done <- out
 }
 
-// leave gives up and says whether the engine had taken the call of group id in.
+// leave gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller leaves:
+//
+//   - If the worker has not taken the proposal yet, worker.propose drops it. It is never applied: CodeTimeout.
+//   - Otherwise nothing takes it back. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
+//
+// The same holds for a leader transfer. A read has no effect and is never taken.
 func (c *caller) leave(id wire.GroupID, cause error) *wire.Error {
 	err := &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: cause}
 	if c.state.Swap(callerGone) == callerTaken {
@@ -61,19 +66,18 @@ func (c *caller) leave(id wire.GroupID, cause error) *wire.Error {
 	return err
 }
 
-// wait returns the outcome. When ctx ended first answered is false, and the error says whether the engine had
-// taken the call of group id in.
-func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, answered bool) {
+// wait returns the outcome. If ctx ends first, the caller leaves, and left is the error of leave.
+func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, left *wire.Error) {
 	select {
 	case out = <-c.done:
-		return out, true
+		return out, nil
 	case <-ctx.Done():
 	}
-	err := c.leave(id, context.Cause(ctx))
+	left = c.leave(id, context.Cause(ctx))
 	select {
-	case out = <-c.done: // both at once: the outcome is worth more
-		return out, true
+	case out = <-c.done: // both happened at once: prefer the known outcome
+		return out, nil
 	default:
-		return outcome{err: err}, false
+		return outcome{}, left
 	}
 }

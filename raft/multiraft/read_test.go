@@ -48,7 +48,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 	})
 }
 
-// D36: a read whose question or answer is lost, or whose leader goes away, is asked again and ends in an answer or
+// A read whose question or answer is lost, or whose leader goes away, is asked again and ends in an answer or
 // with its context; it holds up nobody.
 func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestParkedReadsAreSwept(t *testing.T) {
 	})
 }
 
-// D31: an answer to a round that is over serves no read.
+// An answer to a round that is over serves no read.
 func TestLateReadAnswer(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newHand(c)
@@ -173,5 +173,22 @@ func TestLateReadAnswer(t *testing.T) {
 	g.reads.answer(g, raft.Read{Context: first, Index: 1})
 	if len(g.reads.rounds) != 1 {
 		t.Error("answered by an old round")
+	}
+}
+
+// The engine may skip a read between its caller's leaving and that caller's last look for an answer. That is no success.
+func TestSkippedReadIsNotAnswered(t *testing.T) {
+	c := newCluster(t, 1, 1)
+	h := newHand(c)
+	h.lead(c.nodes[1])
+	e := c.nodes[1].engine
+	for _, op := range []operation{opQuery, opQueryStale} {
+		r := request{group: 1, op: op}
+		r.begin(e, nil)
+		_ = r.local.leave(1, nil)
+		h.settle()
+		if len(r.local.done) != 0 || e.bytes.Load() != 0 {
+			t.Errorf("operation %d: %d answers, %d bytes reserved", op, len(r.local.done), e.bytes.Load())
+		}
 	}
 }

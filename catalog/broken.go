@@ -71,20 +71,3 @@ func (g Group) breakAt(n wire.NodeID) Group {
 	}
 	return g
 }
-
-// DecidesWithout reports whether the voters of g decide when n has lost all that it knows: a majority of them, n counted, is alive
-// and has lost nothing. A learner is never missed. alive is not asked for n.
-func (s *Snapshot) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
-	voters := g.Members.AllVoters()
-	if !slices.Contains(voters, n) {
-		return true
-	}
-	good := 0
-	for _, x := range voters {
-		node, _ := s.Topology.Find(x)
-		if x != n && node.State != NodeRemoved && !slices.Contains(g.Lost, x) && alive(x) {
-			good++
-		}
-	}
-	return 2*good > len(voters)
-}

@@ -26,7 +26,7 @@ func Broken(v *catalog.Snapshot, self wire.NodeID, damaged []wire.GroupID) []cat
 func CanReplace(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {
-		if !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, alive) {
+		if !slices.Contains(g.Lost, n) && !v.QuorumWithout(g, n, catalog.Wiped, alive) {
 			endangered = append(endangered, g.ID)
 		}
 	}

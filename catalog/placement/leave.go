@@ -42,9 +42,8 @@ func (e *QuorumError) Error() string {
 // alive, as it hands its replica over first. alive reports whether a node was heard lately.
 func CanRemove(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
-	for i := range v.Groups {
-		g := &v.Groups[i]
-		if !g.Deleted && g.Members.IsVoter(n) && !decidesWithout(v, g, n, alive) {
+	for g := range v.Live() {
+		if !v.QuorumWithout(g, n, catalog.Departed, alive) {
 			endangered = append(endangered, g.ID)
 		}
 	}
@@ -56,17 +55,4 @@ func CanRemove(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool)
 		return ErrLastNode
 	}
 	return nil
-}
-
-// decidesWithout reports whether the voters of g other than n are enough.
-func decidesWithout(v *catalog.Snapshot, g *catalog.Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
-	votes := func(x wire.NodeID) bool {
-		node, _ := v.Topology.Find(x)
-		return alive(x) && node.State != catalog.NodeRemoved && !slices.Contains(g.Lost, x)
-	}
-	others := without(g.Members.AllVoters(), n)
-	if len(others) == 0 {
-		return votes(n)
-	}
-	return 2*len(filter(others, votes)) > len(others)
 }

@@ -169,12 +169,11 @@ func (d *duty) complete() bool {
 	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
 }
 
-// spares reports whether the voters other than n decide without it. They do if n is not alive, or nothing could be changed; but
-// whether it is, the leader may not know for certain, and who was lost does not count, alive or not.
+// spares reports whether the group keeps a quorum after voter n has left.
 func (d *duty) spares(n wire.NodeID) bool {
-	others := without(d.m.Voters, n)
-	able := filter(others, func(x wire.NodeID) bool { return d.alive(x) && !slices.Contains(d.g.Lost, x) })
-	return 2*len(able) > len(others)
+	g := *d.g
+	g.Members = *d.m
+	return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)
 }
 
 // prefer hands leadership to the preferred leader, if that votes and is well. Group 0 is led by a member of its origin, if one is well: the

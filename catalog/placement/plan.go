@@ -148,11 +148,5 @@ func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 
 // without returns a new list that has not got n; nil instead of an empty one.
 func without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
-	var out []wire.NodeID
-	for _, x := range list {
-		if x != n {
-			out = append(out, x)
-		}
-	}
-	return out
+	return filter(list, func(x wire.NodeID) bool { return x != n })
 }

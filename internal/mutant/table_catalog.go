@@ -227,8 +227,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"others := without(d.m.Voters, n)",
-			"if FAULT { return true }; others := without(d.m.Voters, n)",
+			"return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)",
+			"if FAULT { return true }; return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)",
 		}},
 	},
 	{

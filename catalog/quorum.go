@@ -1,0 +1,51 @@
+package catalog
+
+import (
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// Absence says how a voter goes missing. That determines the set in which the others must be a majority.
+//
+// The two kinds differ on purpose. One of two voters may leave: it helps to commit its own removal, and the other is then a
+// majority of one. One of two must not be wiped: the other could never commit that removal alone.
+type Absence uint8
+
+const (
+	// Wiped means that the voter loses its replica while it is a member. The others must be a majority of all voters.
+	Wiped Absence = iota
+	// Departed means that the voter keeps its replica until a membership change has removed it. The others must be a majority of
+	// the remaining voters. A sole voter may depart if it can vote, because a successor is added first.
+	Departed
+)
+
+// QuorumWithout reports whether g still has a quorum when node n is absent. A voter counts if it is alive, has not lost its
+// replica and was not removed from the cluster. If n is no voter, the answer is true.
+func (s *Snapshot) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
+	if !g.Members.IsVoter(n) {
+		return true
+	}
+	canVote := func(x wire.NodeID) bool {
+		node, _ := s.Topology.Find(x)
+		return node.State != NodeRemoved && !slices.Contains(g.Lost, x) && alive(x)
+	}
+	voters, votes := g.Members.AllVoters(), 0
+	for _, x := range voters {
+		if x != n && canVote(x) {
+			votes++
+		}
+	}
+	switch {
+	case how == Wiped:
+		return 2*votes > len(voters)
+	case len(voters) == 1:
+		return canVote(n)
+	}
+	return 2*votes > len(voters)-1
+}
+
+// DecidesWithout is QuorumWithout for a wiped replica. alive is not called for n.
+func (s *Snapshot) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
+	return s.QuorumWithout(g, n, Wiped, alive)
+}

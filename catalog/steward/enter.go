@@ -53,14 +53,14 @@ func (e *Entrance) Certify(ctx context.Context, tlsDir, token string) error {
 // one transaction (P31, F47). Whatever an earlier attempt or life left in the log is let go of: the cluster counts it as lost.
 func (e *Entrance) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c *catalog.Catalog, dir string) (catalog.Identity, error) {
 	e.askAs(tls)
-	id, view, base, err := e.join(ctx)
+	start, err := e.join(ctx)
 	if err == nil {
-		err = birth.CreateBase(store, base.Index, base.Term, base.Members)
+		err = birth.CreateBase(store, start.Base.Index, start.Base.Term, start.Base.Members)
 	}
 	if err != nil {
-		return id, err
+		return start.Identity, err
 	}
-	return id, errors.Join(c.Join(id, view), birth.Unmark(dir))
+	return start.Identity, errors.Join(c.Join(start.Identity, start.View), birth.Unmark(dir))
 }
 
 // askAs has requests leave from e.Conn with the node's certificate.

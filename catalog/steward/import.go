@@ -97,14 +97,11 @@ func (s *Steward) working(token uint64) bool {
 
 // importState reserves an id, makes the replica, sees it lead, and has group 0 make it a group.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Staged) error {
-	r, err := s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token})
-	if err == nil && r.Outcome.Refused() {
-		err = &wire.Error{Code: wire.CodeConflict, Detail: "nothing can be imported at this node now: " + r.Outcome.String()}
-	}
+	id, err := ImportReserved(s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token}))
 	if err != nil {
 		return err
 	}
-	i.ID = wire.GroupID(r.Value)
+	i.ID = id
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
 		return err
 	}
@@ -112,14 +109,37 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Stag
 	if err != nil {
 		return err
 	}
-	r, err = s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true})
+	r, err := s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true})
+	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
+}
+
+// ImportReserved turns the result of catalog.BeginImport into the id of the new group.
+func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 	if err != nil {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: i.ID, Cause: err, Detail: "whether the group came to be is not known"}
+		return 0, err
 	}
-	if g, found := s.cfg.Meta.View().FindGroup(i.ID); r.Outcome.Refused() && (!found || g.Deleted) { // else an earlier try did it
-		return &wire.Error{Code: wire.CodeConflict, Group: i.ID, Detail: "it was deleted, or its node, while it was imported"}
+	if r.Outcome.Refused() {
+		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "nothing can be imported at this node now: " + r.Outcome.String()}
+	}
+	return wire.GroupID(r.Value), nil
+}
+
+// ImportEnded turns the result of catalog.EndImport into the result of the import. view must be taken after the command.
+// A refusal counts as success if the group exists: an earlier attempt was applied and its answer was lost.
+func ImportEnded(view *catalog.Snapshot, id wire.GroupID, r catalog.Result, err error) error {
+	if err != nil {
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the group came to be is not known"}
+	}
+	if g, found := view.FindGroup(id); r.Outcome.Refused() && (!found || g.Deleted) {
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it was deleted, or its node, while it was imported"}
 	}
 	return nil
+}
+
+// ImportRetries reports whether an import repeats a step that returned err.
+func ImportRetries(err error) bool {
+	var refused *wire.Error
+	return errors.As(err, &refused) && refused.Retryable() && refused.Code != wire.CodeStopped && refused.Code != wire.CodeQuarantined
 }
 
 // spread waits until a new group has the voters that it is to have.
@@ -148,12 +168,11 @@ func (s *Steward) insist(ctx context.Context, c catalog.Change) (r catalog.Resul
 
 // again does it again as long as that may help, until ctx or the node ends. It returns the last error.
 func (s *Steward) again(ctx context.Context, do func() error) error {
-	pause := time.NewTicker(importPause)
+	pause := time.NewTicker(ImportPause)
 	defer pause.Stop()
 	for {
 		err := do()
-		var refused *wire.Error
-		if err == nil || !errors.As(err, &refused) || !refused.Retryable() || refused.Code == wire.CodeStopped || refused.Code == wire.CodeQuarantined {
+		if !ImportRetries(err) {
 			return err
 		}
 		select {
@@ -166,28 +185,16 @@ func (s *Steward) again(ctx context.Context, do func() error) error {
 	}
 }
 
-// callOff takes back the imports of this node that nobody works on any more, and removes what is left of those that were.
-func (s *Steward) callOff(ctx context.Context, view *catalog.Snapshot) {
-	if s.cfg.Imports == nil {
-		return
-	}
-	for _, c := range placement.CalledOff(view, s.cfg.Self, s.working) {
-		s.start(ctx, task{group: c.ID}, "take back an import that was cut off", restAfterError, func(ctx context.Context) error {
-			_, err := s.propose(ctx, c) // refused: it has ended
-			return err
-		})
-	}
-	for _, id := range placement.Leftovers(view, s.cfg.Imports.Strays()) {
-		s.start(ctx, task{group: id}, "remove what is left of the replica here", restAfterError, func(ctx context.Context) error {
-			return s.cfg.Engine.Remove(ctx, id)
-		})
-	}
+// Gate calls the function Gate with this node's catalog.
+func (s *Steward) Gate(id wire.GroupID, vet func([]byte) error) func([]byte) error {
+	return Gate(func() *catalog.Snapshot { return s.cfg.Meta.View() }, id, vet)
 }
 
-// Gate lets commands into group id when it is a group, and not before: what is imported may be taken back.
-func (s *Steward) Gate(id wire.GroupID, vet func([]byte) error) func([]byte) error {
+// Gate wraps vet, which may be nil, so that it refuses all commands until the import of group id has finished.
+// An unfinished import can be cancelled, which would lose acknowledged commands.
+func Gate(view func() *catalog.Snapshot, id wire.GroupID, vet func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
-		if !placement.Open(s.cfg.Meta.View(), id) {
+		if !placement.Open(view(), id) {
 			return fmt.Errorf("group %d is being imported, or was", id)
 		}
 		if vet == nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -33,28 +34,43 @@ type Joiner struct {
 
 // join asks until a member takes the node in, a final refusal, or the end of ctx. It returns what the node's catalog
 // and its log of group 0 begin with.
-func (j *Joiner) join(ctx context.Context) (catalog.Identity, *catalog.Snapshot, Base, error) {
+func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	q := admit{Node: j.Node, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	request := q.append(nil)
-	var a *admitted
-	err := j.try(ctx, func(addr string) (err error) {
+	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
 		if err == nil {
-			a, err = readAdmitted(reply)
-		}
-		if err == nil && !a.sound(j.Node) {
-			err = errors.New("the member's answer makes no sense")
+			start, err = ReadWelcome(reply, j.Node, j.Generation)
 		}
 		return err
 	})
 	if err != nil {
-		return catalog.Identity{}, nil, Base{}, fmt.Errorf("join cluster %s as node %d: %w", j.Cluster, j.Node, err)
+		return Start{}, fmt.Errorf("join cluster %s as node %d: %w", j.Cluster, j.Node, err)
 	}
-	if a.Cluster != j.Cluster {
-		return catalog.Identity{}, nil, Base{}, fmt.Errorf("join cluster %s as node %d: the member is of cluster %s", j.Cluster, j.Node, a.Cluster)
+	if name := start.Identity.ClusterName; name != j.Cluster {
+		return Start{}, fmt.Errorf("join cluster %s as node %d: the member is of cluster %s", j.Cluster, j.Node, name)
 	}
-	id := catalog.Identity{ClusterID: a.ClusterID, ClusterName: a.Cluster, NodeID: j.Node, Generation: j.Generation}
-	return id, &a.View, a.Base, nil
+	return start, nil
+}
+
+// Start is what a joiner writes to its empty data directory.
+type Start struct {
+	Identity catalog.Identity
+	View     *catalog.Snapshot
+	Base     Base
+}
+
+// ReadWelcome decodes and checks the reply that Welcome made for node id.
+func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Start, error) {
+	a, err := readAdmitted(reply)
+	if err != nil {
+		return Start{}, err
+	}
+	if !a.sound(id) {
+		return Start{}, errors.New("the member's answer makes no sense")
+	}
+	identity := catalog.Identity{ClusterID: a.ClusterID, ClusterName: a.Cluster, NodeID: id, Generation: generation}
+	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
 }
 
 // sound reports whether node can begin with a.
@@ -117,12 +133,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 		if final != nil && !open {
 			return final
 		}
-		pause := time.NewTimer(joinPause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
-			return errors.Join(context.Cause(ctx), last)
+		if err := pause.For(ctx, joinPause); err != nil {
+			return errors.Join(err, last)
 		}
 	}
 }

@@ -21,16 +21,18 @@ const (
 	restAfterRefusal = 2 * time.Second
 	// restAfterTransfer is longer: a leader that tries to hand over takes no proposals meanwhile.
 	restAfterTransfer = 10 * time.Second
-	// lookEvery is how often a steward looks though nobody woke it, as long as something is under way; idleLooks is how many
+	// LookEvery is how often a steward looks though nobody woke it, as long as something is under way; idleLooks is how many
 	// of these it leaves out when nothing is: a look goes over every group of the node.
-	lookEvery = 200 * time.Millisecond
+	LookEvery = 200 * time.Millisecond
 	idleLooks = 10
 
-	// importPause is how long an import waits before it tries or looks again: short beside an election.
-	importPause = 50 * time.Millisecond
+	// ImportPause is how long an import waits before it tries or looks again: short beside an election.
+	ImportPause = 50 * time.Millisecond
 
 	// admitTimeout bounds how long a member works on one node's join: several elections.
 	admitTimeout = 20 * time.Second
+	// joinPoll is how often a member checks on a join that has to wait.
+	joinPoll = LookEvery / 10
 	// aliveSilences is how many times Config.Silence a connection must last to show that its process lives.
 	aliveSilences = 3
 	// attempts bounds how often a command is decided anew because the topology changed meanwhile.

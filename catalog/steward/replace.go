@@ -26,7 +26,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 		return done, nil
 	}
 	if q.Addr != n.Addr { // the node has moved, and this may be the directory that it left behind
-		if err := s.awaitGone(ctx, &n); err != nil {
+		if err := s.awaitGone(ctx, n.ID, n.Generation); err != nil {
 			return nil, err
 		}
 	}

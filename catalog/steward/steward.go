@@ -2,13 +2,10 @@ package steward
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/placement"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -54,38 +51,21 @@ type Steward struct {
 	woken chan struct{}
 	ended chan struct{} // closed when Run ends
 	tasks sync.WaitGroup
-	slots chan struct{} // one for each task under way
-	// content is the version of the topology for which nothing was to be planned. Owner: Run.
-	content uint64
+	// balanced is the last Decision.Balanced. Only Run uses it.
+	balanced uint64
 
 	mu struct {
 		sync.Mutex
-		busy map[task]bool
-		rest map[task]time.Time // not before
-		// imports are the tokens of those that this process works on.
+		schedule *Schedule
+		// imports holds the tokens of the imports that this process is running.
 		imports map[uint64]bool
 	}
 }
 
-// task is something under way, at most once. The zero kind is what concerns one group.
-type task struct {
-	kind  taskKind
-	group wire.GroupID
-}
-
-type taskKind uint8
-
-const (
-	taskGroup taskKind = iota
-	taskPlan
-	taskReplace
-)
-
 // New returns a steward that does nothing before Run.
 func New(cfg Config) *Steward {
-	s := &Steward{cfg: cfg, woken: make(chan struct{}, 1), ended: make(chan struct{}), slots: make(chan struct{}, maxTasks)}
-	s.mu.busy, s.mu.rest = map[task]bool{}, map[task]time.Time{}
-	s.mu.imports = map[uint64]bool{}
+	s := &Steward{cfg: cfg, woken: make(chan struct{}, 1), ended: make(chan struct{})}
+	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
 	return s
 }
 
@@ -101,14 +81,14 @@ func (s *Steward) Wake() {
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)
-	every := time.NewTicker(lookEvery)
+	every := time.NewTicker(LookEvery)
 	defer every.Stop()
 	for idle := 0; ctx.Err() == nil; {
 		if idle == 0 || idle > idleLooks {
 			s.look(ctx)
 			idle = 0
 		}
-		if !s.restless() {
+		if !s.pending() {
 			idle++
 		} else {
 			idle = 0
@@ -123,76 +103,92 @@ func (s *Steward) Run(ctx context.Context) {
 	}
 }
 
-// restless reports whether something is under way, or waits for another try.
-func (s *Steward) restless() bool {
+func (s *Steward) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	some := len(s.mu.busy)+len(s.mu.rest) > 0
-	now := time.Now()
-	maps.DeleteFunc(s.mu.rest, func(_ task, until time.Time) bool { return now.After(until) }) // the look that follows tries again
-	return some
+	return s.mu.schedule.pending(time.Now())
 }
 
-// look starts whatever is to be done and not under way.
+// look observes the node and starts the tasks that Decide returns.
 func (s *Steward) look(ctx context.Context) {
-	view, replicas := s.cfg.Meta.View(), s.cfg.Engine.Replicas()
-	s.tend(ctx, view, replicas)
-	alive := s.alive()
-	for i := range replicas {
-		r := &replicas[i]
-		if !r.Leads || r.Out {
-			continue
-		}
-		serves := func(n wire.NodeID) bool { return alive(n) && !slices.Contains(r.Refusing, n) }
-		step := placement.Next(view, r.Group, placement.View{Self: s.cfg.Self, Members: r.Members, Alive: serves, Settled: r.Settled})
-		s.take(ctx, r, step)
-		if r.Group == wire.MetadataGroup {
-			s.plan(ctx, view)
-		}
+	o := Observation{
+		Self: s.cfg.Self, View: s.cfg.Meta.View(), Replicas: s.cfg.Engine.Replicas(), Alive: s.alive(),
+		CanReplaceDisk: s.cfg.Replace != nil, Balanced: s.balanced,
+	}
+	if s.cfg.Imports != nil {
+		o.Importing, o.Strays = s.working, s.cfg.Imports.Strays()
+	}
+	s.mu.Lock()
+	o.Planning = s.mu.schedule.Running(PlanKey())
+	s.mu.Unlock()
+	d := Decide(&o)
+	s.balanced = d.Balanced
+	for i := range d.Tasks {
+		s.start(ctx, &d.Tasks[i])
 	}
 }
 
-// start runs do as t in a goroutine of its own, unless t is under way, rests after a failure, or too much is under way.
-func (s *Steward) start(ctx context.Context, t task, what string, rest time.Duration, do func(context.Context) error) {
-	if !s.begin(t) {
+// start runs t in a new goroutine, if the schedule allows it.
+func (s *Steward) start(ctx context.Context, t *Task) {
+	s.mu.Lock()
+	begun := s.mu.schedule.Begin(t, time.Now())
+	s.mu.Unlock()
+	if !begun {
 		return
 	}
 	s.tasks.Go(func() {
-		timed, cancel := context.WithTimeout(ctx, taskTimeout)
-		defer cancel()
-		err := do(timed)
-		s.end(t, err, rest)
-		if err != nil && ctx.Err() == nil && s.cfg.Events != nil {
-			s.cfg.Events(StepFailed{Group: t.group, Step: what, Err: err})
-		}
+		err := s.runTask(ctx, t)
+		s.mu.Lock()
+		s.mu.schedule.End(t, err, time.Now())
+		s.mu.Unlock()
 		if err == nil {
-			s.Wake() // for what comes next
+			s.Wake() // the next step may be possible now
+		} else if ctx.Err() == nil && s.cfg.Events != nil {
+			s.cfg.Events(StepFailed{Group: t.Key.Group, Step: t.What, Err: err})
 		}
 	})
 }
 
-func (s *Steward) begin(t task) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.busy[t] || time.Now().Before(s.mu.rest[t]) {
-		return false
+func (s *Steward) runTask(ctx context.Context, t *Task) error {
+	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
+	defer cancel()
+	for _, a := range t.Actions {
+		if stop, err := t.Stops(s.perform(ctx, t.Key.Group, a)); stop {
+			return err
+		}
 	}
-	select {
-	case s.slots <- struct{}{}:
-	default:
-		return false // the next look finds it again
-	}
-	s.mu.busy[t] = true
-	delete(s.mu.rest, t)
-	return true
+	return nil
 }
 
-func (s *Steward) end(t task, err error, rest time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	<-s.slots
-	delete(s.mu.busy, t)
-	if err != nil {
-		s.mu.rest[t] = time.Now().Add(rest)
+func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r catalog.Result, err error) {
+	switch a := a.(type) {
+	case CreateReplica:
+		err = s.cfg.Engine.Create(ctx, a.Group)
+	case RemoveReplica:
+		err = s.cfg.Engine.Remove(ctx, id)
+	case Barrier:
+		err = s.cfg.Engine.Barrier(ctx, id)
+	case ChangeMembers:
+		err = s.cfg.Engine.Change(ctx, id, a.Set)
+	case Transfer:
+		err = s.cfg.Engine.Transfer(ctx, id, a.To)
+	case Propose:
+		r, err = s.propose(ctx, a.Command)
+	case ReplaceDisk:
+		err = s.cfg.Replace(ctx)
 	}
+	return r, err
+}
+
+// propose proposes c to group 0 and returns its result once this node has applied it.
+func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result, error) {
+	command, err := catalog.Encode(c)
+	if err != nil {
+		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	reply, err := s.cfg.Meta.ProposeMeta(ctx, command)
+	if err != nil {
+		return catalog.Result{}, err
+	}
+	return catalog.ParseResult(reply)
 }

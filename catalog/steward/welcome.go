@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -49,15 +50,11 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 		return nil, err
 	}
 	s.Wake()
-	poll := time.NewTicker(lookEvery / 10)
-	defer poll.Stop()
 	for {
-		if reply := s.admitted(q); reply != nil {
+		if reply := Welcome(s.cfg.Meta.View(), q.Node, q.Generation, s.cfg.Base); reply != nil {
 			return reply, nil
 		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
+		if pause.For(ctx, joinPoll) != nil {
 			return nil, &wire.Error{
 				Code: wire.CodeOverloaded, Cause: context.Cause(ctx),
 				Detail: fmt.Sprintf("node %d is admitted, but is no member of group 0 yet: has that a leader?", q.Node),
@@ -69,50 +66,60 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 // admit makes q's data directory the node's. One that is connected is not replaced: it lives.
 func (s *Steward) admit(ctx context.Context, q *admit) error {
 	for range attempts {
-		view := s.cfg.Meta.View()
-		if err := roomFor(view, q.Node); err != nil {
+		c, err := Admission(s.cfg.Meta.View(), q.Node, q.Generation, q.Addr, q.Version)
+		if err != nil {
 			return err
 		}
-		n, _ := view.Topology.Find(q.Node)
-		if n.Generation != q.Generation {
-			if err := s.awaitGone(ctx, &n); err != nil {
+		if c.Old != c.Generation {
+			if err := s.awaitGone(ctx, c.ID, c.Old); err != nil {
 				return err
 			}
 		}
-		r, err := s.propose(ctx, catalog.AdmitNode{ID: q.Node, Generation: q.Generation, Old: n.Generation, Addr: q.Addr, HTTP: n.HTTP, Version: q.Version})
-		switch {
-		case err != nil:
+		r, err := s.propose(ctx, c)
+		if err != nil {
 			return err
-		case r.Outcome == catalog.RefusedRemoved:
-			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, and ids do not come back: join under another", q.Node)}
-		case r.Outcome == catalog.RefusedGeneration:
-			continue // another directory of this node joins, too: look again
-		case r.Outcome.Refused():
-			return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join: %s", q.Node, r.Outcome)}
 		}
-		return nil
+		if done, err := Admitted(q.Node, r.Outcome); done || err != nil {
+			return err
+		}
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("several data directories join as node %d", q.Node)}
 }
 
-// awaitGone waits until the registered data directory of n is not connected. The connection of a killed process stands until its
+// Admission returns the command that registers generation as the data directory of node id. It fails if the cluster is full.
+func Admission(view *catalog.Snapshot, id wire.NodeID, generation wire.Generation, addr, version string) (catalog.AdmitNode, error) {
+	n, _ := view.Topology.Find(id)
+	c := catalog.AdmitNode{ID: id, Generation: generation, Old: n.Generation, Addr: addr, HTTP: n.HTTP, Version: version}
+	return c, roomFor(view, id)
+}
+
+// Admitted reports whether the command from Admission has admitted node id. An error is a final refusal.
+// False without an error means that another directory of the node was admitted meanwhile: call Admission again.
+func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
+	switch {
+	case outcome == catalog.RefusedRemoved:
+		return false, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, and ids do not come back: join under another", id)}
+	case outcome == catalog.RefusedGeneration:
+		return false, nil
+	case outcome.Refused():
+		return false, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join: %s", id, outcome)}
+	}
+	return true, nil
+}
+
+// awaitGone waits until node id is not connected from the data directory old. The connection of a killed process stands until its
 // silence is noticed, so only one that outlasts that several times shows a running node.
-func (s *Steward) awaitGone(ctx context.Context, n *catalog.Node) error {
-	const every = lookEvery / 10
-	poll := time.NewTicker(every)
-	defer poll.Stop()
+func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Generation) error {
 	// Looks are counted instead of time: while this process stands still, no silence is noticed.
-	for left := aliveSilences * s.cfg.Silence; ; left -= every {
-		if g, connected := s.cfg.Peers()[n.ID]; !connected || g != n.Generation {
+	for left := aliveSilences * s.cfg.Silence; ; left -= joinPoll {
+		if g, connected := s.cfg.Peers()[id]; !connected || g != old {
 			return nil
 		}
 		if left <= 0 {
-			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", n.ID)}
+			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", id)}
 		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d is still connected from another data directory", n.ID)}
+		if pause.For(ctx, joinPoll) != nil {
+			return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d is still connected from another data directory", id)}
 		}
 	}
 }
@@ -134,17 +141,17 @@ func roomFor(v *catalog.Snapshot, id wire.NodeID) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has %d nodes, as many as it can have: remove one first", nodes)}
 }
 
-// admitted is what q's node begins with, nil while it cannot be told.
-func (s *Steward) admitted(q *admit) []byte {
-	view := s.cfg.Meta.View()
-	n, _ := view.Topology.Find(q.Node)
+// Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0. It returns nil until the node
+// is a reported member of group 0 and baseOf (see Config.Base) succeeds. The caller then tries again with a newer view.
+func Welcome(view *catalog.Snapshot, id wire.NodeID, generation wire.Generation, baseOf func(*catalog.Snapshot) (Base, error)) []byte {
+	n, _ := view.Topology.Find(id)
 	meta, _ := view.FindGroup(wire.MetadataGroup)
-	if n.Generation != q.Generation || !meta.Hosted(q.Node) {
+	if n.Generation != generation || !meta.Hosted(id) {
 		return nil
 	}
-	base, err := s.cfg.Base(view)
-	if err != nil || base.Index < meta.SinceOf(q.Node) {
-		return nil // asked again in a moment
+	base, err := baseOf(view)
+	if err != nil || base.Index < meta.SinceOf(id) {
+		return nil
 	}
 	a := admitted{ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Base: base, View: *view}
 	return a.append(nil)
@@ -175,22 +182,14 @@ var errNoToken = &wire.Error{
 // tokenKnown reports whether a token is known here. One that is not may have been made a moment ago, at another member, so it has
 // a moment to get known. Thus whoever guesses writes nothing to group 0's log.
 func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
-	late := time.NewTimer(tokenWait)
-	defer late.Stop()
-	poll := time.NewTicker(tokenWait / 10)
-	defer poll.Stop()
-	for {
-		if slices.ContainsFunc(s.cfg.Meta.View().Tokens, func(t catalog.Token) bool { return t.Hash == hash }) {
-			return true
-		}
-		select {
-		case <-poll.C:
-		case <-late.C:
-			return false
-		case <-ctx.Done():
+	ctx, cancel := context.WithTimeout(ctx, tokenWait)
+	defer cancel()
+	for !slices.ContainsFunc(s.cfg.Meta.View().Tokens, func(t catalog.Token) bool { return t.Hash == hash }) {
+		if pause.For(ctx, tokenWait/10) != nil {
 			return false
 		}
 	}
+	return true
 }
 
 // certify spends a token for a certificate of the node that brought it, which leaves here only when the token was spent for it.

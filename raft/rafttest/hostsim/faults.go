@@ -182,11 +182,7 @@ func (s *Sim) crashSome() {
 		victims = s.hosts
 	}
 	for _, h := range victims {
-		if h.up {
-			s.stats.Crashes++
-			s.crash(h)
-			s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
-		}
+		s.die(h)
 	}
 }
 

@@ -8,7 +8,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/starts"
+	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/kv"
 	"flotilla/raft"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/multiraft"
@@ -65,7 +67,7 @@ type host struct {
 	// catalogFate says that the catalog's next transaction is to fail, and what of it will be found there.
 	catalogFate catalogFate
 	hung        time.Duration
-	steward     steward
+	steward     stewardState
 }
 
 // catalogFate is what becomes of a transaction.
@@ -137,10 +139,9 @@ func (s *Sim) start(h *host) {
 	h.up, h.pausedTo, h.turning, h.applying, h.ready, h.stopping, h.failed = true, 0, false, false, false, false, false
 	h.saving, h.dying, h.starting = false, false, true
 	h.tries, h.catalogFate = nil, fateWell
-	h.steward = newSteward(s.plan.groups())
+	h.steward = stewardState{schedule: steward.NewSchedule(), imports: map[uint64]bool{}}
 	if !s.openDepot(h) {
-		s.bury(h)
-		s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
+		s.crashQuietly(h)
 		return
 	}
 	h.catalog.Incarnation++
@@ -174,7 +175,7 @@ func (s *Sim) start(h *host) {
 	s.tell("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
 	s.after(between(s.rng, 0, h.tick), &task{kind: taskTick, host: h, life: h.life})
 	if s.plan.Managed {
-		s.after(between(s.rng, 0, lookEvery), &task{kind: taskLook, host: h, life: h.life})
+		s.after(between(s.rng, 0, steward.LookEvery), &task{kind: taskLook, host: h, life: h.life})
 	}
 	for _, o := range s.hosts {
 		if o == h {
@@ -192,13 +193,14 @@ func (s *Sim) start(h *host) {
 // groupConfig is what an engine is told of a group.
 func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	g, _ := h.catalog.FindGroup(id)
-	cfg := multiraft.GroupConfig{ID: id, Machine: metadataKeeper{&metadata{h}}, Applied: h.catalog.Applied, Vet: vetMetadata}
+	cfg := multiraft.GroupConfig{ID: id, Machine: metadataKeeper{&metadata{h}}, Applied: h.catalog.Applied, Vet: catalog.VetChange}
 	if h.s.plan.Managed { // else the catalog knows of no member but the first ones
 		cfg.Since = g.ReplicaSince(h.id)
 	}
 	if id != wire.MetadataGroup {
 		h.machines[id] = h.newMachine(id)
-		cfg.Machine, cfg.Applied, cfg.Vet = keeper{h.machines[id]}, h.machines[id].at, h.gate(id)
+		cfg.Machine, cfg.Applied = keeper{h.machines[id]}, h.machines[id].at
+		cfg.Vet = steward.Gate(func() *catalog.Snapshot { return &h.catalog }, id, kv.Vet)
 	}
 	return cfg
 }
@@ -216,11 +218,6 @@ func (s *Sim) inspect(h *host) {
 		st, _ := h.disk.State(g)
 		s.checks.durability.Synced(h.id, g, st.HardState, st.Last)
 	}
-}
-
-func vetMetadata(command []byte) error {
-	_, err := catalog.ParseChange(command)
-	return err
 }
 
 // crash ends the process as kill -9 or a power cut does. What was on its way to the disk is there as a whole or not at all.

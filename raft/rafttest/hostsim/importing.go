@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/rafttest/hostsim/check"
@@ -14,9 +15,6 @@ import (
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/shelf"
 )
-
-// importPause is how long an import waits before it tries again, as catalog/steward's does.
-const importPause = 50 * time.Millisecond
 
 // importing is one call of Admin.ImportGroup as the process has it that was asked: step by step, with time between them. It ends with its
 // process; what was begun is found by the steward of the next one, which does not know the token.
@@ -95,13 +93,12 @@ func (im *importing) next(step func()) {
 // again does it again as long as that may help, as catalog/steward's does, and goes on with then.
 func (im *importing) again(do func(then func(error)), then func(error)) {
 	do(func(err error) {
-		var refused *wire.Error
 		switch {
 		case im.over:
-		case err == nil || !errors.As(err, &refused) || !refused.Retryable() || refused.Code == wire.CodeStopped || refused.Code == wire.CodeQuarantined || im.h.stopping:
+		case !steward.ImportRetries(err) || im.h.stopping:
 			then(err)
 		default:
-			im.s.after(importPause, im.task(func() { im.again(do, then) }))
+			im.s.after(steward.ImportPause, im.task(func() { im.again(do, then) }))
 		}
 	})
 }
@@ -139,14 +136,11 @@ func (im *importing) answer(err error) {
 
 func (im *importing) reserve() {
 	im.insist(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
-		if err == nil && r.Outcome.Refused() {
-			err = errRefused
-		}
-		if err != nil {
+		if im.id, err = steward.ImportReserved(r, err); err != nil {
 			im.answer(err)
 			return
 		}
-		if im.id = wire.GroupID(r.Value); im.s.plan.sabotage == hastyImport {
+		if im.s.plan.sabotage == hastyImport {
 			im.next(im.announce)
 			return
 		}
@@ -229,9 +223,6 @@ func (im *importing) announce() {
 	im.announced = true
 	im.first, _ = h.disk.Bounds(im.id)
 	im.insist(catalog.EndImport{ID: im.id, Token: im.token, Made: true}, func(r catalog.Result, err error) {
-		if g, found := h.catalog.FindGroup(im.id); err == nil && r.Outcome.Refused() && (!found || g.Deleted) { // else an earlier try did it
-			err = errRefused
-		}
-		im.answer(err)
+		im.answer(steward.ImportEnded(&h.catalog, im.id, r, err))
 	})
 }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog"
-	"flotilla/catalog/placement"
 	"flotilla/kv"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -175,40 +173,12 @@ func (s *Sim) unmade(h *host, g wire.GroupID, err error) bool {
 	return s.fates[g] != groupLives && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
 }
 
-// gate is steward.Gate upon the vet of the machines.
-func (h *host) gate(g wire.GroupID) func([]byte) error {
-	return func(command []byte) error {
-		if !placement.Open(&h.catalog, g) {
-			return fmt.Errorf("group %d is being imported, or was", g)
-		}
-		return kv.Vet(command)
-	}
-}
-
 // strays are the groups of which there are snapshots here and no replica.
 func (h *host) strays() []wire.GroupID {
 	return slices.DeleteFunc(h.depot.Groups(), func(g wire.GroupID) bool {
 		_, here := h.engine().GroupStatus(g)
 		return here
 	})
-}
-
-// callOff is that of catalog/steward.
-func (s *Sim) callOff(h *host, view *catalog.Snapshot) {
-	if s.plan.sabotage == abandonedImport || s.plan.Imported == 0 {
-		return
-	}
-	working := func(token uint64) bool { return h.steward.imports[token] }
-	for _, c := range placement.CalledOff(view, h.id, working) {
-		s.errand(h, h.steward.groups[c.ID], "take back an import that was cut off", restAfterError, func(done func(error)) {
-			s.propose(h, c, func(_ catalog.Result, err error) { done(err) })
-		})
-	}
-	for _, g := range placement.Leftovers(view, h.strays()) {
-		s.errand(h, h.steward.groups[g], "remove what is left of a replica", restAfterError, func(done func(error)) {
-			s.endReplica(h, g, done)
-		})
-	}
 }
 
 // holds holds a machine against what its group was made of.

@@ -1,11 +1,13 @@
 package hostsim
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/catalog/steward"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
 )
@@ -119,38 +121,49 @@ func (s *Sim) join(h *host) {
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
 	}
-	n, _ := m.catalog.Topology.Find(h.id)
 	own := h.catalog.Identity.Generation
-	switch {
-	case n.State == catalog.NodeRemoved:
-		s.tell("node %d was removed and does not join", h.id)
-		h.stage = stageGone
-	case n.Generation == own:
-		s.welcome(h, m)
-	default:
-		s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, n.Generation)
-		s.propose(m, catalog.AdmitNode{ID: h.id, Generation: own, Old: n.Generation, Addr: fmt.Sprintf("node%d", h.id)}, func(catalog.Result, error) {})
-	}
-}
-
-// welcome gives a node what it begins with, if m can tell.
-func (s *Sim) welcome(h, m *host) {
-	view := m.catalog
-	meta, _ := view.FindGroup(wire.MetadataGroup)
-	st, _ := m.engine().GroupStatus(wire.MetadataGroup)
-	if !meta.Hosted(h.id) || view.Applied < meta.SinceOf(h.id) || st.Members.Index > view.Applied || st.Members.Joint() || !st.Members.Contains(h.id) {
-		return
-	}
-	term, err := m.disk.Term(wire.MetadataGroup, view.Applied)
-	if err != nil {
-		return
-	}
-	shared, err := catalog.ReadShared(view.AppendShared(nil))
+	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), "")
 	if s.broken("catalog", err) {
 		return
 	}
-	shared.Born, shared.Identity = true, h.catalog.Identity
-	if s.broken("disk", birth.CreateBase(h.disk, view.Applied, term, st.Members)) {
+	s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
+	life := h.life
+	s.propose(m, c, func(r catalog.Result, err error) {
+		if err != nil || h.life != life { // in a later life, another attempt has succeeded
+			return
+		}
+		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
+		case wire.CodeOf(err) == wire.CodeUnsafe:
+			s.tell("node %d was removed and does not join", h.id)
+			s.switchOff(h)
+		case admitted:
+			s.welcome(h, m)
+		default:
+			s.broken("catalog", err)
+		}
+	})
+}
+
+// base implements steward.Config.Base.
+func (h *host) base(view *catalog.Snapshot) (steward.Base, error) {
+	st, _ := h.engine().GroupStatus(wire.MetadataGroup)
+	if st.Members.Index > view.Applied || st.Members.Joint() {
+		return steward.Base{}, errors.New("the members of group 0 are changing")
+	}
+	term, err := h.disk.Term(wire.MetadataGroup, view.Applied)
+	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
+}
+
+// welcome starts h from the reply of member m. If there is no usable reply yet, h asks again later.
+func (s *Sim) welcome(h, m *host) {
+	own := h.catalog.Identity.Generation
+	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)
+	if err != nil {
+		return
+	}
+	shared, base := *start.View, start.Base
+	shared.Born, shared.Identity = true, start.Identity
+	if s.broken("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
 	if h.lying() {
@@ -158,7 +171,7 @@ func (s *Sim) welcome(h, m *host) {
 	}
 	s.broken("rebirths", s.checks.rebirths.Made(h.id, wire.MetadataGroup))
 	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
-	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, view.Applied, term)
+	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.ghost != nil {
 		s.after(between(s.rng, 0, 20*time.Second), &task{kind: taskHaunt, host: h, life: anyLife})

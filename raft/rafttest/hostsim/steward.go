@@ -2,97 +2,111 @@ package hostsim
 
 import (
 	"errors"
-	"slices"
-	"time"
+	"fmt"
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/catalog/steward"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
-// What a steward of catalog/steward waits for, and how long.
-const (
-	lookEvery         = 200 * time.Millisecond
-	restAfterError    = 500 * time.Millisecond
-	restAfterTransfer = 10 * time.Second
-	restAfterRefusal  = 2 * time.Second
-	// settledElections is after how many election timeouts a leader is asked to hand over for the sake of spread.
-	settledElections = 3
-)
+// settledElections is the root package's constant of that name: the election timeouts after which a leader counts as settled.
+const settledElections = 3
 
-// steward is the loop of catalog/steward without its goroutines: it looks at the catalog and at the groups here, and has the
-// engine take the next step of each. Nothing of it survives the process.
-type steward struct {
-	content uint64 // the version of the topology for which nothing was to be planned
-	groups  []*errand
-	plan    errand
-	// imports are the tokens of those that this process works on.
-	imports map[uint64]bool
+// stewardState is what a process keeps between calls of steward.Decide.
+type stewardState struct {
+	schedule *steward.Schedule
+	balanced uint64
+	imports  map[uint64]bool // tokens of the running imports
 }
 
-// errand is something under way, at most once.
-type errand struct {
-	busy bool
-	rest time.Duration // not before
-}
-
-func newSteward(groups wire.GroupID) steward {
-	s := steward{groups: make([]*errand, groups), imports: map[uint64]bool{}}
-	for g := range s.groups {
-		s.groups[g] = &errand{}
-	}
-	return s
-}
-
-// look is what a steward does ever again.
+// look calls lookNow periodically.
 func (s *Sim) look(h *host) {
-	s.after(lookEvery, &task{kind: taskLook, host: h, life: h.life})
+	s.after(steward.LookEvery, &task{kind: taskLook, host: h, life: h.life})
 	s.lookNow(h)
 }
 
+// lookNow starts the tasks that the product's steward decides on.
 func (s *Sim) lookNow(h *host) {
 	if h.stopping {
 		return
 	}
-	view, replicas := h.catalog, h.engine().Status()
-	s.tend(h, &view, replicas)
-	alive := func(n wire.NodeID) bool { return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up }
-	for i := range replicas {
-		r := &replicas[i]
-		if r.Leader != h.id || r.Err != nil {
-			continue
-		}
-		settled := r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat)
-		serves := func(n wire.NodeID) bool { return alive(n) && !slices.Contains(r.Refusing, n) }
-		s.take(h, r, placement.Next(&view, r.ID, placement.View{Self: h.id, Members: r.Members, Alive: serves, Settled: settled}))
-		if r.ID == wire.MetadataGroup {
-			s.planPlacements(h, &view)
+	d := steward.Decide(s.observe(h))
+	h.steward.balanced = d.Balanced
+	for i := range d.Tasks {
+		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
+			s.runTask(h, t, 0)
 		}
 	}
 	s.pump(h)
 }
 
-// errand does what is not under way and does not rest.
-func (s *Sim) errand(h *host, e *errand, what string, rest time.Duration, do func(done func(error))) {
-	if e.busy || s.now < e.rest {
-		return
+func (s *Sim) observe(h *host) *steward.Observation {
+	view := h.catalog
+	o := &steward.Observation{
+		Self: h.id, View: &view, Planning: h.steward.schedule.Running(steward.PlanKey()), Balanced: h.steward.balanced,
+		Alive: func(n wire.NodeID) bool { return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up },
 	}
-	e.busy = true
+	for _, r := range h.engine().Status() {
+		o.Replicas = append(o.Replicas, steward.Replica{
+			Group: r.ID, Leads: r.Leader == h.id, Members: r.Members, Refusing: r.Refusing,
+			Out: r.Err != nil, Damaged: errors.Is(r.Err, raft.ErrInconsistent),
+			Settled: r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat),
+		})
+	}
+	if s.plan.Imported > 0 && s.plan.sabotage != abandonedImport {
+		o.Importing, o.Strays = func(token uint64) bool { return h.steward.imports[token] }, h.strays()
+	}
+	return o
+}
+
+// runTask performs the actions of t, beginning at index next.
+func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 	life := h.life
-	do(func(err error) {
+	s.perform(h, t.Key.Group, t.Actions[next], func(r catalog.Result, err error) {
 		if h.life != life {
 			return
 		}
-		e.busy = false
+		stop, err := t.Stops(r, err)
+		if !stop && next+1 < len(t.Actions) {
+			s.later(h, func() { s.runTask(h, t, next+1) })
+			return
+		}
+		h.steward.schedule.End(t, err, s.clock())
 		if err != nil {
-			e.rest = s.now + rest
-			s.note("node %d: %s: %v", h.id, what, err)
+			s.note("node %d: %s: %v", h.id, t.What, err)
 			return
 		}
 		s.later(h, func() { s.lookNow(h) })
 	})
+}
+
+func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catalog.Result, error)) {
+	ended := func(err error) { then(catalog.Result{}, err) }
+	switch a := a.(type) {
+	case steward.CreateReplica:
+		s.createGroup(h, g, a.Group.Origin, ended)
+	case steward.RemoveReplica:
+		s.endReplica(h, g, ended)
+	case steward.Barrier:
+		s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
+	case steward.ChangeMembers:
+		s.tell("node %d changes group %d: %+v", h.id, g, a.Set)
+		s.ask(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }, ended)
+	case steward.Transfer:
+		s.tell("node %d hands group %d to %d", h.id, g, a.To)
+		s.ask(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }, ended)
+	case steward.Propose:
+		if _, report := a.Command.(catalog.ReportMembers); report {
+			s.stats.Reports++
+		}
+		s.tell("node %d proposes %T %+v", h.id, a.Command, a.Command)
+		s.propose(h, a.Command, then)
+	default:
+		s.broken("steward", fmt.Errorf("%T is not simulated", a))
+	}
 }
 
 // later has a process do something when it has ended what it is at.
@@ -133,59 +147,6 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 	})
 }
 
-// tend makes and ends replicas.
-func (s *Sim) tend(h *host, view *catalog.Snapshot, replicas []multiraft.GroupStatus) {
-	here := make([]wire.GroupID, len(replicas))
-	for i := range replicas {
-		here[i] = replicas[i].ID
-	}
-	s.repair(h, view, replicas)
-	s.callOff(h, view)
-	create, destroy := placement.Replicas(view, h.id, here)
-	for _, g := range destroy {
-		s.errand(h, h.steward.groups[g], "end a replica", restAfterError, func(done func(error)) { s.endReplica(h, g, done) })
-	}
-	for _, c := range placement.Ended(view, h.id, here) {
-		c.Generation = view.Identity.Generation
-		s.errand(h, h.steward.groups[c.ID], "tell that a replica has ended", restAfterError, func(done func(error)) {
-			s.endReplica(h, c.ID, func(err error) {
-				if err != nil {
-					done(err)
-					return
-				}
-				s.later(h, func() { s.propose(h, c, func(_ catalog.Result, err error) { done(err) }) })
-			})
-		})
-	}
-	for _, g := range create {
-		s.errand(h, h.steward.groups[g], "make a replica", restAfterError, func(done func(error)) { s.makeReplica(h, g, view, done) })
-	}
-}
-
-// repair has replicas made anew whose disk has lost what they need.
-func (s *Sim) repair(h *host, view *catalog.Snapshot, replicas []multiraft.GroupStatus) {
-	var broken []wire.GroupID
-	for i := range replicas {
-		if errors.Is(replicas[i].Err, raft.ErrInconsistent) {
-			broken = append(broken, replicas[i].ID)
-		}
-	}
-	for _, c := range placement.Broken(view, h.id, broken) {
-		c.Generation = view.Identity.Generation
-		s.errand(h, h.steward.groups[c.ID], "tell that a replica is damaged", restAfterRefusal, func(done func(error)) {
-			s.propose(h, c, func(r catalog.Result, err error) {
-				s.tell("node %d has told that its replica of group %d is damaged: %v, %v", h.id, c.ID, r.Outcome, err)
-				if err == nil && r.Outcome.Refused() {
-					err = errRefused
-				}
-				done(err)
-			})
-		})
-	}
-}
-
-var errRefused = errors.New("refused")
-
 // endReplica ends the replica of a group, if there is one.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
@@ -207,12 +168,6 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	})
 }
 
-// makeReplica makes the replica of a group.
-func (s *Sim) makeReplica(h *host, g wire.GroupID, view *catalog.Snapshot, done func(error)) {
-	group, _ := view.FindGroup(g)
-	s.createGroup(h, g, group.Origin, done)
-}
-
 // createGroup has an engine make a replica, or take one up whose log is here.
 func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done func(error)) {
 	h.stepper.CreateGroup(h.groupConfig(g), origin, func(err error) {
@@ -226,64 +181,6 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 			s.broken("tombstones", s.checks.tombstones.Served(h.id, g))
 		}
 		done(err)
-	})
-}
-
-// take takes the next step of a group that is led here.
-func (s *Sim) take(h *host, r *multiraft.GroupStatus, step placement.Step) {
-	g, members := r.ID, r.Members
-	e := h.steward.groups[g]
-	switch step.Kind {
-	case placement.Report:
-		s.errand(h, e, "report the members", restAfterError, func(done func(error)) {
-			s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, func(err error) {
-				if err != nil {
-					done(err)
-					return
-				}
-				s.stats.Reports++
-				s.propose(h, catalog.ReportMembers{ID: g, Members: members}, func(_ catalog.Result, err error) { done(err) })
-			})
-		})
-	case placement.Change:
-		s.errand(h, e, "change the members", restAfterError, func(done func(error)) {
-			s.tell("node %d changes group %d: %+v", h.id, g, step.Changes)
-			s.ask(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, step.Changes, done) }, done)
-		})
-	case placement.Transfer:
-		s.errand(h, e, "hand leadership over", restAfterTransfer, func(done func(error)) {
-			s.tell("node %d hands group %d to %d", h.id, g, step.To)
-			s.ask(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, step.To, done) }, done)
-		})
-	}
-}
-
-// planPlacements has what is wanted brought up to date, one change after the other until one is refused.
-func (s *Sim) planPlacements(h *host, view *catalog.Snapshot) {
-	st := &h.steward
-	if view.Topology.Version == st.content || st.plan.busy {
-		return
-	}
-	changes := placement.Plan(view)
-	if len(changes) == 0 {
-		st.content = view.Topology.Version
-		return
-	}
-	s.errand(h, &st.plan, "plan", restAfterError, func(done func(error)) { s.proposeAll(h, changes, done) })
-}
-
-func (s *Sim) proposeAll(h *host, changes []catalog.Change, done func(error)) {
-	if len(changes) == 0 {
-		done(nil)
-		return
-	}
-	s.tell("node %d plans %T %+v", h.id, changes[0], changes[0])
-	s.propose(h, changes[0], func(r catalog.Result, err error) {
-		if err != nil || r.Outcome.Refused() {
-			done(err)
-			return
-		}
-		s.proposeAll(h, changes[1:], done)
 	})
 }
 

@@ -1,0 +1,160 @@
+package steward
+
+import (
+	"fmt"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/raft/wire"
+)
+
+// Observation is what a node knows when its steward decides.
+type Observation struct {
+	Self     wire.NodeID
+	View     *catalog.Snapshot
+	Replicas []Replica
+	// Alive reports whether a node is connected.
+	Alive func(wire.NodeID) bool
+	// Importing reports whether this process is running the import with a token. If it is nil, no import is cancelled.
+	Importing func(token uint64) bool
+	// Strays are the groups that have snapshots on this node but no replica.
+	Strays []wire.GroupID
+	// CanReplaceDisk says that the node can perform ReplaceDisk.
+	CanReplaceDisk bool
+	// Planning says that the task with PlanKey is running.
+	Planning bool
+	// Balanced is the previous Decision.Balanced.
+	Balanced uint64
+}
+
+// Decision is what a node has to do now.
+type Decision struct {
+	// Tasks are in order of priority. Of several with the same key, a Schedule starts only the first.
+	Tasks []Task
+	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
+	Balanced uint64
+}
+
+// Decide returns everything that a node has to do to match the catalog. It has no side effects and reads no clock.
+// Steward.Run and the host simulator both carry out its tasks.
+func Decide(o *Observation) Decision {
+	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
+	for i := range o.Replicas {
+		r := &o.Replicas[i]
+		if !r.Leads || r.Out {
+			continue
+		}
+		d.Tasks = append(d.Tasks, o.leaderTasks(r)...)
+		if r.Group != wire.MetadataGroup || o.Planning || o.View.Topology.Version == o.Balanced {
+			continue
+		}
+		if changes := placement.Plan(o.View); len(changes) > 0 {
+			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
+		} else {
+			d.Balanced = o.View.Topology.Version
+		}
+	}
+	return d
+}
+
+// replicaTasks create and remove this node's replicas, as placement.Replicas says.
+func (o *Observation) replicaTasks() (tasks []Task) {
+	here := make([]wire.GroupID, len(o.Replicas))
+	for i := range o.Replicas {
+		here[i] = o.Replicas[i].Group
+	}
+	create, destroy := placement.Replicas(o.View, o.Self, here)
+	for _, id := range destroy {
+		tasks = append(tasks, groupTask(id, "end the replica here", RemoveReplica{}))
+	}
+	for _, c := range placement.Ended(o.View, o.Self, here) {
+		c.Generation = o.View.Identity.Generation
+		// An earlier removal may not be durable yet. Removing again waits for it.
+		tasks = append(tasks, groupTask(c.ID, "tell that the replica here has ended", RemoveReplica{}, Propose{c}))
+	}
+	for _, id := range create {
+		g, _ := o.View.FindGroup(id)
+		tasks = append(tasks, groupTask(id, "make a replica here", CreateReplica{&g}))
+	}
+	return tasks
+}
+
+// repairTasks report damaged replicas to group 0. Their groups then remove this node and add it again with an empty replica.
+// If group 0 itself is damaged, the node would hear of none of that, so its whole disk is replaced instead.
+func (o *Observation) repairTasks() (tasks []Task) {
+	var damaged []wire.GroupID
+	for i := range o.Replicas {
+		if o.Replicas[i].Damaged {
+			damaged = append(damaged, o.Replicas[i].Group)
+		}
+	}
+	if slices.Contains(damaged, wire.MetadataGroup) {
+		if !o.CanReplaceDisk {
+			return nil
+		}
+		return []Task{{
+			Key: TaskKey{kind: taskReplace}, What: "replace the disk here, which has lost the log of group 0",
+			Actions: []Action{ReplaceDisk{}}, rest: restAfterRefusal,
+		}}
+	}
+	for _, c := range placement.Broken(o.View, o.Self, damaged) {
+		c.Generation = o.View.Identity.Generation
+		t := groupTask(c.ID, "tell that the replica here is damaged", Propose{c})
+		t.rest = restAfterRefusal
+		t.refusal = func(why catalog.Outcome) error {
+			return &wire.Error{Code: wire.CodeUnsafe, Group: c.ID, Detail: "it stays as it is: " + why.String()}
+		}
+		tasks = append(tasks, t)
+	}
+	return tasks
+}
+
+// importTasks cancel this node's abandoned imports and remove the files of cancelled ones.
+func (o *Observation) importTasks() (tasks []Task) {
+	if o.Importing == nil {
+		return nil
+	}
+	for _, c := range placement.CalledOff(o.View, o.Self, o.Importing) {
+		tasks = append(tasks, groupTask(c.ID, "take back an import that was cut off", Propose{c}))
+	}
+	for _, id := range placement.Leftovers(o.View, o.Strays) {
+		tasks = append(tasks, groupTask(id, "remove what is left of the replica here", RemoveReplica{}))
+	}
+	return tasks
+}
+
+// leaderTasks returns the next step of a group that this node leads, if there is one.
+func (o *Observation) leaderTasks(r *Replica) []Task {
+	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
+	step := placement.Next(o.View, r.Group, placement.View{Self: o.Self, Members: r.Members, Alive: serves, Settled: r.Settled})
+	switch step.Kind {
+	case placement.Report:
+		// The barrier puts the commit index of the change on the disks of a majority. Without it, a removed node could
+		// destroy its replica while the others, after a restart, still need its vote (ADR 0006).
+		report := catalog.ReportMembers{ID: r.Group, Members: r.Members}
+		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
+	case placement.Change:
+		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}
+	case placement.Transfer:
+		t := groupTask(r.Group, fmt.Sprintf("hand leadership to node %d", step.To), Transfer{step.To})
+		t.rest = restAfterTransfer
+		return []Task{t}
+	}
+	return nil
+}
+
+// planTask proposes the changes that were planned for a version of the topology.
+func planTask(version uint64, changes []catalog.Change) Task {
+	t := Task{Key: PlanKey(), What: "plan placements", rest: restAfterError}
+	for _, c := range changes[:min(len(changes), maxPlanned)] {
+		t.Actions = append(t.Actions, Propose{c})
+	}
+	t.refusal = func(why catalog.Outcome) error {
+		if why == catalog.RefusedVersion {
+			return nil // the topology has changed, and the next decision plans again
+		}
+		return &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("a plan of version %d: %s", version, why)}
+	}
+	return t
+}

@@ -1,0 +1,117 @@
+package steward
+
+import (
+	"maps"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// Task is a list of actions that are performed in order, until one fails or group 0 refuses a command.
+type Task struct {
+	Key TaskKey
+	// What describes the task in StepFailed.
+	What    string
+	Actions []Action
+
+	rest    time.Duration               // how long the key is blocked after a failure
+	refusal func(catalog.Outcome) error // nil if every refusal is harmless
+}
+
+func groupTask(id wire.GroupID, what string, actions ...Action) Task {
+	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, rest: restAfterError}
+}
+
+// Stops reports whether the result of an action ends the task, and with what error. r is zero except after Propose.
+func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
+	if err == nil && r.Outcome.Refused() && t.refusal != nil {
+		return true, t.refusal(r.Outcome)
+	}
+	return err != nil || r.Outcome.Refused(), err
+}
+
+// TaskKey names what a task works on: a group, the plan or the disk. Only one task runs per key.
+type TaskKey struct {
+	Group wire.GroupID
+	kind  taskKind
+}
+
+type taskKind uint8
+
+const (
+	taskGroup taskKind = iota
+	taskPlan
+	taskReplace
+)
+
+// PlanKey returns the key of the task that proposes placements.
+func PlanKey() TaskKey { return TaskKey{kind: taskPlan} }
+
+// Action is one call that a task makes. Calls of the Engine are about the group in the task's key.
+type Action interface{ action() }
+
+type (
+	// CreateReplica calls Engine.Create.
+	CreateReplica struct{ Group *catalog.Group }
+	// RemoveReplica calls Engine.Remove.
+	RemoveReplica struct{}
+	// Barrier calls Engine.Barrier.
+	Barrier struct{}
+	// ChangeMembers calls Engine.Change.
+	ChangeMembers struct{ Set wire.ChangeSet }
+	// Transfer calls Engine.Transfer.
+	Transfer struct{ To wire.NodeID }
+	// Propose calls Meta.ProposeMeta.
+	Propose struct{ Command catalog.Change }
+	// ReplaceDisk calls Config.Replace.
+	ReplaceDisk struct{}
+)
+
+func (CreateReplica) action() {}
+func (RemoveReplica) action() {}
+func (Barrier) action()       {}
+func (ChangeMembers) action() {}
+func (Transfer) action()      {}
+func (Propose) action()       {}
+func (ReplaceDisk) action()   {}
+
+// Schedule decides which tasks may start. It queues nothing, because Decide returns a task again for as long as it is needed.
+// It is not safe for concurrent use.
+type Schedule struct {
+	running   map[TaskKey]bool
+	notBefore map[TaskKey]time.Time
+}
+
+// NewSchedule returns an empty schedule.
+func NewSchedule() *Schedule {
+	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}}
+}
+
+// Begin marks t as running. It returns false if t's key is in use or rests after a failure, or if too many tasks run.
+func (s *Schedule) Begin(t *Task, now time.Time) bool {
+	if s.running[t.Key] || now.Before(s.notBefore[t.Key]) || len(s.running) == maxTasks {
+		return false
+	}
+	s.running[t.Key] = true
+	delete(s.notBefore, t.Key)
+	return true
+}
+
+// End records that t has ended with err.
+func (s *Schedule) End(t *Task, err error, now time.Time) {
+	delete(s.running, t.Key)
+	if err != nil {
+		s.notBefore[t.Key] = now.Add(t.rest)
+	}
+}
+
+// Running reports whether a task with key is running.
+func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
+
+// pending reports whether a task is running or waits for another try. An expired rest counts one last time.
+func (s *Schedule) pending(now time.Time) bool {
+	some := len(s.running)+len(s.notBefore) > 0
+	maps.DeleteFunc(s.notBefore, func(_ TaskKey, until time.Time) bool { return now.After(until) })
+	return some
+}

@@ -6,10 +6,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReplicaBroken tells that the replica of a group which Node, running from the data directory with Generation, has since the report
-// at Since (Group.SinceOf) is damaged on disk and out of service. From then on it is lost, and to be ended: the group takes the node
-// out, and adds it again after that. Refused as RefusedQuorum where the voters that are left would decide nothing: then
-// the damaged replica stays, as somebody may want to salvage it. Result.Value is Since.
+// ReplicaBroken reports that Node's replica of a group is damaged on disk and out of service. Generation names the data
+// directory, and Since (Group.SinceOf) names the replica, so a late report cannot hit a newer one.
+//
+// The replica then counts as lost: the group removes the node, the node destroys the replica, and the group adds it again. If the
+// other voters are no quorum, the outcome is RefusedQuorum and the replica is kept for salvage. Result.Value is Since.
 type ReplicaBroken struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -29,14 +30,14 @@ func (c ReplicaBroken) apply(s *Snapshot, _ wire.Term) Result {
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case c.ID == wire.MetadataGroup: // its replicas are never ended: the node comes anew (AdmitNode)
+	case c.ID == wire.MetadataGroup: // group 0 is repaired by replacing the whole disk (ReplaceNode)
 		return Result{RefusedInvalid, uint64(c.ID)}
 	case n.Generation != c.Generation:
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	}
 	g := s.Groups[i]
 	switch {
-	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // told late: that replica is on its way out, or was
+	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // a late report about a replica that was already given up
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
@@ -45,8 +46,8 @@ func (c ReplicaBroken) apply(s *Snapshot, _ wire.Term) Result {
 	return Result{Done, uint64(c.Since)}
 }
 
-// ReplaceNode is AdmitNode for a node whose disk can still be read in part, and whose replicas are given up with it: refused as
-// RefusedQuorum where the other voters of some group would decide nothing.
+// ReplaceNode is AdmitNode for a node that gives up a partly readable disk with all its replicas. If some group has no quorum
+// without the node, the outcome is RefusedQuorum.
 type ReplaceNode struct{ AdmitNode }
 
 // Append implements Change.
@@ -63,10 +64,10 @@ func (c ReplaceNode) apply(s *Snapshot, term wire.Term) Result {
 	return c.AdmitNode.apply(s, term)
 }
 
-// breakAt returns g after the replica of n, a member, was found damaged: what it holds is lost, and n ends it before it is added again.
+// breakAt returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
 func (g Group) breakAt(n wire.NodeID) Group {
 	g = g.lose(n)
-	if g.LeftAt(n) == 0 { // an index that no other time has: whoever comes back is reported at a higher one
+	if g.LeftAt(n) == 0 { // the index is unique: a node that returns is reported at a higher one
 		g.Left = insertSince(g.Left, Since{n, max(g.Members.Index, 1)})
 	}
 	return g

@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// N8: a replica that votes is not ended because its node hears late that it was taken out once. Node 3 is taken out and wanted again
+// A replica that votes is not ended because its node hears late that it was taken out once. Node 3 is taken out and wanted again
 // while it is behind in group 0's log, so that its first replica is added again and votes; then it hears of both.
 func TestAddedAgainBeforeItWasEnded(t *testing.T) {
 	report := func(at wire.Index, voters ids, learners ...wire.NodeID) catalog.Change {

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Broken returns what node self tells of its replicas in damaged, which are out of service for what the disk has lost. It leaves out
-// those of which it was told, and group 0: a node is replaced as a whole that has lost that (CanReplace).
+// Broken returns the commands that report the damaged replicas of node self. It skips those already reported. It also skips group
+// 0, which is repaired by replacing the whole disk (CanReplace).
 func Broken(v *catalog.Snapshot, self wire.NodeID, damaged []wire.GroupID) []catalog.ReplicaBroken {
 	var out []catalog.ReplicaBroken
 	n, _ := v.Topology.Find(self)
@@ -21,8 +21,8 @@ func Broken(v *catalog.Snapshot, self wire.NodeID, damaged []wire.GroupID) []cat
 	return out
 }
 
-// CanReplace says why node n must not come with an empty disk in place of one that can be read in part: a *QuorumError if in some
-// group the alive voters without it are no majority. alive reports whether a node was heard lately.
+// CanReplace returns a *QuorumError if some group would have no quorum after node n has emptied its disk (see catalog.Wiped).
+// alive reports whether a node was heard lately.
 func CanReplace(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

@@ -5,8 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Choose returns the voters that a new data group is best made with, those with the fewest replicas; none when no node is
-// eligible.
+// Choose returns the voters for a new data group: the eligible nodes with the fewest replicas. There may be none.
 func Choose(v *catalog.Snapshot) []wire.NodeID {
 	p := newPlanner(v)
 	var voters []wire.NodeID
@@ -16,7 +15,7 @@ func Choose(v *catalog.Snapshot) []wire.NodeID {
 	return voters
 }
 
-// Placed reports whether a data group has as many voters as it is to have, and they are those that are wanted.
+// Placed reports whether a data group has exactly its wanted members, and enough voters.
 func Placed(v *catalog.Snapshot, g *catalog.Group) bool {
 	return g.Settled() && len(g.Voters) >= newPlanner(v).want
 }

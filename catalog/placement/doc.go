@@ -1,15 +1,16 @@
-// Package placement decides who replicates which group, and how a group gets there (docs/adr/0006). It hides nothing but
-// rules, all pure functions of the catalog: what the metadata leader wants (Plan), what the leader of a group does
-// next about it (Next), what replicas a node makes and destroys (Replicas), whether a node may leave (CanRemove).
-// Nobody keeps a plan in memory: who takes over looks at the catalog and goes on.
+// Package placement decides which nodes replicate which group, and how a group gets there (docs/adr/0006). Its rules are pure
+// functions of the catalog, so a new leader continues where the old one stopped. steward.Decide calls them.
 //
-// It guarantees that each step moves one voter at most, meant for the membership it was decided on and no other; that a
-// replica whose disk was lost is taken out before it is added again, and none is made before the change that adds it is
-// reported (N8); that voters are only ever added by way of learners (D44, D60), and nobody is sent away before all that are
-// wanted vote and the alive ones of those that stay are a majority (D62); that planning and carrying out come to an
-// end, after which Plan returns nothing.
+// A replica reaches a node in three steps:
+//   - Plan (plan.go): the leader of group 0 chooses the wanted members of each group and writes them to the catalog.
+//   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
+//   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-//	for _, change := range placement.Plan(catalog.View()) {
-//		propose(change.Append(nil)) // in this order: each is meant for the topology that the one before makes
-//	}
+// The rules guarantee:
+//   - A step changes at most one voter, and applies only to the membership that it was decided on.
+//   - A member that lost its disk is removed before it is added again.
+//   - A replica is created only after the change that adds it was reported.
+//   - A new voter is a learner first.
+//   - An unwanted voter is removed only when all wanted voters vote and the remaining ones have a quorum.
+//   - Planning converges: in the end Plan returns nothing.
 package placement

@@ -5,8 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CalledOff returns what node self has group 0 take back: its imports on which nobody works any more. works knows the tokens of those
-// that this process works on; what it does not know is an earlier one's.
+// CalledOff returns the commands that cancel the abandoned imports of node self. works reports whether this process is running
+// the import with a token. It is false for all imports from before a restart.
 func CalledOff(v *catalog.Snapshot, self wire.NodeID, works func(token uint64) bool) []catalog.EndImport {
 	var out []catalog.EndImport
 	for _, i := range v.Imports {
@@ -17,8 +17,8 @@ func CalledOff(v *catalog.Snapshot, self wire.NodeID, works func(token uint64) b
 	return out
 }
 
-// Leftovers returns what a node removes for good of the groups in strays, of which it has something and no replica: that of deleted
-// ones. Of an import nothing goes before the tombstone is known here, as a "made" of unknown outcome may have won.
+// Leftovers returns the deleted groups among strays, which have files on this node but no replica. The files of a failed import
+// stay until its tombstone arrives, because an EndImport with an unknown outcome may still have created the group.
 func Leftovers(v *catalog.Snapshot, strays []wire.GroupID) []wire.GroupID {
 	var out []wire.GroupID
 	for _, id := range strays {
@@ -29,8 +29,7 @@ func Leftovers(v *catalog.Snapshot, strays []wire.GroupID) []wire.GroupID {
 	return out
 }
 
-// Open reports whether a replica of group id takes commands: when it is a group, and not before. What is being imported may be taken
-// back, and what was acknowledged with it.
+// Open reports whether group id may accept commands. During its import it may not: cancelling would lose acknowledged commands.
 func Open(v *catalog.Snapshot, id wire.GroupID) bool {
 	g, found := v.FindGroup(id)
 	return found && !g.Deleted

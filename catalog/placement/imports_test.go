@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// D54: a node takes back its own imports on which nobody works, removes nothing of one before its tombstone is here, and lets no command
+// A node takes back its own imports on which nobody works, removes nothing of one before its tombstone is here, and lets no command
 // into what is no group yet.
 func TestImports(t *testing.T) {
 	v := city(3, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1, 2}), catalog.Group{ID: 2, Deleted: true})

@@ -2,13 +2,13 @@ package placement
 
 import "slices"
 
-// lead gives every data group at rest a preferred leader among its eligible voters and spreads them. A leader stays while it
-// may lead and has not two groups more than the voter with the fewest: moving one then would only swap the two.
+// lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced only if it
+// leads at least two groups more than another voter. With a difference of one, a move would just swap their counts.
 func (p *planner) lead() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
-		if !g.changed && (g.moving || !p.room() || p.urgencyOf(g) == bereft) { // who is gone cannot be wanted once more
+		if !g.changed && (g.moving || !p.room() || p.urgencyOf(g) == bereft) { // PlaceGroup refuses removed nodes
 			continue
 		}
 		to := p.leastLeading(g)
@@ -26,8 +26,7 @@ func (p *planner) lead() {
 	}
 }
 
-// leastLeading returns the eligible one of g's voters that leads the fewest groups, the one with the lowest id of
-// several; nil if there is none.
+// leastLeading returns g's eligible voter that leads the fewest groups, or nil. The lowest id wins a tie.
 func (p *planner) leastLeading(g *placed) *seat {
 	var best *seat
 	for _, n := range g.voters {

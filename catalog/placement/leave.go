@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrLastNode says that nobody else could take over what the node has.
+// ErrLastNode means that no other node could take the node's replicas.
 var ErrLastNode = errors.New("no other node could take over: add one first, or undrain one")
 
 // QuorumError says that groups would be without a quorum if a node left now.
@@ -37,9 +37,8 @@ func (e *QuorumError) Error() string {
 		e.Node, strings.Join(names, ", "), more)
 }
 
-// CanRemove says why node n must not leave now: a *QuorumError if in some group the alive ones of the other voters are no
-// majority of those, ErrLastNode if no other node is eligible; nil if it may. Who votes alone may leave while it is
-// alive, as it hands its replica over first. alive reports whether a node was heard lately.
+// CanRemove returns nil if node n may leave now. It returns a *QuorumError if some group would have no quorum afterwards (see
+// catalog.Departed), and ErrLastNode if no other node is eligible. alive reports whether a node was heard lately.
 func CanRemove(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

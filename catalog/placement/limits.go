@@ -1,12 +1,11 @@
 package placement
 
-// Limits of what is set in motion.
+// Limits of planning.
 const (
-	// metaVoters bounds the voters of group 0: it survives two failures, more voters only slow it down. It is that of
-	// catalog/birth.
+	// metaVoters bounds the voters of group 0, as in catalog/birth. Five survive two failures; more only slow the group down.
 	metaVoters = 5
-	// maxMoving bounds the groups that planning sets in motion at a time: each may copy a whole machine's state, and
-	// what moves is less redundant than it was. A group that lost a member moves anyway.
+	// maxMoving bounds the groups that move at once. A move may copy a whole state, and a moving group is less redundant. A group
+	// that lost a member moves regardless.
 	maxMoving = 8
 	// maxMovingData leaves one place for group 0: a node that joins must not wait for data to be copied.
 	maxMovingData = maxMoving - 1

@@ -7,12 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// planMeta places group 0, which every node belongs to. Its voters stay as long as they are eligible. It has no preferred
-// leader of ours: one group's leadership weighs nothing, and each change of it raises the epoch.
+// planMeta places group 0, which has every node as a member. Its voters stay while they are eligible. It gets no preferred
+// leader: one group's load is negligible, and each change of its leader raises the epoch.
 func (p *planner) planMeta() {
 	g := &p.meta
 	if g.Group == nil {
-		return // unborn
+		return // the cluster is not founded yet
 	}
 	voters := g.voters
 	if !g.moving || !p.roster.allEligible(voters) {
@@ -23,8 +23,8 @@ func (p *planner) planMeta() {
 			}
 		}
 	}
-	// A node that joins becomes a learner at once, whatever else is in motion: it has no catalog before. One that leaves stays one
-	// until it has lost everything else, and does not come back: its replica here was not ended.
+	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
+	// Once dropped it is not added again, because its old replica of group 0 was never destroyed.
 	var learners []wire.NodeID
 	for i := range p.roster {
 		s := &p.roster[i]

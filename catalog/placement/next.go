@@ -7,15 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// View is what the leader of a group sees of it.
+// View is a leader's knowledge of its group.
 type View struct {
 	// Self is the leader.
 	Self wire.NodeID
 	// Members is the membership in effect at the leader.
 	Members wire.Membership
-	// Alive reports whether a node was heard lately and serves the group. It is not asked for Self. It must not be nil.
+	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Settled says that the leader has not changed for a while: leadership may be moved for the sake of spread.
+	// Settled says that the leader has not changed for a while, so leadership may move to balance the load.
 	Settled bool
 }
 
@@ -26,7 +26,7 @@ type StepKind uint8
 const (
 	// Nothing: wait, or all is as wanted.
 	Nothing StepKind = iota
-	// Report: have group 0 take note of the membership in effect (catalog.ReportMembers), after an empty entry.
+	// Report: commit an empty entry, then send the current membership to group 0 (catalog.ReportMembers).
 	Report
 	// Change: propose Step.Changes.
 	Change
@@ -42,31 +42,31 @@ func (k StepKind) String() string {
 	return [...]string{Nothing: "nothing", Report: "report", Change: "change", Transfer: "transfer"}[k]
 }
 
-// Step is the next thing that the leader of a group does to bring about what is wanted.
+// Step is a leader's next step towards the wanted placement.
 type Step struct {
 	Kind StepKind
-	// Changes are those of a Change. They move one voter at most, and are meant for the membership of the View only.
+	// Changes is set for Change. It affects at most one voter and is valid only for View.Members.
 	Changes wire.ChangeSet
-	// To is the next leader, of a Transfer.
+	// To is the next leader, for Transfer.
 	To wire.NodeID
 }
 
-// Next returns the next step of the leader of group id. v may be late: whoever decides by it does nothing that the
-// present one would make unsafe, as a change is meant for the membership that v, too, knows to be in effect.
+// Next returns the next step for the leader of group id. A stale v is safe: Next changes a membership only if v and the leader
+// agree on it, and the change is refused for any other membership.
 func Next(v *catalog.Snapshot, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
 	switch {
-	case !found || g.Deleted || m.Joint(): // a joint configuration is left without being asked
+	case !found || g.Deleted || m.Joint(): // a joint configuration ends by itself
 		return Step{}
 	case m.Index > g.Members.Index:
 		return Step{Kind: Report}
-	case m.Index < g.Members.Index: // what is in effect elsewhere is not yet here
+	case m.Index < g.Members.Index: // this replica is behind the catalog
 		return Step{}
 	}
 	d := duty{v: v, g: &g, w: &w, m: m}
 	if slices.Contains(g.Lost, w.Self) {
-		return d.handOver(w.Self) // another data directory has our name
+		return d.handOver(w.Self) // another data directory has replaced this one
 	}
 	for _, rule := range [...]func(*duty) Step{
 		(*duty).takeOutLost, (*duty).takeOutRemoved, (*duty).add, (*duty).dropLearners, (*duty).dropVoter, (*duty).prefer,
@@ -78,7 +78,7 @@ func Next(v *catalog.Snapshot, id wire.GroupID, w View) Step {
 	return Step{}
 }
 
-// Promotable reports whether learner n of group id is to vote once it has caught up (P14).
+// Promotable reports whether learner n of group id should become a voter once it has caught up.
 func Promotable(v *catalog.Snapshot, id wire.GroupID, n wire.NodeID) bool {
 	g, found := v.FindGroup(id)
 	if !found || g.Deleted || !slices.Contains(g.Voters, n) || slices.Contains(g.Lost, n) {
@@ -88,7 +88,7 @@ func Promotable(v *catalog.Snapshot, id wire.GroupID, n wire.NodeID) bool {
 	return node.State != catalog.NodeRemoved
 }
 
-// duty is one call of Next.
+// duty holds the arguments of one call of Next.
 type duty struct {
 	v *catalog.Snapshot
 	g *catalog.Group
@@ -96,8 +96,8 @@ type duty struct {
 	m *wire.Membership
 }
 
-// takeOutLost removes a member whose disk is gone, be its node back or not: what is there has not got the votes and
-// entries that the group counts on, so it has to be added anew (N8).
+// takeOutLost removes a member that lost its disk, even if its node is back. The node has forgotten its votes and entries: as the
+// same member, it could vote twice in one term.
 func (d *duty) takeOutLost() Step {
 	return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
@@ -121,8 +121,7 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 	return d.changeAll(wire.ChangeRemove, filter(d.m.Learners, gone))
 }
 
-// add makes learners of all nodes that are wanted and not here, voters to be among them (D60). One that was a member before is
-// waited for until it has ended its replica of that time.
+// add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
 func (d *duty) add() Step {
 	absent := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
@@ -131,8 +130,7 @@ func (d *duty) add() Step {
 	return d.changeAll(wire.ChangeAddLearner, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))])
 }
 
-// dropLearners removes the learners that are not wanted; in group 0 those only that leave: a node that joins may be one
-// before it is planned for.
+// dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a learner before the plan has it.
 func (d *duty) dropLearners() Step {
 	return d.changeAll(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
@@ -140,9 +138,8 @@ func (d *duty) dropLearners() Step {
 	}))
 }
 
-// dropVoter demotes or removes a voter that is not wanted, once all that are wanted vote: the group is never smaller than
-// it was and than it is to be. It goes only if the others are alive enough without it (D62). The leader is
-// the last to go, and hands over first (D61).
+// dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move never reduces redundancy. The
+// remaining voters must have a quorum. The leader goes last, and hands over first.
 func (d *duty) dropVoter() Step {
 	if !d.complete() {
 		return Step{}
@@ -176,8 +173,8 @@ func (d *duty) spares(n wire.NodeID) bool {
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)
 }
 
-// prefer hands leadership to the preferred leader, if that votes and is well. Group 0 is led by a member of its origin, if one is well: the
-// log of a node that joined begins where it joined, and members that were down since before that cannot be brought up from it.
+// prefer hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
+// it joined, and lacks the entries that a member needs if it has been down since before then.
 func (d *duty) prefer() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
@@ -192,7 +189,7 @@ func (d *duty) prefer() Step {
 	return Step{Kind: Transfer, To: to}
 }
 
-// handOver hands leadership from self, which is to go, to the preferred leader, another wanted voter, or any other.
+// handOver moves leadership away from self: to the preferred leader, else to a wanted voter, else to any voter.
 func (d *duty) handOver(self wire.NodeID) Step {
 	for _, list := range [...][]wire.NodeID{{d.g.Leader}, d.g.Voters, d.m.Voters} {
 		for _, n := range list {
@@ -204,7 +201,7 @@ func (d *duty) handOver(self wire.NodeID) Step {
 	return Step{}
 }
 
-// fit reports whether n can lead: it votes, is alive and is not to go.
+// fit reports whether n can lead: it votes, is alive, and is neither removed nor lost.
 func (d *duty) fit(n wire.NodeID) bool {
 	return slices.Contains(d.m.Voters, n) && d.alive(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
 }
@@ -232,7 +229,7 @@ func (d *duty) changeAll(kind wire.ChangeKind, list []wire.NodeID) Step {
 	return Step{Kind: Change, Changes: set}
 }
 
-// filter returns a new list of those in list that keep holds for.
+// filter returns a new list of the nodes that satisfy keep, or nil if there are none.
 func filter(list []wire.NodeID, keep func(wire.NodeID) bool) []wire.NodeID {
 	var out []wire.NodeID
 	for _, n := range list {

@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// P14, N8, D44, D60, D61, D62: the next step of a leader, rule by rule. The leader is node 1, the last report was at index
+// The next step of a leader, rule by rule. The leader is node 1, the last report was at index
 // 5; nodes are alive unless down.
 func TestNext(t *testing.T) {
 	type m = wire.Membership
@@ -44,7 +44,7 @@ func TestNext(t *testing.T) {
 		{name: "removed and wanted anew", nodes: "1a 2a 3r 4a", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2}}, want: "nothing"},
 		{name: "removed learner of group 0", nodes: "1a 2r 3a 4a", wanted: group(0, 0, ids{1, 3}), members: m{Voters: ids{1, 3}, Learners: ids{2}}, want: "remove 2 @5"},
 		{name: "removed ourselves", nodes: "1r 2a 3a 4a", wanted: group(1, 3, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3}}, want: "transfer to 3"},
-		{name: "removed ourselves, to whoever is left", nodes: "1r 2a 3a 4a", wanted: group(1, 4, ids{4}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "transfer to 3"},
+		{name: "removed ourselves, to a remaining voter", nodes: "1r 2a 3a 4a", wanted: group(1, 4, ids{4}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "transfer to 3"},
 		{name: "removed ourselves, and nobody else", nodes: "1r 2a 3a 4a", wanted: group(1, 2, ids{2}), members: m{Voters: ids{1}}, want: "learner 2 @5"},
 
 		{name: "add at once", wanted: group(1, 1, ids{1, 2, 3}, 4), members: m{Voters: ids{1}}, want: "learner 2 learner 3 learner 4 @5"},
@@ -120,7 +120,7 @@ func TestStepsAreBounded(t *testing.T) {
 	}
 }
 
-// P14: who is to vote once it has caught up.
+// Which learners vote once they have caught up.
 func TestPromotable(t *testing.T) {
 	gone := lost(group(2, 0, ids{1, 2}), 2)
 	v := city(3, "1a 2a 3r 4d", group(1, 0, ids{1, 3, 4}, 2), gone, catalog.Group{ID: 3, Deleted: true})

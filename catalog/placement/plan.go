@@ -7,15 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Plan returns what the metadata leader is to propose now, in this order and up to the first that is refused; nothing when it
-// is content. The k-th change is meant for the topology that the k-1 before it make, so if anything else comes between, it is
-// refused and Plan is to be asked again. It is deterministic and bounded, and proposing and carrying out what it returns comes to an end.
+// Plan decides where groups are wanted. It returns the commands that the leader of group 0 should propose, or none if the
+// placement is fine. It is deterministic and its result is bounded.
 //
-// v holds every node of the cluster; it is not written to, and what is returned shares no list with it that changes.
+// Propose the commands in order. Each requires the topology version that the previous one produces, so it is refused if another
+// change comes between. In that case stop and call Plan again.
+//
+// Plan does not modify v. The result shares only immutable lists with it.
 func Plan(v *catalog.Snapshot) []catalog.Change {
 	p := newPlanner(v)
 	if p.eligible == 0 {
-		return nil // whoever there is stays where it is: there is nobody better
+		return nil // no node could take a replica
 	}
 	p.occupy()
 	p.planMeta()
@@ -26,13 +28,13 @@ func Plan(v *catalog.Snapshot) []catalog.Change {
 	return p.changes()
 }
 
-// planner is one call of Plan.
+// planner holds the state of one call of Plan.
 type planner struct {
 	v      *catalog.Snapshot
 	roster roster
 	// eligible counts the eligible nodes; want is the number of voters that each data group is to have.
 	eligible, want int
-	// meta is group 0, data the live data groups by rising ids; they hold what is wanted once this Plan is carried out.
+	// meta is group 0, and data are the live data groups in order of id. Both include the changes planned so far.
 	meta placed
 	data []placed
 	// moving counts the data groups in motion.
@@ -43,12 +45,12 @@ type planner struct {
 	gone []wire.NodeID
 }
 
-// placed is a group and what this Plan wants of it.
+// placed is a group with its planned members and leader.
 type placed struct {
 	*catalog.Group
 	voters, learners []wire.NodeID
 	leader           wire.NodeID
-	// moving: its members are not the wanted ones, or one of them was lost. changed: this Plan wants another thing.
+	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes the group.
 	moving, changed bool
 }
 
@@ -73,7 +75,7 @@ func newPlanner(v *catalog.Snapshot) *planner {
 	return p
 }
 
-// count adds what g wants to the roster.
+// count adds g's wanted voters and leader to the roster's counts.
 func (p *planner) count(g *placed) {
 	p.roster.count(g.voters, 1)
 	if s := p.roster.find(g.leader); s != nil {
@@ -95,7 +97,7 @@ func (p *planner) change(g *placed) {
 	}
 }
 
-// changes returns what is to be proposed.
+// changes turns the plan into commands.
 func (p *planner) changes() []catalog.Change {
 	var out []catalog.Change
 	version := p.v.Topology.Version
@@ -110,7 +112,7 @@ func (p *planner) changes() []catalog.Change {
 	return out
 }
 
-// occupy notes which leaving nodes hold something yet.
+// occupy sets seat.busy, if any node is leaving.
 func (p *planner) occupy() {
 	if !slices.ContainsFunc(p.roster, func(s seat) bool { return s.state == catalog.NodeLeaving }) {
 		return
@@ -126,8 +128,8 @@ func (p *planner) occupy() {
 	p.roster.occupy(p.meta.voters)
 }
 
-// retire finds the leaving nodes that nothing holds any more. They have left group 0 last, and that was reported: a learner may
-// have become a voter since the last report, and would stop when it is told that it was removed, perhaps with the quorum.
+// retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It
+// may have become a voter since the last report, and stopping it could then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.roster {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
@@ -137,7 +139,7 @@ func (p *planner) retire() {
 	}
 }
 
-// with returns a new sorted list that has n, too.
+// with returns the sorted list with n added. It does not modify list.
 func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	at, found := slices.BinarySearch(list, n)
 	if found {
@@ -146,7 +148,7 @@ func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.Insert(slices.Clone(list), at, n)
 }
 
-// without returns a new list that has not got n; nil instead of an empty one.
+// without returns a copy of list without n, or nil if that is empty.
 func without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return filter(list, func(x wire.NodeID) bool { return x != n })
 }

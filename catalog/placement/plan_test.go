@@ -15,7 +15,7 @@ func lost(g catalog.Group, nodes ...wire.NodeID) catalog.Group {
 	return g
 }
 
-// P31, F42: what is wanted, rule by rule.
+// What is wanted, rule by rule.
 func TestPlan(t *testing.T) {
 	for _, test := range []struct {
 		name string

@@ -17,7 +17,7 @@ const (
 	patience = 120
 )
 
-// P14, P31, P32, F42, N8, D44, D60, D61, D62: in random clusters whose nodes join, drain, leave, die, come back with other disks, lose
+// In random clusters whose nodes join, drain, leave, die, come back with other disks, lose
 // replicas to rot and are removed by force, and whose groups come and go, every step is a safe one, and when nothing happens any more the
 // cluster comes to rest where it should be, and stays there.
 func TestRandomTopologies(t *testing.T) {

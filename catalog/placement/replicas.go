@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Ended returns what node self, which has the replicas of the groups in here, tells of those that it has no more. Whoever proposes
-// it has made sure that what was removed is gone durably, and that nothing is being made.
+// Ended returns the commands that confirm that node self has destroyed its replicas of groups it left. here lists the replicas
+// that it still has. Before proposing one, the caller must ensure that the removal is durable and no creation is running.
 func Ended(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) []catalog.ReplicaEnded {
 	var out []catalog.ReplicaEnded
 	n, _ := v.Topology.Find(self)
@@ -20,10 +20,11 @@ func Ended(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) []catalog
 	return out
 }
 
-// Replicas returns which replicas node self, which has those of the groups in here, is to make and to destroy, by rising
-// ids. It goes by what groups reported, never by what is wanted: a replica is made only after the change that adds it was
-// committed, and destroyed only after the one that removes it was (N8). Group 0 comes by birth or by joining, and stays.
-// Nor is the replica of a group destroyed that the catalog has never heard of: ids do not vanish from it.
+// Replicas decides which replicas node self must create and destroy, in order of id. here lists those that it has.
+//
+// It follows the reported memberships, never the wanted ones. A replica is thus created only after the change that adds it is
+// committed, and destroyed only after the change that removes it. Group 0 is left alone: founding or joining creates it. A group
+// that v does not know is left alone too, because a deleted group would have a tombstone.
 func Replicas(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)

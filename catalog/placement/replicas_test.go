@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// N8: replicas follow what groups reported, not what is wanted.
+// Replicas follow what groups reported, not what is wanted.
 func TestReplicas(t *testing.T) {
 	gone := wire.Membership{Index: 5, Voters: ids{2}}
 	v := city(3, "1a 2a",

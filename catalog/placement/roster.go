@@ -8,25 +8,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// seat is one node of the topology and what it is wanted for.
+// seat is one node with its planned load.
 type seat struct {
 	id    wire.NodeID
 	state catalog.NodeState
-	// registered: it has a generation, so it was here once.
+	// registered: the node has a generation, so it has run at least once.
 	registered bool
-	// eligible: it may be wanted for more.
+	// eligible: the node may be given replicas.
 	eligible bool
-	// replicas and leads count the data groups that want it and that want it to lead; kept of eligible ones.
+	// replicas and leads count the data groups that want the node as a voter and as their leader.
 	replicas, leads int
-	// busy: it is a member of some data group still, or wanted there, or votes in group 0. Known of leaving nodes.
+	// busy: the node is an actual or wanted member of a data group, or voter of group 0. It is only computed if a node is
+	// leaving.
 	busy bool
 }
 
 // roster is the topology, sorted by id.
 type roster []seat
 
-// newRoster looks who may be wanted: the active nodes, and the listed ones that a cluster's birth made members of
-// group 0. A node that an operator announced is nobody before it comes.
+// newRoster marks the eligible nodes: active ones, and founding members that are still only listed. A node that an operator has
+// added is not eligible until it joins.
 func newRoster(v *catalog.Snapshot) roster {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	r := make(roster, len(v.Topology.Nodes))
@@ -53,7 +54,7 @@ func (r roster) eligible(n wire.NodeID) bool {
 	return s != nil && s.eligible
 }
 
-// allEligible reports whether nobody in list has stopped being eligible.
+// allEligible reports whether every node in list is eligible.
 func (r roster) allEligible(list []wire.NodeID) bool {
 	return !slices.ContainsFunc(list, func(n wire.NodeID) bool { return !r.eligible(n) })
 }
@@ -73,8 +74,7 @@ func (r roster) countEligible() int {
 	return count
 }
 
-// least returns the eligible node with the fewest replicas that is not in list, the one with the lowest id of several;
-// nil if there is none.
+// least returns the eligible node outside list with the fewest replicas, or nil. The lowest id wins a tie.
 func (r roster) least(list []wire.NodeID) *seat {
 	var best *seat
 	for i := range r {
@@ -86,7 +86,7 @@ func (r roster) least(list []wire.NodeID) *seat {
 	return best
 }
 
-// most returns the eligible node with the most replicas, the one with the lowest id of several; nil if there is none.
+// most returns the eligible node with the most replicas, or nil. The lowest id wins a tie.
 func (r roster) most() *seat {
 	var best *seat
 	for i := range r {
@@ -97,7 +97,7 @@ func (r roster) most() *seat {
 	return best
 }
 
-// count adds delta to the replicas of the eligible nodes in list.
+// count adds delta to the replica counts of the nodes in list.
 func (r roster) count(list []wire.NodeID, delta int) {
 	for _, n := range list {
 		if s := r.find(n); s != nil {

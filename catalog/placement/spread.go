@@ -14,15 +14,15 @@ const (
 	content urgency = iota
 	// misplaced: a draining node, too few voters or too many.
 	misplaced
-	// leaving: a node that is about to go.
+	// leaving: the group is wanted on a leaving node.
 	leaving
-	// bereft: a node that is gone for good.
+	// bereft: the group is wanted on a removed node.
 	bereft
-	// rerouted: on its way to a node that may not be wanted any more. It moves anyway, so it needs no place.
+	// rerouted: the group is moving to a node that is no longer eligible. It already counts towards maxMoving.
 	rerouted
 )
 
-// repair gives every data group the voters that it should have, the most urgent first, as long as there is a place.
+// repair chooses new voters for misplaced data groups, the most urgent first, within the limits.
 func (p *planner) repair() {
 	var queues [rerouted + 1][]*placed
 	for i := range p.data {
@@ -44,7 +44,7 @@ func (p *planner) repair() {
 // mayMove reports whether another data group may be set in motion.
 func (p *planner) mayMove() bool { return p.moving < maxMovingData }
 
-// urgencyOf says how much g needs other voters. One that moves is left alone as long as all that it moves to are eligible.
+// urgencyOf says how urgently g needs other voters. A moving group is left alone while all its targets are eligible.
 func (p *planner) urgencyOf(g *placed) urgency {
 	worst := content
 	if !g.moving && (len(g.voters) != p.want || len(g.learners) > 0) {
@@ -88,7 +88,7 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 	return voters
 }
 
-// burden is by how much n should rather lose g than others: by its replicas, and better not if it leads.
+// burden ranks the voters of g for removal. The node with the most replicas goes first; in a tie the leader stays.
 func (p *planner) burden(g *placed, n wire.NodeID) int {
 	b := 2 * p.roster.find(n).replicas
 	if n == g.leader {
@@ -97,7 +97,7 @@ func (p *planner) burden(g *placed, n wire.NodeID) int {
 	return b
 }
 
-// replace makes voters all that g wants, and sees to its leader.
+// replace makes voters the only wanted members of g, and picks a new preferred leader if necessary.
 func (p *planner) replace(g *placed, voters []wire.NodeID) {
 	p.roster.count(g.voters, -1)
 	p.roster.count(voters, 1)
@@ -122,13 +122,13 @@ func (p *planner) balance() {
 		}
 		g := p.movable(from.id, to.id)
 		if g == nil {
-			return // all that could move do so already
+			return // all candidates are already moving
 		}
 		p.replace(g, with(without(g.voters, from.id), to.id))
 	}
 }
 
-// movable returns a group at rest that from may give to to, rather one that from is not to lead; nil if there is none.
+// movable returns a group at rest that can move between the two nodes, or nil. It prefers a group with another leader than from.
 func (p *planner) movable(from, to wire.NodeID) *placed {
 	var second *placed
 	for i := range p.data {

@@ -1,9 +1,14 @@
-// Package steward brings what is and what group 0's log says together, on every node (ADR 0006): it makes and destroys
-// the replicas of this node, takes the next step of each group that is led here, and plans placements where group 0 is
-// led. It serves what administrators ask of the cluster, and both sides of a join.
+// Package steward makes a node match the catalog (ADR 0006). On every node it creates and removes replicas and takes the next
+// membership step of each group that the node leads. On the leader of group 0 it also plans placements.
 //
-// It hides no state: whatever it was about to do is found again in the catalog and in the memberships in effect, so a
-// crash of any node at any step costs time only. It decides nothing either; package placement does, as pure functions.
+//   - decide.go: Decide lists all that a node has to do now, by the rules of package placement. Which replicas the node holds
+//     is decided by placement.Replicas.
+//   - task.go, steward.go: tasks, and the loop that runs them.
+//   - admin.go, import.go: administrative commands.
+//   - welcome.go: the member's side of a join. joiner.go, enter.go: the joiner's side. replace.go: replacing a disk.
+//
+// A steward stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step
+// only costs time. Its decisions are plain functions, which the host simulator calls too.
 //
 //	s := steward.New(steward.Config{Self: 1, Engine: engine, Meta: meta, Peers: connected})
 //	go s.Run(ctx)

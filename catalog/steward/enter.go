@@ -15,14 +15,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Entrance is the way of a node without a cluster into one: a certificate, if it has none, then a place.
+// Entrance takes a new node into a cluster: first Certify, if it has no certificate, then Enter.
 type Entrance struct {
 	Joiner
-	// Conn is the socket that the node will serve on; it stays the caller's, and is dialled from.
+	// Conn is the socket that the node will serve on. Requests are sent from it. The caller closes it.
 	Conn net.PacketConn
 }
 
-// Certify gets the node a certificate into tlsDir by a join token, unless there is one.
+// Certify trades a join token for a certificate and writes it to tlsDir. It does nothing if tlsDir has one.
 func (e *Entrance) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // loading it will tell what is wrong with it
@@ -49,8 +49,8 @@ func (e *Entrance) Certify(ctx context.Context, tlsDir, token string) error {
 	return key.WriteDir(tlsDir, t, cert, authority)
 }
 
-// Enter has a member of the cluster take the node in, and writes what it begins with: the log of group 0, then the catalog's
-// one transaction (P31, F47). Whatever an earlier attempt or life left in the log is let go of: the cluster counts it as lost.
+// Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog in one transaction, so a crash
+// leaves no half-joined node. Logs of earlier attempts are deleted, because the cluster counts them as lost.
 func (e *Entrance) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c *catalog.Catalog, dir string) (catalog.Identity, error) {
 	e.askAs(tls)
 	start, err := e.join(ctx)
@@ -63,7 +63,7 @@ func (e *Entrance) Enter(ctx context.Context, tls *pki.Source, store birth.Logs,
 	return start.Identity, errors.Join(c.Join(start.Identity, start.View), birth.Unmark(dir))
 }
 
-// askAs has requests leave from e.Conn with the node's certificate.
+// askAs sets e.Ask to send from e.Conn with the node's certificate.
 func (e *Entrance) askAs(tls *pki.Source) {
 	e.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, e.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)

@@ -14,20 +14,20 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Importer is what a steward needs to make replicas of states that come from outside.
+// Importer creates replicas from exported states.
 type Importer interface {
-	// Knows says why no group of a kind can be made here, nil if it can.
+	// Knows returns an error if this node cannot create a group of that kind.
 	Knows(kind string) error
 	// Stage reads an export to its end and keeps its state, verified, with this node as the only member.
 	Stage(ctx context.Context, r io.Reader) (Staged, error)
-	// Make makes this node's replica of a group that is being imported, and returns when log and machine have the state. What it leaves after an
-	// error goes with the group's tombstone.
+	// Make creates this node's replica of a group that is being imported. It returns when log and machine hold the state. After
+	// an error, leftovers are removed once the group has a tombstone.
 	Make(ctx context.Context, i *catalog.Import, state Staged) error
-	// Strays are the groups of which there are snapshots and no replica.
+	// Strays returns the groups that have snapshots on this node but no replica.
 	Strays() []wire.GroupID
 }
 
-// Staged is a state that is here, whole and verified, and belongs to no group yet.
+// Staged is a complete, verified state on this node's disk that belongs to no group yet.
 type Staged interface {
 	// Adopt makes it the newest snapshot of group id, durable when it returns.
 	Adopt(id wire.GroupID) (wire.Snapshot, error)
@@ -35,15 +35,18 @@ type Staged interface {
 	Discard() error
 }
 
-// ImportGroup makes a new group of what Group.Export wrote, of this cluster or of another one, and returns its id. The machine's kind is
-// as in CreateGroup; it has to be a Snapshotter. The node that is asked reads r to its end, verifies it, and makes the first replica;
-// nothing is agreed on before that. It returns when the group has as many voters as it is to have; that takes as long as the state takes
-// to travel.
+// ImportGroup creates a group from the output of Group.Export, from this or another cluster, and returns its id. kind is as in
+// CreateGroup, and the machine must be a Snapshotter. This node reads and verifies all of r before it proposes anything, and then
+// creates the first replica. The call returns when the state has reached all wanted voters.
 //
-// An error with id 0 says that there is no group, and will be none: what was begun is taken back, also after a crash, and leaves a tombstone at
-// most. CodeBadRequest: it is no export, damaged, cut off, of group 0, or the machine cannot take it over; CodeStorage: no room for it;
-// CodeConflict: refused, or deleted meanwhile; CodeUnknownOutcome: ctx ended in the very moment in which the group came to be, and
-// Host.Groups tells; of r, as they are. An error with an id: the group is there and serves, and ctx ended before all of its voters were.
+// An error with an id means that the group exists and serves, but ctx ended before it had all its voters.
+//
+// An error with id 0 means that the import is undone, even after a crash, and leaves at most a tombstone. The one exception is
+// CodeUnknownOutcome. Errors of r are returned unchanged. The codes are:
+//   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the machine cannot restore it.
+//   - CodeStorage: the disk has no room for it.
+//   - CodeConflict: the import was refused, or the group was deleted meanwhile.
+//   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return 0, err
@@ -55,7 +58,7 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, unstaged(err)
 	}
-	defer func() { _ = state.Discard() }() // what stays is removed by the next start
+	defer func() { _ = state.Discard() }() // the next start removes leftovers
 	i := catalog.Import{Kind: kind, Node: a.s.cfg.Self, Token: uint64(birth.NewGeneration())}
 	a.s.work(i.Token, true)
 	defer a.s.work(i.Token, false)
@@ -65,7 +68,7 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	return i.ID, a.s.spread(ctx, i.ID)
 }
 
-// unstaged says what was wrong with an export.
+// unstaged gives an error of Importer.Stage its code.
 func unstaged(err error) error {
 	var version *snapshotstream.VersionError
 	switch {
@@ -77,7 +80,7 @@ func unstaged(err error) error {
 	return err
 }
 
-// work notes that this process works on an import, or does so no more: what it leaves undone the next look takes back.
+// work records whether this process is running an import. Decide cancels an unfinished import that is no longer running.
 func (s *Steward) work(token uint64, on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +98,7 @@ func (s *Steward) working(token uint64) bool {
 	return s.mu.imports[token]
 }
 
-// importState reserves an id, makes the replica, sees it lead, and has group 0 make it a group.
+// importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Staged) error {
 	id, err := ImportReserved(s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token}))
 	if err != nil {
@@ -142,7 +145,7 @@ func ImportRetries(err error) bool {
 	return errors.As(err, &refused) && refused.Retryable() && refused.Code != wire.CodeStopped && refused.Code != wire.CodeQuarantined
 }
 
-// spread waits until a new group has the voters that it is to have.
+// spread waits until a new group has all its wanted voters.
 func (s *Steward) spread(ctx context.Context, id wire.GroupID) error {
 	seen := uint64(0)
 	return s.again(ctx, func() error {
@@ -157,7 +160,7 @@ func (s *Steward) spread(ctx context.Context, id wire.GroupID) error {
 	})
 }
 
-// insist has group 0 apply c, which does no harm if it is applied twice, however often it takes.
+// insist proposes c until it gets a result. c must be safe to apply twice.
 func (s *Steward) insist(ctx context.Context, c catalog.Change) (r catalog.Result, err error) {
 	err = s.again(ctx, func() (err error) {
 		r, err = s.propose(ctx, c)
@@ -166,7 +169,7 @@ func (s *Steward) insist(ctx context.Context, c catalog.Change) (r catalog.Resul
 	return r, err
 }
 
-// again does it again as long as that may help, until ctx or the node ends. It returns the last error.
+// again repeats do while ImportRetries allows it, until ctx ends or the steward stops. It returns the last error.
 func (s *Steward) again(ctx context.Context, do func() error) error {
 	pause := time.NewTicker(ImportPause)
 	defer pause.Stop()

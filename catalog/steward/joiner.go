@@ -14,26 +14,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinPause is how long a joiner waits when none of the members took it in.
+// joinPause is how long a joiner waits after it has asked all members in vain.
 const joinPause = 500 * time.Millisecond
 
-// Joiner is a node without a cluster that asks its way into one.
+// Joiner is a node that asks to be admitted to a cluster.
 type Joiner struct {
 	Node       wire.NodeID
 	Cluster    string
 	Generation wire.Generation
-	// Addr is what others will dial; Version that of the program.
+	// Addr is the address that other nodes will dial. Version is the program's version.
 	Addr, Version string
 	// Members are the addresses to ask, in turn; the node's own may be among them.
 	Members []string
-	// Ask carries one request to an address and returns the reply; errors are *wire.Error or of the network.
+	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is the network's.
 	Ask func(ctx context.Context, addr string, request []byte) ([]byte, error)
-	// Tell is told what went wrong with an attempt that is repeated, once for each way it went wrong. May be nil.
+	// Tell receives the error of a failed attempt, unless it repeats the last one from that address. May be nil.
 	Tell func(addr string, err error)
 }
 
-// join asks until a member takes the node in, a final refusal, or the end of ctx. It returns what the node's catalog
-// and its log of group 0 begin with.
+// join asks until a member admits the node, the refusal is final, or ctx ends.
 func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	q := admit{Node: j.Node, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	request := q.append(nil)
@@ -73,7 +72,7 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
 }
 
-// sound reports whether node can begin with a.
+// sound reports whether the reply is consistent and has node as a member of group 0.
 func (a *admitted) sound(node wire.NodeID) bool {
 	b := &a.Base
 	return b.Index == a.View.Applied && b.Index > 0 && b.Term > 0 && b.Members.Index <= b.Index && b.Members.Contains(node) && !b.Members.Joint()
@@ -100,14 +99,14 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (certificate, 
 	return certificate, authority, nil
 }
 
-// try asks one member after the other, again and again, until one answers, or all who say anything in one round refuse for good:
-// one member's word is not enough, as another may keep the authority's key or know of a token made just now.
+// try asks the members in rounds until one succeeds, or until all answers of a round are final refusals. One refusal is not
+// enough: another member may hold the authority's key, or know a token that was just made.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	told := map[string]string{}
 	for {
 		var final error
-		open := false // somebody may take the node in later
+		open := false // some member may admit the node later
 		for _, addr := range j.Members {
 			if addr == j.Addr {
 				continue // that is this node
@@ -119,7 +118,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			last = err
 			var refused *wire.Error
 			switch {
-			case !errors.As(err, &refused): // it says nothing
+			case !errors.As(err, &refused): // no answer
 			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
 				open = true
 			default:

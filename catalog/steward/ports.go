@@ -7,15 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Engine is what a steward asks of the loop. It is safe for concurrent use; errors are *wire.Error.
+// Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent use. Errors are *wire.Error.
 type Engine interface {
-	// Replicas returns every replica here.
+	// Replicas returns all replicas of this node.
 	Replicas() []Replica
-	// Create makes this node's replica of g, durable when it returns; nil when it is here already.
+	// Create durably creates this node's replica of g. It returns nil if the replica exists.
 	Create(ctx context.Context, g *catalog.Group) error
-	// Remove ends this node's replica of a group and lets go of its log; nil when there is none.
+	// Remove stops this node's replica of a group and deletes its log. It returns nil if there is no replica.
 	Remove(ctx context.Context, g wire.GroupID) error
-	// Change has a membership changed, by the leader wherever it is.
+	// Change proposes a membership change to the group's leader.
 	Change(ctx context.Context, g wire.GroupID, set wire.ChangeSet) error
 	// Barrier commits an empty entry of a group that is led here.
 	Barrier(ctx context.Context, g wire.GroupID) error
@@ -26,11 +26,11 @@ type Engine interface {
 // Replica is one replica of this node.
 type Replica struct {
 	Group wire.GroupID
-	// Leads says that it leads, Settled that nobody else has for a while.
+	// Leads says that this replica is the leader. Settled says that the leader has not changed for a while.
 	Leads, Settled bool
 	// Members are those in effect, as it knows.
 	Members wire.Membership
-	// Out says that the replica is out of service, Damaged that it is for what the disk has lost of it.
+	// Out says that the replica is out of service. Damaged says that the cause is lost or corrupt data.
 	Out, Damaged bool
 	// Refusing are the nodes that answer that they do not serve the group.
 	Refusing []wire.NodeID
@@ -40,7 +40,7 @@ type Replica struct {
 type Meta interface {
 	// View is the catalog as applied here.
 	View() *catalog.Snapshot
-	// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here.
+	// ProposeMeta proposes a command to group 0 and returns its result once this node has applied it.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 

@@ -12,9 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace has group 0 admit another disk of a node which says that its present one has lost what it needs to run: its log of group 0. That it
-// is connected says nothing against it. What else the disk has is given up, so every group must decide without: by those
-// that are alive, as far as is known here, and by what group 0 knows to be lost, when it is applied.
+// replace admits a new disk for a node that has lost its log of group 0. The node asks for this itself, so it may still be
+// connected. All its replicas are given up, so every group needs a quorum without it. That is checked twice: here against the
+// connected nodes, and by group 0 against the lost replicas when it applies the command.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(q.Node)
@@ -47,9 +47,9 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	return done, nil
 }
 
-// Replace has a member of the cluster, as the node's last view of it has them, admit e's Generation in place of the disk that dir is
-// on, which has lost what it needs, and then marks dir: the next start empties it and joins. Nothing is changed before the
-// cluster has agreed; if the mark fails, asking again does no harm. A running node sets e.Ask, because its transport owns the socket.
+// Replace asks the members in view to admit e.Generation in place of the damaged directory dir. It then marks dir, so that the
+// next start empties it and joins. Nothing changes before the cluster has agreed, and the call is safe to repeat. A running node
+// sets e.Ask, because its transport owns the socket.
 func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.Snapshot, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	e.Addr, e.Members = self.Addr, nil

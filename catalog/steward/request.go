@@ -5,7 +5,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinVersion is the first value of every request and reply. Fields are never added: a new kind or version is.
+// joinVersion is the first value of every request and reply. To add a field, add a new kind or version.
 const joinVersion = 1
 
 // The kinds of requests of a joiner. Values never change.
@@ -22,8 +22,7 @@ type admit struct {
 	Addr, Version string
 }
 
-// replace asks that a node may come with another disk, Generation, in place of one that can be read in part only. It is admitted, and
-// not waited for.
+// replace asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
 type replace admit
 
 // certify asks for a certificate of Node by a token's secret.

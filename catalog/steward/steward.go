@@ -10,30 +10,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config is what a steward works with. All but the last four are required.
+// Config configures a steward. All fields but the last four are required.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
 	Meta   Meta
-	// Peers returns the nodes that are connected right now, each with the generation that it came with.
+	// Peers returns the connected nodes with the generations of their data directories.
 	Peers func() map[wire.NodeID]wire.Generation
 	// Silence is how long the connection of a dead peer may still stand.
 	Silence time.Duration
-	// Administrable says why this node must not act for the cluster, nil when it may (P26).
+	// Administrable returns an error if this node must not act for the cluster, because its epoch is behind.
 	Administrable func() error
-	// Base returns where a log of group 0 would begin that starts from view, or an error when that cannot be told
-	// right now: the log is further along, or the membership has just changed.
+	// Base returns the start of a log of group 0 that continues from view. It fails if the log was compacted beyond view or the
+	// membership is changing.
 	Base func(view *catalog.Snapshot) (Base, error)
-	// TLS is who this node is.
+	// TLS holds this node's credentials.
 	TLS *pki.Source
 	// Authority returns the cluster's certificate authority, for nodes that come with a token; nil where there is none.
 	Authority func() (*pki.Authority, error)
-	// Replace has the disk of this node, which has lost the log of group 0, replaced as a whole, as soon as the cluster lets
-	// it; nil where that is not possible.
+	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0. May be nil.
 	Replace func(context.Context) error
-	// Imports makes groups of exported states; nil where that is not possible.
+	// Imports creates groups from exported states. May be nil.
 	Imports Importer
-	// Events is told what went wrong, by many goroutines; it must not block. May be nil.
+	// Events receives failed steps. It is called concurrently and must not block. May be nil.
 	Events func(StepFailed)
 }
 
@@ -45,7 +44,7 @@ type StepFailed struct {
 	Err  error
 }
 
-// Steward is one node's. Its methods are safe for concurrent use.
+// Steward runs the tasks of one node. Its methods are safe for concurrent use.
 type Steward struct {
 	cfg   Config
 	woken chan struct{}
@@ -69,7 +68,7 @@ func New(cfg Config) *Steward {
 	return s
 }
 
-// Wake has the steward look soon: something has changed.
+// Wake tells the steward that something has changed, so that it decides again soon.
 func (s *Steward) Wake() {
 	select {
 	case s.woken <- struct{}{}:
@@ -77,7 +76,7 @@ func (s *Steward) Wake() {
 	}
 }
 
-// Run works until ctx ends, and returns when everything that it started has. It is called once.
+// Run works until ctx ends and then waits for its tasks. Call it once.
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)

@@ -7,8 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// A step that does not come to its end is told of as any that fails, or nobody would learn why nothing moves; what the end of the node cut off
-// is not.
+// A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
 func TestStuckStepsAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told []StepFailed

@@ -13,9 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleJoin serves what a joiner asks of this member. from is who its certificate says it is, NoNode for one without: it may
-// ask for a certificate only. Repeating a join does no harm. Errors are *wire.Error; retryable ones are worth another attempt, at
-// this member or another.
+// HandleJoin serves a joiner's request. from is the node in its certificate. A joiner without one is NoNode, and may only ask for
+// a certificate. A join is safe to repeat. Errors are *wire.Error; a retryable one may be retried at any member.
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	q, err := readRequest(request)
 	if err != nil {
@@ -37,8 +36,7 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "join request of an unknown kind"}
 }
 
-// welcome has group 0 admit a node and waits until it is a member of group 0, which its leader brings about as it does every
-// placement; then it tells the node what it begins with.
+// welcome admits a node, waits until the leader of group 0 has added it as a member, and returns the reply.
 func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]byte, error) {
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join as node %d here", from, q.Node)}
@@ -63,7 +61,7 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 	}
 }
 
-// admit makes q's data directory the node's. One that is connected is not replaced: it lives.
+// admit registers q's data directory for its node. It does not replace a directory that is still connected.
 func (s *Steward) admit(ctx context.Context, q *admit) error {
 	for range attempts {
 		c, err := Admission(s.cfg.Meta.View(), q.Node, q.Generation, q.Addr, q.Version)
@@ -110,7 +108,7 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 // awaitGone waits until node id is not connected from the data directory old. The connection of a killed process stands until its
 // silence is noticed, so only one that outlasts that several times shows a running node.
 func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Generation) error {
-	// Looks are counted instead of time: while this process stands still, no silence is noticed.
+	// Polls are counted instead of time: while this process is suspended, it notices no silence.
 	for left := aliveSilences * s.cfg.Silence; ; left -= joinPoll {
 		if g, connected := s.cfg.Peers()[id]; !connected || g != old {
 			return nil
@@ -124,7 +122,7 @@ func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Genera
 	}
 }
 
-// roomFor refuses a node too many.
+// roomFor refuses a new node if the cluster is full.
 func roomFor(v *catalog.Snapshot, id wire.NodeID) error {
 	nodes := 0
 	for _, n := range v.Topology.Nodes {
@@ -179,8 +177,8 @@ var errNoToken = &wire.Error{
 	Detail: "the token is not known, spent or out of date (an attempt whose answer was lost has spent it, too): ask for another with 'flotilla member token'",
 }
 
-// tokenKnown reports whether a token is known here. One that is not may have been made a moment ago, at another member, so it has
-// a moment to get known. Thus whoever guesses writes nothing to group 0's log.
+// tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may just have made the token.
+// Checking before proposing keeps guessed tokens out of group 0's log.
 func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
@@ -192,7 +190,7 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	return true
 }
 
-// certify spends a token for a certificate of the node that brought it, which leaves here only when the token was spent for it.
+// certify trades a token for a certificate. The certificate is returned only after group 0 has marked the token as spent.
 func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 	hash := pki.HashSecret(q.Secret)
 	if !s.tokenKnown(ctx, hash) { // first: strangers learn nothing else of the cluster

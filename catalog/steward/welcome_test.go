@@ -148,7 +148,7 @@ func TestStrangersWriteNothing(t *testing.T) {
 	})
 }
 
-// Whoever joins says where it is dialled. That is shown on terminals and in logs, so it has to be an address and nothing else.
+// A joiner states its address. That is shown on terminals and in logs, so it has to be an address and nothing else.
 func TestAddressesOfJoiners(t *testing.T) {
 	for _, addr := range []string{
 		"", "n", "n:", ":7", "n:0", "n:65536", "n:seven", "0.0.0.0:7", "[::]:7", "n\x1b[2J:7", "n\r\n:7", "n m:7", "\u202en:7", "n:7\x00",

@@ -28,7 +28,7 @@ type Replica struct {
 	Group wire.GroupID
 	// Leads says that this replica is the leader. Settled says that the leader has not changed for a while.
 	Leads, Settled bool
-	// Members are those in effect, as it knows.
+	// Members is the membership in effect at this replica.
 	Members wire.Membership
 	// Out says that the replica is out of service. Damaged says that the cause is lost or corrupt data.
 	Out, Damaged bool

@@ -27,22 +27,22 @@ const (
 	taskProbe
 	taskLeave
 	taskDo
-	taskLook  // a steward's
-	taskJoin  // a node without a cluster asks its way into it
+	taskLook  // a steward decides
+	taskJoin  // a node tries to join
 	taskOff   // a node that was removed is switched off
-	taskCare  // a look at how it stands after a loss
+	taskCare  // the current loss advances
 	taskHaunt // a lost data directory runs once more
 	taskExorcise
 )
 
-// anyLife is the life of a task that does not ask for one.
+// anyLife marks a task that survives restarts of its host.
 const anyLife = -1
 
 // task is one thing to do.
 type task struct {
 	kind   taskKind
 	value  uint32
-	host   *host // whose life it belongs to, nil for nobody's
+	host   *host // nil if it belongs to no host
 	life   int
 	frame  *frame
 	try    *try

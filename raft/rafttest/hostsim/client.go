@@ -23,7 +23,7 @@ const (
 	callTimeout = 4 * time.Second
 )
 
-// errDeadline is the end of a try's time.
+// errDeadline is the error of a request that timed out.
 var errDeadline = errors.New("deadline")
 
 // client is one client of one group: one operation after the other, each repeated until its outcome is known. The client
@@ -37,7 +37,7 @@ type client struct {
 	final   bool       // the operation after the healing has succeeded
 }
 
-// session is what one client, or two, number their writes by. Two write at the same time under it.
+// session numbers the writes of one client, or of two that write concurrently.
 type session struct {
 	id   kv.SessionID // NoSession before it is opened
 	last kv.Sequence
@@ -61,7 +61,7 @@ const (
 	opRead
 	opStale
 	opAdmin
-	// opFollow is a stale read on another node once that has applied what was written: it must be seen (P12).
+	// opFollow waits until some node has applied the client's write and then reads there. It must see the write.
 	opFollow
 )
 
@@ -77,7 +77,7 @@ type operation struct {
 	require kv.Precondition
 	command []byte     // of opAdmin
 	index   wire.Index // of opFollow
-	// floor is the latest version of key that anybody had been told of when it began.
+	// floor is the latest revision of key that any client had seen when the operation began.
 	floor kv.Revision
 	tries int
 	final bool
@@ -143,7 +143,7 @@ func (s *Sim) beginPhase() {
 	s.after(between(s.rng, mean/2, mean*3/2), &task{kind: taskPhase})
 }
 
-// wake has the clients of data groups that rest go on at once.
+// wake starts the idle clients of data groups.
 func (s *Sim) wake() {
 	for _, c := range s.clients[1:] {
 		if c.op == nil && !s.heal.begun {
@@ -152,7 +152,7 @@ func (s *Sim) wake() {
 	}
 }
 
-// rest has a client wait until it wants something again.
+// rest schedules a client's next operation.
 func (s *Sim) rest(c *client) {
 	if s.heal.begun {
 		return
@@ -164,7 +164,7 @@ func (s *Sim) rest(c *client) {
 	s.after(between(s.rng, 0, 2*mean), &task{kind: taskThink, client: c})
 }
 
-// rouse has the clients of a group go on that has come to be.
+// rouse starts the clients of a new group.
 func (s *Sim) rouse(g wire.GroupID) {
 	for _, c := range s.clients {
 		if c.group == g && c.op == nil {
@@ -265,7 +265,7 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, &task{kind: taskDeadline, try: t})
 }
 
-// value is what a try writes: every try of every operation writes another value, so that it can be told who wrote.
+// value returns a value that identifies the operation and the try.
 func (s *Sim) value(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)
@@ -275,7 +275,7 @@ func (s *Sim) value(op *operation) []byte {
 	return v
 }
 
-// attemptOf reads back whose value v is.
+// attemptOf returns the try that wrote v.
 func attemptOf(v []byte) (check.Attempt, error) {
 	v, _, _ = bytes.Cut(v, []byte{' '})
 	id, number, _ := strings.Cut(string(v), ".")
@@ -287,7 +287,7 @@ func attemptOf(v []byte) (check.Attempt, error) {
 	return check.Attempt{Op: op, Number: try}, err
 }
 
-// request is a try that reaches its host.
+// request hands a try to the engine of its host.
 func (s *Sim) request(h *host, t *try) {
 	if !h.up {
 		s.after(s.clientDelay(), &task{kind: taskAnswer, try: t}) // refused: nothing was sent
@@ -333,7 +333,7 @@ func (s *Sim) request(h *host, t *try) {
 	s.pump(h)
 }
 
-// served is the engine's answer.
+// served checks the engine's answer and sends it to the client.
 func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.broken("callers", s.checks.callers.Answered(t.caller))
 	t.call, t.done, t.result, t.err = nil, true, r, err
@@ -356,7 +356,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.after(s.clientDelay(), &task{kind: taskAnswer, try: t})
 }
 
-// overdue is a client that has waited long enough.
+// overdue times a try out at the client.
 func (s *Sim) overdue(t *try) {
 	if !t.over {
 		t.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "no answer"}
@@ -365,7 +365,7 @@ func (s *Sim) overdue(t *try) {
 	}
 }
 
-// answer is a try's answer at the client; one that was not done was lost with its connection.
+// answer handles the end of a try at the client. If the try is not done, its connection was lost.
 func (s *Sim) answer(t *try) {
 	c, op := t.c, t.op
 	if t.over || c.op != op {
@@ -395,7 +395,7 @@ func (s *Sim) answer(t *try) {
 	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), &task{kind: taskThink, client: c, value: thinkAgain})
 }
 
-// abandon leaves an operation's outcome unknown for good. Its session ends with it: nobody knows how far it is.
+// abandon gives up on an operation with an unknown outcome, and replaces its session, whose state is now unknown too.
 func (s *Sim) abandon(c *client) {
 	fresh, old := &session{}, c.op.session
 	for _, o := range s.clients {
@@ -407,7 +407,7 @@ func (s *Sim) abandon(c *client) {
 	s.rest(c)
 }
 
-// succeed holds an answer against what is known.
+// succeed checks a successful answer.
 func (s *Sim) succeed(t *try) {
 	c, op := t.c, t.op
 	switch op.kind {
@@ -456,7 +456,7 @@ func (s *Sim) follow(t *try, revision kv.Revision) {
 	s.try(c)
 }
 
-// found holds the answer to a client's read against what is known.
+// found checks the answer to a client's read.
 func (s *Sim) found(t *try) {
 	g, key := t.c.group, t.op.key
 	switch t.op.kind {
@@ -476,7 +476,7 @@ func (s *Sim) found(t *try) {
 	}
 }
 
-// seen holds what was read of a key against what was known when it was asked for.
+// seen checks that a read of key is not older than floor.
 func (s *Sim) seen(g wire.GroupID, key []byte, floor kv.Revision, value []byte) {
 	registers := &s.checks.registers[g]
 	item, ok, err := kv.DecodeValue(value)

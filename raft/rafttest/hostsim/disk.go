@@ -10,14 +10,13 @@ import (
 // errIO is what a failing disk says.
 var errIO = errors.New("input/output error")
 
-// disk is a host's log store: the crashable memory store, which takes a commit as a whole or not at all, told by the
-// simulator how to fail. What Commit returned nil for is durable.
+// disk is a host's log store: an in-memory store with atomic commits and injected faults. A successful commit is durable.
 type disk struct {
 	*logstoretest.Memory
 	h *host
-	// full refuses commits with entries, and when it is tight all others and the catalog's.
+	// full refuses commits with entries. If tight is set too, all commits and the catalog's transactions are refused.
 	full, tight bool
-	// failing says that a commit of this life is to fail.
+	// failing says that a commit failure was injected into this process.
 	failing bool
 	// commits counts the commits that are known to be durable, as logstore.Store.Commits does.
 	commits uint64

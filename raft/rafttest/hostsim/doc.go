@@ -1,26 +1,25 @@
-// Package hostsim simulates clusters of whole hosts in one goroutine: the engine with its workers, log writer, appliers,
-// forwarding and latch (multiraft.Stepper), the fence as the transport keeps it, group 0's state machine without its file,
-// kv machines with sessions, and clients; over a network, disks and clocks that live in memory and break on demand.
+// Package hostsim simulates clusters of whole hosts in one goroutine. The network, the disks and the clocks are in memory and
+// fail on demand. Package check holds the invariants. The first violation ends a run.
 //
-// In most runs membership runs itself: stewards as in catalog/steward, without their goroutines, carry out what catalog/placement
-// says, while nodes join, are drained and sent away, are removed by force, lose their disk and come back with another, and groups are
-// made and deleted. Frames carry the generation of their data directory, which their receiver holds against its catalog as
-// quictransport does. One disk is lost at a time and only while every group can bear it: more is nobody's promise.
+// These parts are the product's own code: the engine (multiraft.Stepper), the epoch fence, the catalog's commands, the kv
+// machine, the snapshot store, the record of starts, and the decisions of package steward about tasks, joins and imports.
 //
-// In many of these groups are also made of exports, as Admin.ImportGroup does it, step by step: processes die, disks run full and lose their
-// power in and between the steps, whoever waits leaves, and operators delete what is not there yet. The group is whole or never there.
+// These parts are imitated, so a run says nothing about the product's version of them:
+//   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and the snapshot courier.
+//   - The log store and the catalog's file (disk.go, machine.go), and opening and closing a node (host.go).
+//   - The steward's timers, its reading of the engine's status, and its calls of the engine (steward.go).
+//   - A join's retries, Config.Base and the writing of the new catalog (joining.go), and the rejoining of a reverted disk.
+//   - The order of an import's steps, and Importer.Make (importing.go).
+//   - The commands of steward.Admin (operator.go) and the client (client.go).
 //
-// In most runs logs are short and snapshots take their place: made, sent in chunks over streams of their own, gone on with after whatever
-// cut them off, taken over by machines and logs, by a store as nodes have it upon a disk that loses its power at any of its changes. They rot,
-// are damaged on the way, and find receivers without space; processes die between two steps of an install.
+// Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk are not simulated.
 //
-// One seed draws everything: the size of the cluster, which faults there are and how often (swarm testing), the load with
-// its busy and quiet times, and the schedule. The same seed on the same code gives the same run, event by event, in any
-// process: a run's Hash is over all of them. One to three times faults stop and the cluster must heal: one leader a group,
-// the same state everywhere, writes that succeed; at the end everybody must have been answered. A few runs are peaceful:
-// they must keep their first leaders.
+// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots rot, are damaged in
+// transit and meet full disks. Only one disk is lost at a time, and only when every group can survive that.
 //
-// What the invariants are says package check; Sim only tells its checkers what happens. The first broken one ends a run.
+// A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and code give the same run and the
+// same Result.Hash. One to three times per run the faults stop and the cluster must heal: one leader per group, equal states,
+// successful writes. At the end every caller must have an answer. A few runs have no faults and must keep their first leaders.
 //
 //	go run ./raft/rafttest/cmd/sim -seeds 1000     # look for a failing seed
 //	go run ./raft/rafttest/cmd/sim -seed 17 -v     # replay one, with its trace

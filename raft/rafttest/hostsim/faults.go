@@ -32,10 +32,10 @@ const (
 	disturbImport
 )
 
-// What a value says beside a task's kind.
+// Meanings of task.value.
 const (
 	thinkAgain    = 1 // taskThink: try the operation under way once more
-	restartFailed = 1 // taskStart: of a process that runs and is of no use
+	restartFailed = 1 // taskStart: crash the failed process first
 )
 
 // disturbances are the mean intervals by kind.
@@ -47,14 +47,14 @@ func (s *Sim) disturbances() []time.Duration {
 	}
 }
 
-// repeat writes the next of a recurring kind down, at a random distance with the given mean.
+// repeat schedules the next fault of a kind, after a random delay with the given mean.
 func (s *Sim) repeat(kind disturbance, mean time.Duration) {
 	if mean > 0 && !s.heal.begun {
 		s.after(between(s.rng, 0, 2*mean), &task{kind: taskDisturb, value: uint32(kind), life: s.round})
 	}
 }
 
-// doFault does what begins or ends a fault.
+// doFault runs a task that begins or ends a fault.
 func (s *Sim) doFault(t *task) {
 	switch t.kind {
 	case taskDisturb:
@@ -84,7 +84,7 @@ func (s *Sim) doFault(t *task) {
 	}
 }
 
-// alert has clients look closely at what every third fault does: what goes wrong in a quiet time is not seen.
+// alert makes the clients busy after about every third fault. Without load, its effects would go unseen.
 func (s *Sim) alert() {
 	if s.heal.begun || chance(s.rng, 650) {
 		return
@@ -195,7 +195,7 @@ func (s *Sim) pause(h *host) {
 	s.stats.Pauses++
 	s.tell("node %d stands still for %v", h.id, d)
 	h.pausedTo = s.now + d
-	if chance(s.rng, 700) { // it wakes up to a question, before it has read anything
+	if chance(s.rng, 700) { // a read is the first thing it sees on waking
 		s.after(d, &task{kind: taskDo, host: h, life: h.life, do: func() { s.glance(h) }})
 	}
 	s.after(d, &task{kind: taskResume, host: h, life: h.life})
@@ -276,7 +276,7 @@ func (s *Sim) mend() {
 	}
 }
 
-// hurtDisk draws what a disk suffers from.
+// hurtDisk injects a random fault into the disk, the catalog or a machine of h.
 func (s *Sim) hurtDisk(h *host) {
 	if !h.up || h.failed || h.disk.full {
 		return
@@ -330,7 +330,7 @@ func (s *Sim) transfer(h *host) {
 	s.order(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
 }
 
-// order has a host do what no client waits for.
+// order makes a request that comes from no client, with a timeout, and checks that it is answered once.
 func (s *Sim) order(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	caller := s.checks.callers.Asked(func() string { return what })
 	h.orders = append(h.orders, caller)

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forward is one request from a host to another, found again by whoever holds it.
+// forward is a request from one host to another. Its frames point to it.
 type forward struct {
 	s        *Sim
 	id       int
@@ -44,7 +44,7 @@ func (f *forward) complete(reply []byte, err error) {
 	})
 }
 
-// on has do done by the process that was life of h, when it does not stand still, if it still runs.
+// on runs do in the given life of h. It defers do while h is paused, and drops it if that process has ended.
 func (s *Sim) on(h *host, life int, do func()) {
 	switch {
 	case !h.up || h.life != life:
@@ -119,7 +119,7 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a request to the engine. It acts with authority: its sender must have applied the epoch too (P25).
+// serve hands a request to the engine. A request carries authority, so its sender must have applied the current epoch.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link
@@ -151,7 +151,7 @@ func (s *Sim) serve(h *host, in *frame) {
 	}
 }
 
-// travelled is an error as it comes out of the wire.
+// travelled returns err after a round trip through the wire encoding.
 func travelled(err error) *wire.Error {
 	e := &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
 	if w, ok := err.(*wire.Error); ok { // the engine's are

@@ -37,7 +37,7 @@ const (
 	lanes
 )
 
-// frame is what one host writes to another at once. It is stamped when it is written (P23).
+// frame is one write from host to host. It gets its epoch stamp when it is written, not when it is queued.
 type frame struct {
 	from, to *hostRef
 	kind     frameKind
@@ -63,7 +63,7 @@ type hostRef host
 // String is the node's id.
 func (h *hostRef) String() string { return h.id.String() }
 
-// port is a host's transport in one life of it.
+// port is the transport of one process.
 type port struct {
 	h    *host
 	life int
@@ -105,7 +105,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	return nil
 }
 
-// newFrame returns an empty frame for the connection that stands.
+// newFrame returns an empty frame for the current connection.
 func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *frame {
 	var f *frame
 	if n := len(s.frames); n > 0 {
@@ -120,14 +120,14 @@ func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *fr
 	return f
 }
 
-// free takes a frame back that nobody holds any more.
+// free returns an unused frame to the pool.
 func (s *Sim) free(f *frame) {
 	clear(f.msgs)
 	*f = frame{msgs: f.msgs[:0]}
 	s.frames = append(s.frames, f)
 }
 
-// write stamps a frame and gives it its fate on the network.
+// write stamps a frame and sends it. The network may lose or duplicate it.
 func (s *Sim) write(h *host, f *frame) {
 	if f.conn != f.link.life { // its lane has ended
 		s.free(f)
@@ -174,7 +174,7 @@ func (s *Sim) carry(f *frame) {
 	s.agenda.Add(at, &task{kind: taskArrive, host: (*host)(f.to), life: anyLife, frame: f})
 }
 
-// arrive is a frame at its receiver: the fence comes first, then the content (P24).
+// arrive delivers a frame. The fence checks it before its content is used.
 func (s *Sim) arrive(h *host, f *frame) {
 	l := f.link
 	cut := l.cut[l.side((*host)(f.from))]
@@ -244,8 +244,7 @@ func (s *Sim) refuse(h *host, f *frame, err error) {
 	s.write(h, n)
 }
 
-// rewrite takes in a refusal: the epoch was observed when it was admitted. Raft repeats its messages by itself, forwards
-// are written again (P24).
+// rewrite handles a refusal, whose stamp has taught h the new epoch. Forwards are sent again; Raft repeats its own messages.
 func (s *Sim) rewrite(h *host, notice *frame) {
 	f := notice.refused
 	notice.refused = nil
@@ -256,7 +255,7 @@ func (s *Sim) rewrite(h *host, notice *frame) {
 	s.free(f)
 }
 
-// after writes t down for d from now.
+// after schedules t for d from now.
 func (s *Sim) after(d time.Duration, t *task) {
 	s.agenda.Add(s.now+d, t)
 }

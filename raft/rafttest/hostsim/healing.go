@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// probeEvery is how often it is looked whether the cluster has healed.
+	// probeEvery is the interval between checks whether the cluster has healed.
 	probeEvery = 500 * time.Millisecond
-	// calmTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms (D48).
+	// calmTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
 	calmTimeouts = 10
-	// healTimeouts is how many election timeouts healing may take, with healTime on top, once everybody goes on.
+	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
 	healTimeouts = 60
 	healTime     = time.Minute
 	// placeTime comes on top where nodes have to join or to leave, and groups to move.
@@ -61,7 +61,7 @@ func (s *Sim) beginHealing() {
 	s.after(probeEvery, &task{kind: taskProbe})
 }
 
-// beginRound lets faults come, for a time.
+// beginRound starts a period of faults.
 func (s *Sim) beginRound() {
 	s.round++
 	s.tell("round %d of faults", s.round)
@@ -171,7 +171,7 @@ func (s *Sim) misplaced() string {
 	return ""
 }
 
-// agreed returns what all members of group g say of it, or that they do not say the same.
+// agreed returns the status that all members of group g share, or how they differ.
 func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 	leaders := 0
 	if s.memberships[g].Joint() {
@@ -230,7 +230,7 @@ func (s *Sim) differing() string {
 	return ""
 }
 
-// end stops everybody, who then must have been answered.
+// end stops all nodes and checks that every caller was answered.
 func (s *Sim) end() {
 	s.tell("healed for good")
 	s.heal.done = true

@@ -35,7 +35,7 @@ type host struct {
 	// metaCount is the number of metadata commands in the catalog.
 	metaCount int
 	stage     stage
-	// ghost is a data directory that was lost, haunted that it runs instead of the present one.
+	// ghost is a lost data directory. While haunted is set, the node runs from the lost one and ghost holds the new one.
 	ghost   *directory
 	haunted bool
 	// reverted says that the directory is an older image of itself.
@@ -49,28 +49,28 @@ type host struct {
 	starts   starts.Record
 	machines []*machine // by group, nil where there is none
 	watchers []*multiraft.Watcher
-	tries    []*try // that its engine works on
-	// orders are the callers of what no client waits for.
+	tries    []*try // pending client requests
+	// orders are the pending requests that do not come from a client.
 	orders   []*int
 	pausedTo time.Duration
 	turning  bool // a turn is on the agenda
 	applying bool
 	saving   bool // a snapshot is being written
-	starting bool // groups are being taken up
-	dying    bool // the power is cut, and the end of it is on the agenda
-	rots     bool // its end damages a snapshot
-	// broken is the data group of which this disk has lost what a start needs, 0 for none.
+	starting bool // groups are being opened
+	dying    bool // the power is cut, and the crash is on the agenda
+	rots     bool // the next crash damages a snapshot
+	// broken is the data group whose snapshots on this disk were all damaged, or 0.
 	broken   wire.GroupID
 	ready    bool
 	stopping bool
 	failed   bool // its log is fenced, or a group quarantined
-	// catalogFate says that the catalog's next transaction is to fail, and what of it will be found there.
+	// catalogFate applies to the catalog's next transaction.
 	catalogFate catalogFate
 	hung        time.Duration
 	steward     stewardState
 }
 
-// catalogFate is what becomes of a transaction.
+// catalogFate says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
 type catalogFate uint8
 
 const (
@@ -83,7 +83,7 @@ func (h *host) engine() *multiraft.Engine { return h.stepper.Engine() }
 
 func (h *host) paused() bool { return h.pausedTo > h.s.now }
 
-// lying reports whether the disk forgets what it says it has.
+// lying reports whether the disk acknowledges writes that are not durable.
 func (h *host) lying() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
@@ -96,7 +96,7 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	}
 	m := logstoretest.NewMemory()
 	var birth []wire.LogUpdate
-	for g := range wire.GroupID(s.plan.Groups + 1) { // those who may be made members later hold an empty log from the beginning
+	for g := range wire.GroupID(s.plan.Groups + 1) { // in unmanaged runs, possible future members start with an empty log
 		if voters := s.plan.voters(g); s.plan.ChangeEvery > 0 && !s.plan.Managed || slices.Contains(voters, id) {
 			birth = append(birth, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
 		}
@@ -112,7 +112,7 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	return h
 }
 
-// birth is the catalog that a node is born with.
+// birth returns the catalog of a founding member.
 func (s *Sim) birth(id wire.NodeID) catalog.Snapshot {
 	c := catalog.Snapshot{
 		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
@@ -182,7 +182,7 @@ func (s *Sim) start(h *host) {
 			continue
 		}
 		if l := s.link(h.id, o.id); l.up {
-			s.disconnect(l, wire.PeerDown) // that of the process before: its packets are answered with a reset
+			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
 		} else {
 			s.review(l)
 		}
@@ -205,7 +205,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	return cfg
 }
 
-// watchGroup takes a group up that the engine has.
+// watchGroup starts to watch a group's applied index.
 func (s *Sim) watchGroup(h *host, g wire.GroupID) {
 	var err error
 	h.watchers[g], err = h.engine().Watch(g)
@@ -220,7 +220,7 @@ func (s *Sim) inspect(h *host) {
 	}
 }
 
-// crash ends the process as kill -9 or a power cut does. What was on its way to the disk is there as a whole or not at all.
+// crash ends the process like kill -9 or a power cut. A commit in progress is kept or lost as a whole.
 func (s *Sim) crash(h *host) {
 	if !h.up {
 		return
@@ -243,7 +243,7 @@ func (s *Sim) die(h *host) {
 	s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
 }
 
-// bury takes everything of a process away.
+// bury discards the state of a process that has ended.
 func (s *Sim) bury(h *host) {
 	for _, t := range h.tries {
 		t.call = nil
@@ -268,7 +268,7 @@ func (s *Sim) bury(h *host) {
 	s.reviewLinks(h)
 }
 
-// stop closes a node with courtesy: leaderships are handed over, everybody is answered, peers hear goodbye.
+// stop closes a node gracefully: it hands over leaderships, answers all callers and says goodbye to its peers.
 func (s *Sim) stop(h *host) {
 	if !h.up || h.stopping {
 		return
@@ -292,13 +292,13 @@ func (s *Sim) stopped(h *host) {
 	s.crashQuietly(h)
 }
 
-// crashQuietly is what is left of a process that ended by itself: a commit under way was finished or never begun.
+// crashQuietly ends a process without completing a commit in progress, and schedules a restart.
 func (s *Sim) crashQuietly(h *host) {
 	s.bury(h)
 	s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
 }
 
-// pump writes down what the engine of h has to do.
+// pump schedules the work that is due in the engine of h.
 func (s *Sim) pump(h *host) {
 	due := h.stepper.Due()
 	if due&multiraft.TurnDue != 0 && !h.turning {
@@ -349,7 +349,7 @@ func (s *Sim) syncTime(h *host) time.Duration {
 	return d
 }
 
-// turned, synced and appliedSome are the ends of what pump wrote down.
+// turned, synced and appliedSome run the tasks that pump scheduled.
 func (s *Sim) turned(h *host) {
 	h.turning = false
 	s.stats.Turns++
@@ -378,7 +378,7 @@ func (s *Sim) appliedSome(h *host) {
 	s.pump(h)
 }
 
-// event takes in what an engine tells.
+// event handles an event of the engine.
 func (s *Sim) event(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:
@@ -394,7 +394,7 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
 		case h.depot.Cut(): // what is damaged could not be set aside
-		case s.unmade(h, e.Group, e.Err): // and never will be
+		case s.unmade(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
 			s.broken("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 		}
@@ -420,7 +420,7 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 	}
 }
 
-// fail has a process that is of no use any more started again within a time.
+// fail schedules the restart of a failed process.
 func (s *Sim) fail(h *host, within time.Duration) {
 	h.failed = true
 	s.after(between(s.rng, time.Millisecond, within), &task{kind: taskStart, host: h, life: h.life, value: restartFailed})

@@ -16,8 +16,8 @@ import (
 	"flotilla/snapshotstream/shelf"
 )
 
-// importing is one call of Admin.ImportGroup as the process has it that was asked: step by step, with time between them. It ends with its
-// process; what was begun is found by the steward of the next one, which does not know the token.
+// importing is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next process
+// does not know the token, so its steward cancels the import.
 type importing struct {
 	s      *Sim
 	h      *host
@@ -28,13 +28,13 @@ type importing struct {
 	caller *int
 	id     wire.GroupID // 0 before this process knows it
 	at     wire.Snapshot
-	// over: whoever waited has an answer, or has left.
+	// over: the caller has an answer or has left.
 	over bool
-	// announced: group 0 may hear, in this life of the node or later, that the group is there.
+	// announced: EndImport was proposed, and may be applied even after a restart.
 	announced bool
-	// first is where the log of the replica began then, 0 for none.
+	// first is the first index of the replica's log at that time, or 0.
 	first wire.Index
-	// given is the id as group 0 has given it out, 0 before.
+	// given is the id that group 0 reserved, or 0. The process may not know it yet.
 	given wire.GroupID
 }
 
@@ -72,7 +72,7 @@ func (s *Sim) importGroup() {
 	im.next(im.reserve)
 }
 
-// task is something that is done unless the process has ended before, or the import.
+// task wraps do so that it is skipped once the process or the import has ended.
 func (im *importing) task(do func()) *task {
 	return &task{kind: taskDo, host: im.h, life: im.life, do: func() {
 		if !im.over {
@@ -81,7 +81,7 @@ func (im *importing) task(do func()) *task {
 	}}
 }
 
-// next goes on with a step, in a while, unless whoever waits has left by then.
+// next schedules a step. Sometimes the caller leaves instead.
 func (im *importing) next(step func()) {
 	s := im.s
 	if chance(s.rng, s.rate(s.plan.Leave)) {
@@ -90,7 +90,7 @@ func (im *importing) next(step func()) {
 	s.after(between(s.rng, 0, s.plan.StepMax), im.task(step))
 }
 
-// again does it again as long as that may help, as catalog/steward's does, and goes on with then.
+// again repeats do while steward.ImportRetries allows it, and passes the last error to then.
 func (im *importing) again(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
@@ -103,7 +103,7 @@ func (im *importing) again(do func(then func(error)), then func(error)) {
 	})
 }
 
-// insist has group 0 apply c, which does no harm if it is applied twice.
+// insist proposes c until it gets a result.
 func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
 	im.again(func(then func(error)) {
@@ -114,7 +114,7 @@ func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) 
 	}, func(err error) { then(result, err) })
 }
 
-// answer ends it.
+// answer ends the import with err.
 func (im *importing) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
@@ -176,7 +176,7 @@ func (im *importing) create() {
 	})
 }
 
-// goOn is the end of a step, and the beginning of the next one.
+// goOn returns a callback that schedules step on success and ends the import on failure.
 func (im *importing) goOn(step func()) func(error) {
 	return func(err error) {
 		switch {
@@ -199,7 +199,7 @@ func (im *importing) lead() {
 	}, im.goOn(im.announce))
 }
 
-// knock is a client who is early.
+// knock proposes a command before the import has finished. It must not be acknowledged yet.
 func (im *importing) knock() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
@@ -216,7 +216,7 @@ func (im *importing) knock() {
 
 func (im *importing) announce() {
 	s, h := im.s, im.h
-	if s.care.victim == h { // whoever is about to take a disk away does not count on what comes to it
+	if s.care.victim == h { // this disk is about to be lost, and it holds the only replica
 		im.answer(errDeadline)
 		return
 	}

@@ -16,15 +16,15 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Imports is the part of a plan about groups that are made of exports, as Admin.ImportGroup makes them (docs/adr/0008).
+// Imports is the part of a plan about Admin.ImportGroup (docs/adr/0008).
 type Imports struct {
 	// Imported is how many imports there are at most: each takes an id.
 	Imported int
 	// ImportEvery is the mean time between two.
 	ImportEvery time.Duration
-	// StepMax is how long it takes from one step of an import to the next, PatienceMax how long those wait who do not wait long.
+	// StepMax bounds the delay between two steps. PatienceMax bounds how long an impatient caller waits.
 	StepMax, PatienceMax time.Duration
-	// Unfit is the rate of exports that are damaged, Leave that of steps after which nobody waits any more.
+	// Unfit is the rate of damaged exports. Leave is the rate of steps at which the caller leaves.
 	Unfit, Leave int
 }
 
@@ -41,7 +41,7 @@ func (p *Plan) drawImports() {
 	p.Unfit, p.Leave = pick(r, 0, 200), pick(r, 0, 50)
 }
 
-// String tells it in a line.
+// String returns a one-line summary.
 func (i *Imports) String() string {
 	if i.Imported == 0 {
 		return "no imports"
@@ -49,10 +49,10 @@ func (i *Imports) String() string {
 	return fmt.Sprintf("%d imports, one every %v, step %v, patience %v, unfit %d, leave %d", i.Imported, i.ImportEvery, i.StepMax, i.PatienceMax, i.Unfit, i.Leave)
 }
 
-// lasting is a key that no client writes: what an export has there is there for good.
+// lasting is a key that no client writes, so its imported value must stay.
 var lasting = []byte("lasting")
 
-// export is what a group of some other cluster has left behind.
+// export is an exported group of another cluster.
 type export struct {
 	bytes []byte // as Group.Export writes it
 	unfit bool
@@ -62,7 +62,7 @@ type export struct {
 	last  kv.Revision
 }
 
-// newExport makes one: of a group with other members, other keys than ours and the same.
+// newExport makes an export with foreign members, the key lasting, and some keys that clients use.
 func (s *Sim) newExport() *export {
 	x := &export{at: wire.Snapshot{Index: wire.Index(10 + s.rng.IntN(200)), Term: wire.Term(1 + s.rng.IntN(9)), Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}}}}
 	m := kv.New()
@@ -100,7 +100,7 @@ func (s *Sim) newExport() *export {
 	return x
 }
 
-// begun is an import whose id was given out: what it will begin with is known from here on.
+// begun gives the checkers the initial state of an import whose id was just reserved.
 func (s *Sim) begun(im *importing, g wire.GroupID) {
 	s.stats.Begun++
 	s.tell("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
@@ -119,7 +119,7 @@ func (s *Sim) begun(im *importing, g wire.GroupID) {
 	}
 }
 
-// ended is an import that was ended by its node.
+// ended records an applied EndImport.
 func (s *Sim) ended(im *importing, made bool) {
 	g := im.given
 	if !made {
@@ -133,7 +133,7 @@ func (s *Sim) ended(im *importing, made bool) {
 	s.broken("imports", s.checks.imports.Made(g, im.first))
 }
 
-// takenBack is an import that has left a tombstone; working says that its own node has ended it, and works on it.
+// takenBack records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
 func (s *Sim) takenBack(im *importing, working bool) {
 	s.stats.TakenBack++
 	s.tell("the import of group %d by node %d is taken back", im.given, im.h.id)
@@ -141,7 +141,7 @@ func (s *Sim) takenBack(im *importing, working bool) {
 	s.broken("imports", s.checks.imports.Ended(im.given, working))
 }
 
-// endImports is the end of those of a node whose disk is gone, or which is.
+// endImports records that the imports of node n were cancelled, because it was removed or lost its disk.
 func (s *Sim) endImports(n wire.NodeID) {
 	for _, im := range s.imports {
 		if im.h.id == n && im.given != 0 && s.fates[im.given] == groupImported {
@@ -150,7 +150,7 @@ func (s *Sim) endImports(n wire.NodeID) {
 	}
 }
 
-// cutOff counts those on which a process works that ends.
+// cutOff counts the imports that die with the process of h.
 func (s *Sim) cutOff(h *host) {
 	for _, im := range s.imports {
 		if im.h == h && im.life == h.life && !im.over {
@@ -159,21 +159,20 @@ func (s *Sim) cutOff(h *host) {
 	}
 }
 
-// announcing reports whether what only h's disk holds may be a group in a moment.
+// announcing reports whether an import whose only replica is on h may become a group at any moment.
 func (s *Sim) announcing(h *host) bool {
 	return slices.ContainsFunc(s.imports, func(im *importing) bool {
 		return im.h == h && im.announced && s.fates[im.given] == groupImported
 	})
 }
 
-// unmade reports whether a replica is out of service that comes of an import, and will not be of any use: there is no space for its state, or
-// it was deleted, its snapshot first.
+// unmade reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
 func (s *Sim) unmade(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
 	return s.fates[g] != groupLives && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
 }
 
-// strays are the groups of which there are snapshots here and no replica.
+// strays returns the groups that have snapshots on h but no replica.
 func (h *host) strays() []wire.GroupID {
 	return slices.DeleteFunc(h.depot.Groups(), func(g wire.GroupID) bool {
 		_, here := h.engine().GroupStatus(g)
@@ -181,7 +180,7 @@ func (h *host) strays() []wire.GroupID {
 	})
 }
 
-// holds holds a machine against what its group was made of.
+// holds checks that a machine still has the imported value of lasting.
 func (s *Sim) holds(m *machine) {
 	if s.plan.Imported == 0 {
 		return

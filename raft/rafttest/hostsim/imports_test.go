@@ -26,7 +26,7 @@ func importPlan(seed uint64) Plan {
 	return p
 }
 
-// TestImportsAreWhole: D53, D54, N8. A group that is made of an export is there as a whole or not at all, whatever happens at any step.
+// TestImportsAreWhole: a group that is made of an export is there as a whole or not at all, whatever happens at any step.
 func TestImportsAreWhole(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stage is how far a node is in the life of a cluster.
+// stage is a node's relation to the cluster.
 type stage uint8
 
 const (
@@ -23,17 +23,17 @@ const (
 	stageGone
 )
 
-// fate is what has become of a group.
+// fate is the state of a group.
 type fate uint8
 
 const (
 	groupUnborn   fate = iota
-	groupImported      // its id is given out
+	groupImported      // its id is reserved for an import
 	groupLives
 	groupDeleted
 )
 
-// newcomer adds a node that nobody knows, unless there are enough.
+// newcomer adds a new node, unless the cluster is large enough.
 func (s *Sim) newcomer() {
 	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 || s.reverting() {
 		return
@@ -61,7 +61,7 @@ func (s *Sim) empty(h *host, after time.Duration) {
 	s.after(after, &task{kind: taskJoin, host: h, life: anyLife})
 }
 
-// knows reports whether h takes node n, which comes with a generation, for one of the cluster; see quictransport.
+// knows reports whether h accepts node n with the generation came, as quictransport does.
 func (h *host) knows(n wire.NodeID, came wire.Generation) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	return known.State != catalog.NodeRemoved && (known.Generation == 0 || known.Generation == came)
@@ -73,7 +73,7 @@ func (s *Sim) reached(h *host, f *frame) {
 	s.broken("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
 }
 
-// speaks holds a message that leaves against the tombstones.
+// speaks checks an outgoing message against the tombstones.
 func (s *Sim) speaks(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -91,7 +91,7 @@ func (s *Sim) living() (in []*host) {
 	return in
 }
 
-// newest returns the catalog that is furthest, be its node up or not.
+// newest returns the most advanced catalog, even if its node is down.
 func (s *Sim) newest() *catalog.Snapshot {
 	best := s.hosts[0]
 	for _, h := range s.hosts {
@@ -102,7 +102,7 @@ func (s *Sim) newest() *catalog.Snapshot {
 	return &best.catalog
 }
 
-// member draws a node that can act for the cluster, nil when it draws one that cannot.
+// member picks a random node. It returns nil if that node cannot act for the cluster.
 func (s *Sim) member() *host {
 	m := s.hosts[s.rng.IntN(len(s.hosts))]
 	if !m.up || m.paused() || m.stopping || !m.ready || m.fence.Administrable() != nil {
@@ -111,7 +111,7 @@ func (s *Sim) member() *host {
 	return m
 }
 
-// join has a node ask a member to take it in: as catalog/steward's joiner and welcome, but for the bytes' way.
+// join makes one attempt to join h through a random member, and schedules the next attempt.
 func (s *Sim) join(h *host) {
 	if h.stage != stageOutside {
 		return
@@ -178,7 +178,7 @@ func (s *Sim) welcome(h, m *host) {
 	}
 }
 
-// learnTopology is a node's metadata with other nodes or groups than before.
+// learnTopology reacts to a change of the topology in h's catalog.
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {
@@ -194,7 +194,7 @@ func (s *Sim) learnTopology(h *host) {
 	})
 }
 
-// decided is a metadata command that is applied for the first time.
+// decided records a metadata command when the first node applies it.
 func (s *Sim) decided(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)

@@ -63,8 +63,7 @@ func (s *Sim) reviewLinks(h *host) {
 	}
 }
 
-// review has a look at a link when its ends may have noticed: the silence of the other one takes an election timeout to
-// be noticed, a connection some time to be made again.
+// review schedules connect for when the ends would notice a change: after an election timeout of silence, or after a redial.
 func (s *Sim) review(l *link) {
 	l.review++
 	d := between(s.rng, time.Millisecond, 250*time.Millisecond)
@@ -77,7 +76,7 @@ func (s *Sim) review(l *link) {
 	s.after(d, &task{kind: taskConnect, link: l, value: l.review})
 }
 
-// connect is the review.
+// connect opens or closes the connection to match the state of the link.
 func (s *Sim) connect(l *link) {
 	whole := l.whole(s.plan.HalfOpen)
 	switch {
@@ -110,7 +109,7 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 	s.review(l)
 }
 
-// peer tells both ends of a link, when they run, what has become of the other.
+// peer delivers a peer event to both ends of a link.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
 		s.on(h, h.life, func() { h.engine().HandlePeer(l.other(h).id, what) })

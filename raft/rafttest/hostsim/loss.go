@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// careFor is how long a loss waits for a time when the cluster can bear it: no group survives all its disks.
+	// careFor is how long a planned loss waits for a moment at which every group can survive it.
 	careFor = 2 * time.Minute
-	// afterIntent is how long nobody must have asked for a smaller cluster before that.
+	// afterIntent is the minimum time between a request to shrink a group or the cluster and a loss.
 	afterIntent = 15 * time.Second
 )
 
-// care is an operator's who has lost a disk or a node, or is about to: until it is made up for, nothing else is taken away. Two
-// losses at a time may take acknowledged writes with them, by nobody's fault.
+// care tracks one loss of a disk or node, from its planning to its repair. Nothing else is taken away meanwhile, because two
+// losses at once may legitimately lose acknowledged writes.
 type care struct {
 	active bool
 	until  time.Duration
-	victim *host // nil before
+	victim *host // nil until the loss happens
 	forced bool  // removed by force, not replaced
 	// image is a copy of the victim's directory that is going to be put back.
 	image *directory
@@ -46,7 +46,7 @@ func (s *Sim) planLoss() {
 	}
 }
 
-// tendCare is a look at how it stands.
+// tendCare advances the current loss. It runs once a second.
 func (s *Sim) tendCare() {
 	c := &s.care
 	switch v := c.victim; {
@@ -64,7 +64,7 @@ func (s *Sim) tendCare() {
 	s.after(time.Second, &task{kind: taskCare})
 }
 
-// bearable reports whether every group survives the loss of any one disk now and until it is made up for.
+// bearable reports whether every group would survive the loss of any one disk until it is repaired.
 func (s *Sim) bearable() bool {
 	v := s.newest()
 	if s.clients[0].op != nil || s.now < s.care.intent+afterIntent || !s.settled(v) {
@@ -83,8 +83,8 @@ func (s *Sim) bearable() bool {
 	return !slices.ContainsFunc(s.hosts, func(h *host) bool { return h.stage == stageOutside || h.haunted })
 }
 
-// settled reports whether all groups are where they are wanted, in their logs as well, and without nodes that were removed: where they are
-// wanted may not have been planned anew yet.
+// settled reports whether every group has its wanted members, in the catalog and in its log. It also checks for removed members,
+// as the planner may not have reacted to a removal yet.
 func (s *Sim) settled(v *catalog.Snapshot) bool {
 	for g := range v.Live() {
 		if !g.Settled() || s.memberships[g.ID].Index != g.Members.Index {
@@ -154,14 +154,14 @@ func (s *Sim) replaceSilently(h *host) {
 	s.start(h)
 }
 
-// removeByForce has a node removed that nobody waits for.
+// removeByForce removes a node without moving its replicas first.
 func (s *Sim) removeByForce(h *host) {
 	if m := s.member(); m != nil && m != h {
 		s.propose(m, catalog.SetNodeState{ID: h.id, State: catalog.NodeRemoved}, func(catalog.Result, error) {})
 	}
 }
 
-// repaired reports whether the loss is made up for.
+// repaired reports whether the cluster has recovered from the loss.
 func (s *Sim) repaired() bool {
 	v, h := s.newest(), s.care.victim
 	n, _ := v.Topology.Find(h.id)
@@ -174,7 +174,7 @@ func (s *Sim) repaired() bool {
 	return h.stage == stageMember && n.Generation == h.catalog.Identity.Generation
 }
 
-// haunt runs the directory that was lost in place of the one that its node was admitted with.
+// haunt restarts a node from its lost directory, after it was admitted with a new one.
 func (s *Sim) haunt(h *host) {
 	if h.ghost == nil || h.haunted || h.stage != stageMember || s.heal.begun {
 		return
@@ -186,7 +186,7 @@ func (s *Sim) haunt(h *host) {
 	s.after(between(s.rng, time.Second, 20*time.Second), &task{kind: taskExorcise, host: h, life: anyLife})
 }
 
-// exorcise ends that.
+// exorcise returns a haunted node to its new directory.
 func (s *Sim) exorcise(h *host) {
 	if h.haunted {
 		s.tell("node %d runs with its new data directory again", h.id)

@@ -10,18 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machine is a kv machine that tells what it is given.
+// machine is a kv machine that reports its commands to the checkers.
 type machine struct {
 	h     *host
 	group wire.GroupID
 	kv    *kv.Machine
 	count int        // commands that led to the state
-	at    wire.Index // how far it is
-	// fails says that the next call is to.
+	at    wire.Index // last applied index
+	// fails makes the next call fail.
 	fails bool
 }
 
-// errMachine is what a state machine fails with that was told to.
+// errMachine is the injected failure of a state machine.
 var errMachine = errors.New("state machine out of order")
 
 // Apply implements multiraft.StateMachine.
@@ -58,7 +58,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 // Query implements multiraft.StateMachine.
 func (m *machine) Query(request []byte) ([]byte, error) { return m.kv.Query(request) }
 
-// withoutSessions is a sabotage: what dedupes is taken out of the commands.
+// withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions take effect.
 func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	out := make([]multiraft.Command, 0, len(batch))
 	for _, c := range batch {
@@ -71,7 +71,7 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	return out
 }
 
-// applied tells the checkers of one command and whether it is the first time that it is applied anywhere.
+// applied reports a command to the checkers. fresh says that no node has applied it before.
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
 	a := check.Applied{Index: c.Index, Term: c.Term, Command: check.Sum(c.Data), Result: check.Sum(result)}
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(n), uint64(a.Index), a.Command, a.Result)
@@ -84,7 +84,7 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	return fresh
 }
 
-// learn takes in a command of a data group that is new to the world.
+// learn records a data command when the first node applies it.
 func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 	cmd, err := kv.DecodeCommand(c.Data)
 	if err != nil {
@@ -117,14 +117,14 @@ func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 	}
 }
 
-// watch holds the watcher of a group against its machine.
+// watch checks a group's watcher against its machine.
 func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 	if w := h.watchers[g]; w != nil {
 		s.broken("watchers", s.checks.watchers.Saw(h.id, h.life, g, w.Applied(), next))
 	}
 }
 
-// metadata is group 0's machine: the catalog's, durable with each call as the catalog's one transaction is (P22).
+// metadata is group 0's machine: the catalog without its file. Each call is durable, like the catalog's transaction.
 type metadata struct{ h *host }
 
 // Apply implements multiraft.StateMachine.

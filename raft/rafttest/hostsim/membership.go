@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Membership is the part of a plan about nodes and groups that come and go. Where it is managed, the nodes' stewards see to all
-// placement, as in flotilla itself (docs/adr/0006), and Plan.ChangeEvery is how often an operator wants a group elsewhere; elsewhere
-// members are changed at random, and the catalog knows nothing of it.
+// Membership is the part of a plan about nodes and groups that come and go. If Managed is set, stewards place the groups as in
+// the product, and Plan.ChangeEvery is how often an operator moves one. Otherwise members change at random, bypassing the
+// catalog.
 type Membership struct {
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
@@ -24,7 +24,7 @@ type Membership struct {
 	Reverts int
 }
 
-// drawMembership draws from a source of its own, so that the rest of a seed's plan is what it was before there was this part.
+// drawMembership uses its own random source, so that changing it does not change the rest of a seed's plan.
 func (p *Plan) drawMembership() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xa0761d6478bd642f))
 	if p.Peaceful || p.Replicas < 3 || chance(r, 350) {
@@ -43,7 +43,7 @@ func (p *Plan) drawMembership() {
 	p.Reverts = pick(r, 0, 300, 700)
 }
 
-// String tells it in a line.
+// String returns a one-line summary.
 func (m *Membership) String() string {
 	if !m.Managed {
 		return "unmanaged"

@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// administerManaged draws what an operator wants of the nodes; after a loss, that everybody helps.
+// administerManaged draws a command that drains or reactivates a node. During a loss or healing it only reactivates.
 func (s *Sim) administerManaged() []byte {
 	v := s.newest()
 	var on, off []wire.NodeID
@@ -58,7 +58,7 @@ func (s *Sim) sendAway() {
 	s.propose(m, catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, func(catalog.Result, error) {})
 }
 
-// makeOrDelete makes or deletes one of the spare groups, or deletes one that was imported, or is.
+// makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
 func (s *Sim) makeOrDelete() {
 	m := s.member()
 	if m == nil {
@@ -76,7 +76,7 @@ func (s *Sim) makeOrDelete() {
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
 		return
-	case len(voters) > 0: // of a tombstone and of an import, too: it must be refused
+	case len(voters) > 0: // also for a deleted or reserved id, which must be refused
 		c = catalog.CreateGroup{ID: g, Voters: voters}
 	default:
 		return
@@ -88,7 +88,7 @@ func (s *Sim) makeOrDelete() {
 	})
 }
 
-// wish has an operator want a group somewhere else, with fewer voters now and then; the planner makes it whole again.
+// wish places a group on random nodes. If the number of voters is wrong, the planner corrects it.
 func (s *Sim) wish() {
 	m := s.member()
 	if m == nil || s.care.active {

@@ -20,7 +20,7 @@ type Plan struct {
 	Workers          int
 	Heartbeat        time.Duration
 	Election         time.Duration
-	// Length is how long faults go on before the cluster has to heal; it has to so many times (Rounds).
+	// Length is the duration of one round of faults. The cluster must heal after each of the Rounds.
 	Length time.Duration
 	Rounds int
 	// Peaceful runs have no faults and must keep their first leaders.
@@ -28,7 +28,7 @@ type Plan struct {
 
 	// Skew is by how many hundredths a node's clock may be fast or slow.
 	Skew int
-	// TurnMax is the longest time until a worker that was rung turns, Hiccup the rate of turns that take up to HiccupMax.
+	// TurnMax bounds the delay before a woken worker runs. Hiccup is the rate of turns that are delayed by up to HiccupMax.
 	TurnMax   time.Duration
 	Hiccup    int
 	HiccupMax time.Duration
@@ -86,11 +86,11 @@ const (
 	blindGeneration
 	// silentLoss: a disk that was lost is replaced and nobody is told.
 	silentLoss
-	// idleRestore: machines say that they have taken a state over, and have not.
+	// idleRestore: machines report a restore without doing it.
 	idleRestore
-	// hastyImport: groups are announced before anything of them was made.
+	// hastyImport: an imported group is announced before its replica exists.
 	hastyImport
-	// abandonedImport: what was cut off is never taken back.
+	// abandonedImport: interrupted imports are never cancelled.
 	abandonedImport
 )
 
@@ -211,7 +211,7 @@ func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 
 func pick(r *rand.Rand, from ...int) int { return from[r.IntN(len(from))] }
 
-// fault draws the mean interval of a fault that a good half of the runs have.
+// fault draws the mean interval of a fault. In 45 % of the runs it is 0, for never.
 func fault(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	d := between(r, lo, hi)
 	if chance(r, 450) {
@@ -220,7 +220,7 @@ func fault(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return d
 }
 
-// String tells the plan in a few lines.
+// String formats the plan in a few lines.
 func (p *Plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %d nodes, %d groups of %d, %d workers, heartbeat %v election %v, %d times %v, peaceful %t\n", p.Seed, p.Nodes, p.Groups, p.Replicas,

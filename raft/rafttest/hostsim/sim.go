@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sim is one run of one plan. It owns everything that moves; whoever calls Run is its only goroutine.
+// Sim is one run of one plan. It runs entirely in the goroutine that calls Run.
 type Sim struct {
 	plan   Plan
 	rng    *rand.Rand
@@ -39,7 +39,7 @@ type Sim struct {
 	// fates says what has become of each group.
 	fates []fate
 	care  care
-	// imports are all that were begun, by their tokens.
+	// imports holds all imports, indexed by token minus one.
 	imports []*importing
 	// generations counts the data directories that came after the first ones.
 	generations int
@@ -84,7 +84,7 @@ func (v *Violation) Unwrap() error { return v.Err }
 // Result is the outcome of a run.
 type Result struct {
 	Seed uint64
-	// Hash is over everything that happened; two runs of one seed on the same code have the same.
+	// Hash covers all events. Two runs of one seed on the same code have the same hash.
 	Hash  uint64
 	Stats Stats
 	// Err is the first *Violation, or nil.
@@ -94,7 +94,7 @@ type Result struct {
 // Simulate runs one seed.
 func Simulate(seed uint64) Result { return Run(Draw(seed), nil) }
 
-// Run runs a plan. lines, when not nil, is told every line of the trace.
+// Run runs a plan. If lines is not nil, it receives every line of the trace.
 func Run(p Plan, lines func(at time.Duration, line string)) Result {
 	s := &Sim{plan: p, rng: rand.New(rand.NewPCG(p.Seed, 0xd1b54a32d192ed03))}
 	s.trace = trace{Hash: replay.NewHash(), lines: lines}
@@ -119,7 +119,7 @@ func (s *Sim) guard(do func()) {
 	do()
 }
 
-// open makes the cluster and writes down what begins by itself.
+// open creates the cluster and schedules the first tasks.
 func (s *Sim) open() {
 	s.links = make([]*link, maxNodes*maxNodes)
 	s.led, s.fates = make([]int, s.plan.groups()), make([]fate, s.plan.groups())
@@ -175,7 +175,7 @@ func (s *Sim) loop() {
 		s.now = at
 		if h := t.host; h != nil {
 			if t.life != anyLife && t.life != h.life {
-				continue // of a life that is over
+				continue // its process has ended
 			}
 			if h.pausedTo > s.now && t.kind != taskResume { // put off, as SIGSTOP does
 				s.agenda.Add(h.pausedTo, &t)
@@ -190,7 +190,7 @@ func (s *Sim) loop() {
 	}
 }
 
-// do is what a task is for.
+// do runs a task.
 func (s *Sim) do(t *task) {
 	switch t.kind {
 	case taskTick:

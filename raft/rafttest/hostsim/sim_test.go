@@ -50,7 +50,7 @@ func TestSmoke(t *testing.T) {
 
 const replayedSeeds = 1
 
-// TestReplay: the same seed gives the same run, event by event, in this process and in another one (N10).
+// TestReplay: the same seed gives the same run, event by event, in this process and in another one.
 func TestReplay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("one goroutine: nothing for the race pass, which is what -short is for") // go test ./... runs it
@@ -101,7 +101,7 @@ func isFound(t *testing.T, plan func(seed uint64) Plan, what sabotage, by []stri
 	t.Error("20 seeds have not noticed")
 }
 
-// TestLinesChangeNothing: whoever reads the lines changes nothing.
+// TestLinesChangeNothing: printing the trace does not change a run.
 func TestLinesChangeNothing(t *testing.T) {
 	p, lines := Draw(3), 0
 	p.Length /= 10

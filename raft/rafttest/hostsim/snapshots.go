@@ -17,9 +17,9 @@ import (
 type Snapshots struct {
 	SnapshotBytes, TailBytes int64
 	Sends                    int
-	// Ballast is by how many bytes states are larger than they were: transfers take several chunks.
+	// Ballast is the padding of each state in bytes, so that a transfer takes several chunks.
 	Ballast int
-	// Durable machines of data groups keep their state themselves, up to some batch.
+	// Durable makes the machines of data groups persist their own state after some batches.
 	Durable bool
 	// ChunkMax is how long a sender takes for a chunk, WriteMax how long a snapshot is written.
 	ChunkMax, WriteMax time.Duration
@@ -30,8 +30,8 @@ type Snapshots struct {
 	Flips, DieHolding int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
-	// PowerEvery, RotEvery and MakeEvery are the mean times between power cuts at some change of a disk of snapshots, between crashes
-	// after which the newest snapshot of a group is damaged, and between snapshots that somebody asks for.
+	// PowerEvery, RotEvery and MakeEvery are the mean times between power cuts during a write of the snapshot store, crashes that
+	// damage a group's newest snapshot, and requests for a snapshot.
 	PowerEvery, RotEvery, MakeEvery time.Duration
 }
 
@@ -63,7 +63,7 @@ func (p *Plan) drawSnapshots() {
 	s.MakeEvery = fault(r, 5*time.Second, 2*time.Minute)
 }
 
-// String tells it in a line.
+// String returns a one-line summary.
 func (s *Snapshots) String() string {
 	if s.SnapshotBytes == 0 {
 		return "no snapshots"
@@ -72,7 +72,7 @@ func (s *Snapshots) String() string {
 		s.SnapshotBytes, s.TailBytes, s.Ballast, s.Durable, s.Sends, s.ChunkMax, s.WriteMax, s.Slow, s.SlowMax, s.Flips, s.DieHolding, s.NoSpace, s.PowerEvery, s.RotEvery, s.MakeEvery)
 }
 
-// openDepot takes the snapshots of a host up; false when the power was cut meanwhile.
+// openDepot opens a host's snapshot store. It returns false if the power was cut meanwhile.
 func (s *Sim) openDepot(h *host) bool {
 	if s.plan.PowerEvery > 0 && chance(s.rng, s.rate(50)) { // amid the start
 		h.depot.CutAfter(s.rng.IntN(8))
@@ -108,7 +108,7 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 // newDepot returns an empty directory of snapshots.
 func newDepot() *depot.Depot { return depot.New() }
 
-// endDepot is the end of a process with its snapshots: kill -9 leaves everything that was written, a power cut not.
+// endDepot crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.
 func (s *Sim) endDepot(h *host) {
 	survives := snapshottest.All
 	switch {
@@ -124,8 +124,8 @@ func (s *Sim) endDepot(h *host) {
 	h.depot.Crash(survives)
 }
 
-// rot damages the newest snapshot of a group, of which nothing is lost with it: the log goes on after the one before, or the machine
-// of its own disk has no need of it.
+// rot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the catalog, and
+// the log.
 func (s *Sim) rot(h *host) {
 	if h.depot.Store() == nil || h.depot.Cut() {
 		return
@@ -154,8 +154,8 @@ func (s *Sim) rot(h *host) {
 	s.broken("depot", h.depot.Rot(g, 1, s.rng.IntN))
 }
 
-// breakReplica damages all snapshots of a data group on h whose log begins behind them, and reports whether there is one: the replica has to
-// be made anew from its peers.
+// breakReplica damages all snapshots of a data group with a compacted log, so that its peers must rebuild the replica. It reports
+// whether h has such a group.
 func (s *Sim) breakReplica(h *host) bool {
 	if !h.up || h.depot.Cut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
 		return false
@@ -188,7 +188,7 @@ func (s *Sim) powerless(h *host) {
 	})
 }
 
-// saved is the end of writing a snapshot.
+// saved finishes the writing of a snapshot.
 func (s *Sim) saved(h *host) {
 	h.saving = false
 	h.stepper.Save()
@@ -221,7 +221,7 @@ func (s *Sim) makeSnapshot(h *host) {
 	s.pump(h)
 }
 
-// snapshotEvent takes in what an engine tells of snapshots, and reports whether it was that.
+// snapshotEvent handles e if it is about snapshots, and reports whether it was.
 func (s *Sim) snapshotEvent(h *host, e multiraft.Event) bool {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
@@ -248,7 +248,7 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) bool {
 	return true
 }
 
-// appliedTerm is that of the last entry which group 0's machine has in it: of its log, or of the snapshot to which that is about to move.
+// appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot knows it.
 func (s *Sim) appliedTerm(h *host) wire.Term {
 	at := h.watchers[wire.MetadataGroup].Applied()
 	if newest, _, ok := h.depot.Newest(wire.MetadataGroup); ok && newest.Index == at {
@@ -258,7 +258,7 @@ func (s *Sim) appliedTerm(h *host) wire.Term {
 	return term
 }
 
-// bounded holds the logs of a healed cluster against what they may take.
+// bounded checks the sizes of the logs of a healed cluster.
 func (s *Sim) bounded() {
 	if s.plan.SnapshotBytes == 0 {
 		return
@@ -281,8 +281,8 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	return sum
 }
 
-// mostLog is what a log may take: up to the next snapshot, which comes the later the larger the state is, and while it is written; the
-// tail; and once more what had not been counted at the last start.
+// mostLog returns the allowed size of a log: the tail, some slack, and twice the distance between snapshots, because a restart
+// resets the count. That distance grows with the state.
 func (s *Sim) mostLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
 	_, bytes, _ := h.depot.Newest(g)
@@ -299,7 +299,7 @@ func (s *Sim) effect(g wire.GroupID, m *wire.Membership) {
 	s.checks.snapshots.Effect(g, m)
 }
 
-// disturbSnapshots does what goes wrong with snapshots, and asks for one.
+// disturbSnapshots cuts the power, damages a snapshot or requests one.
 func (s *Sim) disturbSnapshots(kind disturbance) {
 	switch h := s.someone(); kind {
 	case disturbPower:

@@ -12,11 +12,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A machine's state in a snapshot is the number of commands that led to it, for the checkers, what makes it larger (Plan.Ballast), and
-// the product's own form.
+// stateLead is the size of a simulated state's header: the number of applied commands, for the checkers, and the size of the
+// padding (Plan.Ballast). The padding and the product's own state follow.
 const stateLead = 16
 
-// openState reads the lead of a state and returns the product's form.
+// openState returns the command count of a state and the product's part of it.
 func openState(b []byte) (commands int, body []byte, err error) {
 	if len(b) < stateLead {
 		return 0, nil, fmt.Errorf("a state of %d bytes", len(b))
@@ -28,7 +28,7 @@ func openState(b []byte) (commands int, body []byte, err error) {
 	return commands, b[stateLead+ballast:], nil
 }
 
-// frozen is a state that was frozen.
+// frozen is a frozen state with its header and padding.
 type frozen struct {
 	lead []byte
 	body io.WriterTo
@@ -57,7 +57,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 // Close implements multiraft.Frozen.
 func (f *frozen) Close() error { return f.end() }
 
-// keeper is a machine whose state leaves it and comes back; a machine of a run without snapshots is none.
+// keeper adds multiraft.Snapshotter to a machine.
 type keeper struct{ *machine }
 
 // Freeze implements multiraft.Snapshotter.
@@ -70,14 +70,14 @@ func (m keeper) Freeze() (multiraft.Frozen, error) {
 	return m.h.s.freeze(m.count, f, f.Close), nil
 }
 
-// keptState is what a data directory has of the machine of a data group, where machines keep their state themselves.
+// keptState is the persisted state of a durable machine.
 type keptState struct {
 	at    wire.Index
 	count int
 	state []byte
 }
 
-// keep makes the state of a machine durable, in perMille of a thousand cases: what follows the last time is lost with the process.
+// keep persists a durable machine's state with a chance of perMille. A crash loses all later commands.
 func (m *machine) keep(perMille int) {
 	s := m.h.s
 	if !s.plan.Durable || !chance(s.rng, perMille) {
@@ -109,7 +109,7 @@ func (m keeper) Restore(at wire.Index, state io.Reader) error {
 	switch {
 	case err != nil:
 		return err
-	case !h.starting && s.noSpace(h.disk.full): // in memory: with a log that begins behind it, a start had no other way
+	case !h.starting && s.noSpace(h.disk.full): // never at a start, which cannot do without the snapshot
 		return wire.ErrNoSpace
 	case m.fails:
 		return errMachine
@@ -137,7 +137,7 @@ func (m keeper) Close() error {
 // noSpace reports whether a machine has no space for a state.
 func (s *Sim) noSpace(full bool) bool { return full || chance(s.rng, s.rate(s.plan.NoSpace)) }
 
-// restored tells the checkers of a machine that has taken a state over.
+// restored reports a restored state to the checkers, and sometimes crashes the host.
 func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) {
 	sum := check.Sum(raw)
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(was), uint64(at), sum)
@@ -149,7 +149,7 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 	}
 }
 
-// metadataKeeper is group 0's machine with a state that leaves it and comes back.
+// metadataKeeper adds multiraft.Snapshotter to group 0's machine.
 type metadataKeeper struct{ *metadata }
 
 // Freeze implements multiraft.Snapshotter.
@@ -163,7 +163,7 @@ type writerTo func(io.Writer) (int64, error)
 // WriteTo implements io.WriterTo.
 func (w writerTo) WriteTo(to io.Writer) (int64, error) { return w(to) }
 
-// Restore implements multiraft.Snapshotter: the state and how far it is are durable at once, or neither.
+// Restore implements multiraft.Snapshotter: the state and its index become durable atomically.
 func (m metadataKeeper) Restore(at wire.Index, state io.Reader) error {
 	h, s := m.h, m.h.s
 	raw, err := io.ReadAll(state)

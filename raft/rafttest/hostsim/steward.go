@@ -109,12 +109,12 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	}
 }
 
-// later has a process do something when it has ended what it is at.
+// later runs do on h after the current task, unless the process ends first.
 func (s *Sim) later(h *host, do func()) {
 	s.after(0, &task{kind: taskDo, host: h, life: h.life, do: do})
 }
 
-// ask is order, and goes on with then.
+// ask is like order, and passes the answer to then in a task of its own.
 func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.order(h, what, func(done func(error)) *multiraft.Call {
 		return ask(func(err error) {
@@ -124,7 +124,7 @@ func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Ca
 	})
 }
 
-// propose has group 0 apply c, and goes on once that has taken effect here.
+// propose proposes c to group 0 and calls then once h has applied it.
 func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error)) {
 	var result multiraft.Result
 	command, err := catalog.Encode(c)
@@ -168,7 +168,7 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	})
 }
 
-// createGroup has an engine make a replica, or take one up whose log is here.
+// createGroup creates a replica, or opens one whose log exists.
 func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done func(error)) {
 	h.stepper.CreateGroup(h.groupConfig(g), origin, func(err error) {
 		if err == nil {
@@ -184,7 +184,7 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 	})
 }
 
-// promote says whether a learner that has caught up is to vote.
+// promote returns the engine's Config.Promote.
 func (s *Sim) promote(h *host) func(wire.GroupID, wire.NodeID) bool {
 	if !s.plan.Managed {
 		return nil

@@ -2,6 +2,7 @@ package hostsim
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -10,10 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// trace is the running hash over everything that happens, and the lines of it for whoever wants to read them.
+// trace hashes all events and optionally prints them.
 type trace struct {
 	replay.Hash
-	lines func(at time.Duration, line string) // nil for nobody
+	lines func(at time.Duration, line string) // may be nil
 }
 
 func (t *trace) words(vs ...uint64) {
@@ -33,14 +34,14 @@ func (t *trace) message(m *wire.Message) {
 	}
 }
 
-// note tells one line to whoever reads. Its arguments are only looked at when somebody does.
+// note prints a line of the trace. It formats nothing if printing is off.
 func (s *Sim) note(format string, args ...any) {
 	if s.trace.lines != nil {
 		s.trace.lines(s.now, fmt.Sprintf(format, args...))
 	}
 }
 
-// tell is note, and has the line hashed: for what is rare.
+// tell is like note, but always formats and hashes the line. Use it for rare events.
 func (s *Sim) tell(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.trace.Text(line)
@@ -73,7 +74,7 @@ func (f *frame) String() string {
 	return b.String()
 }
 
-// Stats counts what happened in a run: a run in which little did proves little.
+// Stats counts the events of a run. A run with few events proves little.
 type Stats struct {
 	Simulated                       time.Duration
 	Events, Frames, Lost, Refused   int
@@ -86,17 +87,18 @@ type Stats struct {
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
 	Followed, Quarantined, Changes  int
-	// Of membership that runs itself.
+	// Managed membership.
 	Joined, Left, Replaced, Ghosts int
 	Made, Ended, Reports, Disowned int
 	Created, Deleted               int
-	// Of imports: refused at once, begun, made, taken back, given up by who waited, cut off by the end of a process.
+	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by a crash.
 	Unfit, Begun, Imported, TakenBack, GivenUp, CutOff int
-	// Of snapshots: made, whose transfer began, went on, ended whole; taken over by a machine, by a log, by a log at a start; received and
-	// named at a start; asked for.
+	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine, installed in a log, installed
+	// at a start, recovered by the store at a start, and requested.
 	SnapshotsMade, SnapshotsSent, Resumed, Received int
 	Restored, Installed, Finished, Adopted, Asked   int
-	// Damaged on the disk, on the way, found so, found so twice; taken over by another transfer; without space; power cuts.
+	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected, detected twice; superseded
+	// transfers; full disks; power cuts.
 	Rotten, Broken, Flipped, Corrupt, Struck, TakenOver, Spaceless, Powerless int
 	SnapshotBytes                                                             int64
 	// Reverted counts disks that went back in time, and were found out.
@@ -105,25 +107,14 @@ type Stats struct {
 
 // Plus returns the sum of two counts.
 func (s Stats) Plus(t Stats) Stats {
-	return Stats{
-		s.Simulated + t.Simulated, s.Events + t.Events, s.Frames + t.Frames, s.Lost + t.Lost, s.Refused + t.Refused,
-		s.Turns + t.Turns, s.Commits + t.Commits, s.Elections + t.Elections,
-		s.Crashes + t.Crashes, s.Stops + t.Stops, s.Pauses + t.Pauses, s.Cuts + t.Cuts,
-		s.DiskFaults + t.DiskFaults, s.Restarts + t.Restarts, s.Writes + t.Writes, s.Acknowledged + t.Acknowledged, s.Unknown + t.Unknown,
-		s.Reads + t.Reads, s.ReadsOK + t.ReadsOK, s.Stale + t.Stale, s.Forwards + t.Forwards, s.Applied + t.Applied, s.Transfers + t.Transfers,
-		s.Epochs + t.Epochs, s.Connections + t.Connections, s.Metadata + t.Metadata, s.Conflicts + t.Conflicts, s.Repeated + t.Repeated,
-		s.Unanswered + t.Unanswered, s.Followed + t.Followed, s.Quarantined + t.Quarantined, s.Changes + t.Changes,
-		s.Joined + t.Joined, s.Left + t.Left, s.Replaced + t.Replaced, s.Ghosts + t.Ghosts, s.Made + t.Made, s.Ended + t.Ended, s.Reports + t.Reports,
-		s.Disowned + t.Disowned, s.Created + t.Created, s.Deleted + t.Deleted,
-		s.Unfit + t.Unfit, s.Begun + t.Begun, s.Imported + t.Imported, s.TakenBack + t.TakenBack, s.GivenUp + t.GivenUp, s.CutOff + t.CutOff,
-		s.SnapshotsMade + t.SnapshotsMade, s.SnapshotsSent + t.SnapshotsSent, s.Resumed + t.Resumed, s.Received + t.Received,
-		s.Restored + t.Restored, s.Installed + t.Installed, s.Finished + t.Finished, s.Adopted + t.Adopted, s.Asked + t.Asked,
-		s.Rotten + t.Rotten, s.Broken + t.Broken, s.Flipped + t.Flipped, s.Corrupt + t.Corrupt, s.Struck + t.Struck, s.TakenOver + t.TakenOver, s.Spaceless + t.Spaceless,
-		s.Powerless + t.Powerless, s.SnapshotBytes + t.SnapshotBytes, s.Reverted + t.Reverted,
+	sum, add := reflect.ValueOf(&s).Elem(), reflect.ValueOf(t)
+	for i := range sum.NumField() {
+		sum.Field(i).SetInt(sum.Field(i).Int() + add.Field(i).Int())
 	}
+	return s
 }
 
-// String tells the counts in a few lines.
+// String formats the counts in a few lines.
 func (s Stats) String() string {
 	return fmt.Sprintf("%v simulated; %d events, %d turns, %d commits; %d frames (%d lost, %d refused by the fence), %d connections, %d forwards\n"+
 		"%d elections, %d epochs, %d transfers, %d changes of membership; %d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n"+

@@ -2,12 +2,12 @@ package check
 
 import "fmt"
 
-// Callers: everybody who asks is answered exactly once, also when the engine stops under them (P7, F35).
+// Callers checks that every request is answered exactly once, even if the engine stops.
 type Callers struct {
 	waiting map[*int]func() string
 }
 
-// Asked is told of a request and returns the name under which it is answered.
+// Asked records a request and returns its key.
 func (c *Callers) Asked(what func() string) *int {
 	if c.waiting == nil {
 		c.waiting = map[*int]func() string{}
@@ -17,7 +17,7 @@ func (c *Callers) Asked(what func() string) *int {
 	return key
 }
 
-// Answered is told of an answer.
+// Answered records an answer.
 func (c *Callers) Answered(key *int) error {
 	_, waits := c.waiting[key]
 	delete(c.waiting, key)
@@ -27,10 +27,10 @@ func (c *Callers) Answered(key *int) error {
 	return nil
 }
 
-// Died is told that a caller's own process died: nobody answers any more.
+// Died forgets a request whose process has died.
 func (c *Callers) Died(key *int) { delete(c.waiting, key) }
 
-// Over is told that everything has ended.
+// Over checks, at the end of a run, that no request is waiting.
 func (c *Callers) Over() error {
 	for _, what := range c.waiting {
 		return fmt.Errorf("%d callers were never answered, one of them: %s", len(c.waiting), what())

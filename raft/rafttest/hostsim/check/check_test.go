@@ -411,7 +411,7 @@ func TestBegin(t *testing.T) {
 	}
 }
 
-// TestFloor: whoever asks after an answer must not be told less.
+// TestFloor: a read must not return an older revision than an earlier answer.
 func TestFloor(t *testing.T) {
 	var c Registers
 	k := []byte("k")

@@ -1,6 +1,6 @@
-// Package check holds the invariants of whole hosts, one type each. A checker is told what happened at the places that
-// its invariant speaks of, keeps what it needs to know, and returns what is broken, if anything. None asks the engine
-// what it thinks of itself where the disk, the wire or the machines can be asked instead.
+// Package check holds the invariants of whole hosts, one type each. The simulator reports events to a checker's methods, which
+// return an error if the invariant is broken. Where possible, events come from the disk, the wire and the machines, not from the
+// engine's own status.
 //
 // The zero value of every checker is ready. After an error a checker is of no further use. Not safe for concurrent use.
 //
@@ -8,14 +8,17 @@
 //	err := elections.Led(group, term, leader) // "node 2 leads group 1 in term 4, which node 3 has led"
 package check
 
-import "flotilla/raft/wire"
+import (
+	"encoding/binary"
+
+	"flotilla/raft/wire"
+)
 
 // Sum digests bytes, to compare them later. It is the same in every process.
 func Sum(b []byte) uint64 {
 	h := uint64(14695981039346656037)
 	for ; len(b) >= 8; b = b[8:] {
-		w := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 | uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
-		h = (h ^ w) * 1099511628211
+		h = (h ^ binary.LittleEndian.Uint64(b)) * 1099511628211
 		h ^= h >> 29
 	}
 	for _, c := range b {

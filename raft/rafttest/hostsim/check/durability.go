@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Durability: what a message asserts of its sender's disk is on that disk when it leaves (P2, F1, F4, D9).
+// Durability checks that votes and acknowledged entries are on the sender's disk before the message leaves.
 type Durability struct {
 	nodes [][]onDisk
 }
@@ -21,12 +21,12 @@ func (c *Durability) of(node wire.NodeID, g wire.GroupID) *onDisk {
 	return at(&c.nodes[node], g)
 }
 
-// Synced is told what node's disk holds of group g for good.
+// Synced records what is durable of group g on node's disk.
 func (c *Durability) Synced(node wire.NodeID, g wire.GroupID, hard wire.HardState, last wire.Index) {
 	*c.of(node, g) = onDisk{hard, last}
 }
 
-// Sent is told of a message that leaves.
+// Sent checks an outgoing message.
 func (c *Durability) Sent(m *wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppendReply:

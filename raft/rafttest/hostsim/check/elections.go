@@ -6,12 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Elections: a term of a group has one leader (thesis section 3.6.3), whoever says so.
+// Elections checks that a group has at most one leader per term (thesis section 3.6.3).
 type Elections struct {
 	groups []map[wire.Term]wire.NodeID
 }
 
-// Led is told that some node takes leader for group g's in term.
+// Led records that some node sees leader as the leader of group g in term.
 func (c *Elections) Led(g wire.GroupID, term wire.Term, leader wire.NodeID) error {
 	terms := at(&c.groups, g)
 	if *terms == nil {
@@ -24,7 +24,7 @@ func (c *Elections) Led(g wire.GroupID, term wire.Term, leader wire.NodeID) erro
 	return nil
 }
 
-// Leader returns who led group g in term, NoNode when nobody is known to have.
+// Leader returns the leader of group g in term, or NoNode if none is known.
 func (c *Elections) Leader(g wire.GroupID, term wire.Term) wire.NodeID {
 	return (*at(&c.groups, g))[term]
 }

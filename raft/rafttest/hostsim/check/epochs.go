@@ -7,13 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Epochs: an epoch belongs to one term of group 0, so to one holder; each acquisition raises it by exactly one (P20);
-// nobody says, or has applied, an epoch that was not allocated (P22, P27).
+// Epochs checks that each epoch belongs to one term of group 0, that epochs rise by exactly one, and that no node uses an epoch
+// before it is allocated.
 type Epochs struct {
 	terms []wire.Term // by epoch; that of epoch 0 is 0
 }
 
-// Applied is told a node's epoch, and the term it was allocated in, each time its metadata has taken a command in.
+// Applied checks a node's epoch and its term after a metadata command.
 func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error {
 	if len(c.terms) == 0 {
 		c.terms = []wire.Term{0}
@@ -32,7 +32,7 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 	return nil
 }
 
-// Stamped is told of a stamp that leaves a node.
+// Stamped checks an outgoing stamp.
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	last := c.Allocated()
 	if s.Applied > s.Observed || s.Observed > last {
@@ -44,11 +44,11 @@ func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 // Allocated returns the last epoch allocated.
 func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 1) - 1) }
 
-// Fence: nothing of a frame older than what its receiver has applied reaches a group (P24), and nothing that acts with
-// authority does unless its sender has applied as much (P25).
+// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one. For a request with authority,
+// the sender must have applied that epoch, not just observed it.
 type Fence struct{}
 
-// Reached is told of a frame's stamp when its messages are handed to groups, or its request to a handler.
+// Reached records a frame's stamp when its messages are handed to groups, or its request to a handler.
 func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, authority bool) error {
 	if s.Observed < applied || authority && s.Applied < applied {
 		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d", s.Observed, s.Applied, node, applied)

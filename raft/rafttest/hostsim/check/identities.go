@@ -6,12 +6,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Identities: nothing of a node's data directory reaches a group on a node that knows another one of it: no vote and no
-// acknowledgement counts under an identity that is lost (N8).
+// Identities checks that a node accepts no message from a data directory that it knows to be replaced or removed.
 type Identities struct{}
 
-// Reached is told that messages of node from reach a group on node at, which generation they come from, and what generation
-// at's catalog has of from, 0 for none; removed says that it has from as removed.
+// Reached checks messages that reach a group on node at. came is the sender's generation. known (0 for none) and removed are what
+// the receiver's catalog says about the sender.
 func (Identities) Reached(at, from wire.NodeID, came, known wire.Generation, removed bool) error {
 	switch {
 	case removed:

@@ -8,19 +8,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Imports: a group that is made of an export is there as a whole or not at all: its id means one group; group 0 makes it one only when its
-// first replica has the state; no machine is given a command before it has, nobody hears of success before it is a group; who was told
-// that there is none will never see it; and of what was taken back nothing stays (D53, D54, ADR 0008).
+// Imports checks that an import is atomic (ADR 0008):
+//   - Its id is used once.
+//   - It becomes a group only after its first replica has the state.
+//   - No machine applies a command before it has the state, and nothing is acknowledged before the group exists.
+//   - An import that was reported as failed never becomes a group, and a cancelled one leaves no files.
 type Imports struct {
 	groups []imported
 }
 
-// imported is a group of which a part came from outside.
+// imported is the state of one import.
 type imported struct {
 	stage importStage
 	node  wire.NodeID
 	index wire.Index
-	// has are the nodes whose machine has taken the state over, at least once; sum is of what it holds of it for good.
+	// has lists the nodes that have restored the state. sum digests the imported value that is never overwritten.
 	has     []wire.NodeID
 	sum     uint64
 	refused bool
@@ -36,7 +38,7 @@ const (
 	importDeleted // after it was a group
 )
 
-// Created is told that g is a group in the common way.
+// Created records that g was created without an import.
 func (c *Imports) Created(g wire.GroupID) error {
 	if at(&c.groups, g).stage != importNone {
 		return fmt.Errorf("group %d is created, and its id was given out for an import", g)
@@ -44,8 +46,8 @@ func (c *Imports) Created(g wire.GroupID) error {
 	return nil
 }
 
-// Begun is told that id g was given out, for an import by node of a state at index, of which sum stays for good; taken says that there is
-// or was a group with that id.
+// Begun records that id g was reserved for node's import of a state at index. sum is what Holds must see later. taken says that a
+// group has or had that id.
 func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum uint64, taken bool) error {
 	i := at(&c.groups, g)
 	if i.stage != importNone || taken {
@@ -55,7 +57,7 @@ func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum 
 	return nil
 }
 
-// Adopted is told that node keeps the state as that of group g with members.
+// Adopted checks that node is the only member in the snapshot that it imports.
 func (c *Imports) Adopted(node wire.NodeID, g wire.GroupID, members *wire.Membership) error {
 	if !members.Equal(&wire.Membership{Voters: []wire.NodeID{node}}) {
 		return fmt.Errorf("node %d imports group %d with members %+v", node, g, *members)
@@ -63,14 +65,14 @@ func (c *Imports) Adopted(node wire.NodeID, g wire.GroupID, members *wire.Member
 	return nil
 }
 
-// Restored is told that node's machine of g has taken over a state at index.
+// Restored records that node's machine of g has taken over a state at index.
 func (c *Imports) Restored(node wire.NodeID, g wire.GroupID, index wire.Index) {
 	if i := at(&c.groups, g); index >= i.index && !slices.Contains(i.has, node) {
 		i.has = append(i.has, node)
 	}
 }
 
-// Applies is told that node's machine of g, which had got to was, is given a command.
+// Applies checks a machine at index was that is about to apply a command.
 func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) error {
 	if i := at(&c.groups, g); was < i.index {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given a command, and the group begins with a state at %d", node, g, was, i.index)
@@ -78,7 +80,7 @@ func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) erro
 	return nil
 }
 
-// Made is told that g is a group from now on; first is where the log of it begins on its node's disk, 0 for none.
+// Made records that g has become a group. first is the first index of its log on the importing node, or 0.
 func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	i := at(&c.groups, g)
 	switch {
@@ -93,8 +95,7 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	return nil
 }
 
-// Ended is told that g was deleted, or its import taken back, by the node itself or with it; working says that a process there works on
-// it and that it was that node that has taken it back.
+// Ended records that g was deleted or its import cancelled. working says that its node cancelled an import that it is running.
 func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	i := at(&c.groups, g)
 	if working {
@@ -109,7 +110,7 @@ func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	return nil
 }
 
-// Refused is told that who imports g is told that it will not be there.
+// Refused records that the caller was told that the import has definitely failed.
 func (c *Imports) Refused(g wire.GroupID) error {
 	i := at(&c.groups, g)
 	if i.refused = true; i.stage == importMade {
@@ -118,7 +119,7 @@ func (c *Imports) Refused(g wire.GroupID) error {
 	return nil
 }
 
-// Acknowledged is told that somebody was told of the success of a command of g, or of the import.
+// Acknowledged checks that g is a group when a command or the import is acknowledged.
 func (c *Imports) Acknowledged(g wire.GroupID) error {
 	if i := at(&c.groups, g); i.stage == importBegun || i.stage == importTakenBack {
 		return fmt.Errorf("something of group %d is acknowledged, which is no group yet", g)
@@ -126,7 +127,7 @@ func (c *Imports) Acknowledged(g wire.GroupID) error {
 	return nil
 }
 
-// Holds is told what node's machine of g holds, of that which stays for good.
+// Holds checks the digest of the imported value that is never overwritten.
 func (c *Imports) Holds(node wire.NodeID, g wire.GroupID, sum uint64) error {
 	if i := at(&c.groups, g); i.stage == importMade && i.sum != sum {
 		return fmt.Errorf("node %d's machine of group %d has not got the state that was imported", node, g)
@@ -134,7 +135,7 @@ func (c *Imports) Holds(node wire.NodeID, g wire.GroupID, sum uint64) error {
 	return nil
 }
 
-// Healed is told the catalog of a node that was left in peace, and what it has of groups of which it has no replica, and of none.
+// Healed checks that a healed node has no unfinished import, stray snapshot or staged file.
 func (Imports) Healed(v *catalog.Snapshot, strays []wire.GroupID, staged []string) error {
 	switch {
 	case len(v.Imports) > 0:

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Logs: two logs that agree on the term at an index agree on everything up to it (log matching, thesis section 3.6.3).
+// Logs checks that two logs that agree on the term at an index agree on everything up to it (log matching, thesis section 3.6.3).
 type Logs struct {
 	groups [][][]mark
 }
@@ -17,7 +17,7 @@ type mark struct {
 	sum          uint64
 }
 
-// Stored is told that a node's disk has taken entries in, which follow one of term before.
+// Stored checks entries written to a node's disk. before is the term of the preceding entry.
 func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entries []wire.Entry) error {
 	marks := at(&c.groups, g)
 	for i := range entries {

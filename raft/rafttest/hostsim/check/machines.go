@@ -15,9 +15,8 @@ type Applied struct {
 	Command, Result uint64
 }
 
-// Machines: the machines of a group are given the same commands in the same order and answer alike (state machine
-// safety, P10, F31), and whoever leads later holds what any machine has been given (leader completeness): so nothing
-// that was acknowledged is lost.
+// Machines checks that all machines of a group get the same commands in the same order and return the same results (state machine
+// safety), and that every later leader holds all applied commands (leader completeness).
 type Machines struct {
 	groups []history
 }
@@ -28,7 +27,7 @@ type history struct {
 	knownIn []wire.Term
 }
 
-// Apply is told the n-th command that a node's machine of group g is given, counted from 0, and the node's term.
+// Apply records the n-th command that a node's machine of group g is given, counted from 0, and the node's term.
 // fresh says that no other machine has been that far.
 func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, term wire.Term) (fresh bool, err error) {
 	h := at(&c.groups, g)
@@ -57,7 +56,7 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 	return false, nil
 }
 
-// Acknowledged is told that somebody was told of the success of a command at index.
+// Acknowledged checks that a command that was acknowledged at index was applied there.
 func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64) error {
 	h := at(&c.groups, g)
 	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int { return int(a.Index) - int(i) })
@@ -69,7 +68,7 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 	return fmt.Errorf("a command of group %d was acknowledged at %d, where no machine has been given it", g, index)
 }
 
-// Elected is told that node leads group g in term; termAt reads its log, on disk or not, and is 0 where it has nothing.
+// Elected records that node leads group g in term; termAt reads its log, on disk or not, and is 0 where it has nothing.
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
 	n, _ := slices.BinarySearch(h.knownIn, term) // those before it were committed in earlier terms
@@ -86,7 +85,7 @@ func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, ter
 // Count returns how many commands of group g are known to have been applied.
 func (c *Machines) Count(g wire.GroupID) int { return len(at(&c.groups, g).applied) }
 
-// CountTo returns how many of them have an index up to one.
+// CountTo returns how many applied commands of group g are at or before index.
 func (c *Machines) CountTo(g wire.GroupID, index wire.Index) int {
 	n, _ := slices.BinarySearchFunc(at(&c.groups, g).applied, index+1, func(a Applied, i wire.Index) int { return int(a.Index) - int(i) })
 	return n

@@ -6,13 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Readiness: the latch flips once in a life, when group 0 has applied an entry of the present leader's term (P13).
+// Readiness checks that a process becomes ready once, when group 0 has applied an entry of the current leader's term.
 type Readiness struct {
 	lives []int
 }
 
-// Flipped is told that node says it is ready, in which term, and of which term the last entry is that group 0 has
-// applied there.
+// Flipped records that node became ready in term. applied is the term of group 0's last applied entry there.
 func (c *Readiness) Flipped(node wire.NodeID, life int, term, applied wire.Term) error {
 	c.lives = grow(c.lives, int(node)+1)
 	if c.lives[node] == life {
@@ -25,7 +24,7 @@ func (c *Readiness) Flipped(node wire.NodeID, life int, term, applied wire.Term)
 	return nil
 }
 
-// Watchers: what a watcher says of a machine never falls, and the machine is never behind it (P12, F30).
+// Watchers checks that a watcher's index never falls and is never ahead of its machine.
 type Watchers struct {
 	nodes [][]seen
 }
@@ -35,8 +34,7 @@ type seen struct {
 	applied wire.Index
 }
 
-// Saw is told what a watcher says in a life of a node, and that the machine's next command has index next: 0 for one
-// that is not known.
+// Saw checks a watcher's index. next is the index of the machine's next command, or 0 if unknown.
 func (c *Watchers) Saw(node wire.NodeID, life int, g wire.GroupID, applied, next wire.Index) error {
 	c.nodes = grow(c.nodes, int(node)+1)
 	s := at(&c.nodes[node], g)
@@ -50,7 +48,7 @@ func (c *Watchers) Saw(node wire.NodeID, life int, g wire.GroupID, applied, next
 	return nil
 }
 
-// Ended is told that node's replica of g is no more: one that is made again begins anew.
+// Ended records that node's replica of g was removed. A new one starts from zero.
 func (c *Watchers) Ended(node wire.NodeID, g wire.GroupID) {
 	c.nodes = grow(c.nodes, int(node)+1)
 	*at(&c.nodes[node], g) = seen{}

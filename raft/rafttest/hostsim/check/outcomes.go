@@ -8,12 +8,12 @@ type Attempt struct {
 	Number int
 }
 
-// Outcomes: a request that was answered with "not applied" is never applied (N7).
+// Outcomes checks that a request that was answered with "not applied" is never applied.
 type Outcomes struct {
 	refused, applied map[Attempt]bool
 }
 
-// Refused is told that an attempt was answered with a code that says "not applied".
+// Refused records that an attempt was answered with a code that says "not applied".
 func (c *Outcomes) Refused(a Attempt, code fmt.Stringer) error {
 	if c.refused == nil {
 		c.refused = map[Attempt]bool{}
@@ -25,7 +25,7 @@ func (c *Outcomes) Refused(a Attempt, code fmt.Stringer) error {
 	return nil
 }
 
-// Applied is told that a machine was given an attempt's command.
+// Applied records that a machine was given an attempt's command.
 func (c *Outcomes) Applied(a Attempt) error {
 	if c.applied == nil {
 		c.applied = map[Attempt]bool{}

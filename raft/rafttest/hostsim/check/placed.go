@@ -8,11 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placed: where everybody was left in peace, every group is where it is wanted, wanted on as many nodes as the settings say, and
-// on none that is to have nothing; who leaves has left; replicas are on members and nowhere else (P14, D54, D62).
+// Placed checks a healed cluster: every group has its wanted members and the configured number of voters, all voters are active
+// nodes, no node is still leaving, and exactly the members have replicas.
 type Placed struct{}
 
-// Healed is told the catalog and, by node, the groups of which there are replicas on the nodes that run.
+// Healed checks the catalog against the replicas of each running node.
 func (Placed) Healed(v *catalog.Snapshot, replicas map[wire.NodeID][]wire.GroupID) error {
 	var active []wire.NodeID
 	for _, n := range v.Topology.Nodes {
@@ -49,7 +49,7 @@ func whole(v *catalog.Snapshot, g *catalog.Group, active []wire.NodeID) error {
 			g.ID, g.Voters, g.Learners, g.Members.Voters, g.Members.Learners, g.Lost, g.Left)
 	}
 	if len(active) == 0 {
-		return nil // nobody may take anything
+		return nil // no node is eligible
 	}
 	for _, n := range g.Voters {
 		if !slices.Contains(active, n) {

@@ -7,49 +7,42 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Rebirths: a replica of a node that had one before, and lost it, is made only when the group was without the node in between:
-// whoever counted on what the first one had voted for and acknowledged has been told (N8, ADR 0006). What groups are is taken
-// from what took effect in their logs, not from what the catalog says.
+// Rebirths checks that a node that lost a replica gets a new one only after the group has removed it. Otherwise the group would
+// still count on its forgotten votes and entries (ADR 0006). Memberships come from the logs, not from the catalog.
 type Rebirths struct {
 	groups []kin
 }
 
-// kin is a group.
+// kin is the state of one group.
 type kin struct {
 	latest wire.Membership
-	// lost are nodes that are members and have no replica of what they were members for.
+	// lost lists the members that have lost their replica since they were added.
 	lost []wire.NodeID
 }
 
-// Effect is told of a membership that took effect somewhere; that of index 0 is the group's origin.
+// Effect records a membership that took effect somewhere; that of index 0 is the group's origin.
 func (c *Rebirths) Effect(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	if m.Index < k.latest.Index || len(k.latest.Voters) > 0 && m.Index == k.latest.Index {
 		return
 	}
 	k.latest = *m
-	var lost []wire.NodeID
-	for _, n := range k.lost {
-		if m.Contains(n) {
-			lost = append(lost, n)
-		}
-	}
-	k.lost = lost
+	k.lost = slices.DeleteFunc(k.lost, func(n wire.NodeID) bool { return !m.Contains(n) })
 }
 
-// Lost is told that node's replica of g, if it had one, is no more.
+// Lost records that node's replica of g, if it had one, is gone.
 func (c *Rebirths) Lost(node wire.NodeID, g wire.GroupID) {
 	if k := at(&c.groups, g); k.latest.Contains(node) && !k.misses(node) {
 		k.lost = append(k.lost, node)
 	}
 }
 
-// Made is told that node makes a replica of g.
+// Made records that node makes a replica of g.
 func (c *Rebirths) Made(node wire.NodeID, g wire.GroupID) error {
 	if at(&c.groups, g).misses(node) {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member", node, g)
 	}
-	return nil // a node may hear of its membership so late that it is no more
+	return nil // a node may hear of its membership after it has been removed again
 }
 
 func (k *kin) misses(node wire.NodeID) bool {

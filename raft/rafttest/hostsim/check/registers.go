@@ -7,9 +7,8 @@ import (
 	"flotilla/kv"
 )
 
-// Registers: operations on a key are linearizable. The revisions that a group's machine gives are the order of its
-// writes, so each key is a register whose versions are known, and it is enough to hold every answer against what
-// had been answered before the question: writes and reads must not go back behind it. One for each group.
+// Registers checks that the operations on each key of one group are linearizable. Revisions give the order of the writes, so it
+// is enough that no answer is older than one that was given before the operation began.
 type Registers struct {
 	keys map[string]*register
 }
@@ -40,28 +39,27 @@ func (c *Registers) key(key []byte) *register {
 	return r
 }
 
-// Begin is told what a key is at the group's beginning, which is the first that anybody may see.
+// Begin records the initial value of a key in an imported group.
 func (c *Registers) Begin(key, value []byte, at kv.Revision) {
 	*c.key(key) = register{versions: []version{{revision: at, value: Sum(value)}}, floor: at}
 }
 
-// Put and Removed are told of writes in log order, when they take effect.
+// Put records a write that took effect. Call Put and Removed in log order.
 func (c *Registers) Put(key, value []byte, at kv.Revision) {
 	r := c.key(key)
 	r.versions = append(r.versions, version{revision: at, value: Sum(value)})
 }
 
-// Removed is told of a delete.
+// Removed records a delete.
 func (c *Registers) Removed(key []byte, at kv.Revision) {
 	r := c.key(key)
 	r.versions = append(r.versions, version{revision: at, absent: true})
 }
 
-// Asked returns the latest version of key that anybody has been told of: an operation that begins now must not be
-// answered from before it.
+// Asked returns the latest revision of key that any client has seen. It is the floor for an operation that begins now.
 func (c *Registers) Asked(key []byte) kv.Revision { return c.key(key).floor }
 
-// Wrote is told of the answer to a write that began at floor and took effect at revision.
+// Wrote records the answer to a write that began at floor and took effect at revision.
 func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 {
@@ -74,7 +72,7 @@ func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
 	return nil
 }
 
-// Found is told of the answer to a linearizable read, or of the revision in a conflict: value is nil then.
+// Found records the answer to a linearizable read, or of the revision in a conflict: value is nil then.
 func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	i := r.find(revision)
@@ -88,7 +86,7 @@ func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte)
 	return nil
 }
 
-// Missed is told that a key was found absent.
+// Missed records that a key was found absent.
 func (c *Registers) Missed(key []byte, floor kv.Revision) error {
 	r := c.key(key)
 	for i := r.since(floor); i < len(r.versions); i++ {
@@ -100,7 +98,7 @@ func (c *Registers) Missed(key []byte, floor kv.Revision) error {
 	return fmt.Errorf("a stale read: %q was not found, and has always been there since revision %d, which was known", key, floor)
 }
 
-// Stale is told of the answer to a read that may be old: it must have been true once.
+// Stale records the answer to a read that may be old: it must have been true once.
 func (c *Registers) Stale(key []byte, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 || r.versions[i].absent || r.versions[i].value != Sum(value) {

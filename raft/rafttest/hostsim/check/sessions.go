@@ -6,7 +6,7 @@ import (
 	"flotilla/kv"
 )
 
-// Sessions: a command of a session takes effect once, however often it is repeated (N7, D39). One for each group.
+// Sessions checks that a command of a session takes effect once, however often it is repeated. One for each group.
 type Sessions struct {
 	revision kv.Revision
 	done     map[sequence]kv.Result
@@ -17,10 +17,10 @@ type sequence struct {
 	number  kv.Sequence
 }
 
-// Begin is told the revision that the group begins with.
+// Begin records the revision that the group begins with.
 func (c *Sessions) Begin(at kv.Revision) { c.revision = at }
 
-// Applied is told of commands in log order, with what the machine answered.
+// Applied records commands in log order, with what the machine answered.
 func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error) {
 	if cmd.Op != kv.OpPut && cmd.Op != kv.OpDelete {
 		return false, nil

@@ -2,17 +2,18 @@ package check
 
 import (
 	"fmt"
+	"slices"
 
 	"flotilla/raft/wire"
 )
 
-// Snapshots: replicas that make one at the same index make the same; it is the state that the log has led to, with the membership of
-// that index and not of today (D53, D59); a machine takes over none but these, and only forward (P37, I7).
+// Snapshots checks that all snapshots at one index are equal, and hold the state and the membership as of that index. It also
+// checks that machines restore only such snapshots, and never go backwards (I7).
 type Snapshots struct {
 	groups []states
 }
 
-// states are those of a group.
+// states holds the memberships and snapshots of one group.
 type states struct {
 	// memberships took effect, by rising index.
 	memberships []wire.Membership
@@ -25,7 +26,7 @@ type made struct {
 	sum  uint64
 }
 
-// Effect is told of a membership that took effect somewhere; that of index 0 is the group's origin.
+// Effect records a membership that took effect somewhere; that of index 0 is the group's origin.
 func (c *Snapshots) Effect(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	i := len(k.memberships)
@@ -35,13 +36,10 @@ func (c *Snapshots) Effect(g wire.GroupID, m *wire.Membership) {
 	if i > 0 && k.memberships[i-1].Index == m.Index {
 		return
 	}
-	k.memberships = append(k.memberships, wire.Membership{})
-	copy(k.memberships[i+1:], k.memberships[i:])
-	k.memberships[i] = *m
+	k.memberships = slices.Insert(k.memberships, i, *m)
 }
 
-// Held is told from which index on a node's disk holds the log of a group, and the membership of which change: the disk knows what the
-// log has led to that is gone (D53).
+// Held checks that the stored membership, from index change, includes all changes before the log's first index.
 func (c *Snapshots) Held(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
 	k := at(&c.groups, g).memberships
 	for i := len(k) - 1; i >= 0 && k[i].Index > change; i-- {
@@ -52,8 +50,8 @@ func (c *Snapshots) Held(node wire.NodeID, g wire.GroupID, change, first wire.In
 	return nil
 }
 
-// Made is told that node has made a snapshot of group g, whose state has a sum, after which commands of the group had been applied;
-// known is how many commands any machine was given up to its index.
+// Made checks a new snapshot. sum digests its state, and commands counts the commands in it. known is the number of commands that
+// the log has up to its index.
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
 	k := at(&c.groups, g)
 	if k.made == nil {
@@ -80,7 +78,7 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 	return nil
 }
 
-// Restored is told that node's machine of group g, which had got to was, has taken over a state with a sum that is to be the one at index.
+// Restored checks that a machine at index was has restored a later, known snapshot.
 func (c *Snapshots) Restored(node wire.NodeID, g wire.GroupID, was, index wire.Index, sum uint64) error {
 	if index <= was {
 		return fmt.Errorf("node %d's machine of group %d goes back from %d to %d", node, g, was, index)
@@ -91,7 +89,7 @@ func (c *Snapshots) Restored(node wire.NodeID, g wire.GroupID, was, index wire.I
 	return nil
 }
 
-// Applies is told that node's machine of group g, which had got to was, is given a command of index.
+// Applies checks that a machine at index was is given a later command.
 func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.Index) error {
 	if index <= was {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given %d", node, g, was, index)
@@ -99,7 +97,7 @@ func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.In
 	return nil
 }
 
-// Bounded is told how many bytes of a group's log a node holds after it was left in peace, and what is the most (F25).
+// Bounded checks the size of a log in a healed cluster.
 func (c *Snapshots) Bounded(node wire.NodeID, g wire.GroupID, bytes, most int64) error {
 	if bytes > most {
 		return fmt.Errorf("node %d holds %d bytes of group %d's log, %d at most", node, bytes, g, most)

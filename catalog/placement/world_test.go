@@ -112,7 +112,7 @@ func (w *world) apply(c catalog.Change) catalog.Outcome {
 	return result.Outcome
 }
 
-// lead returns who leads t, NoNode if a majority is missing.
+// lead returns the leader of t, NoNode if a majority is missing.
 func (w *world) lead(t *truth) wire.NodeID {
 	can := only(t.members.Voters, func(n wire.NodeID) bool { return w.functional(t, n) })
 	switch {

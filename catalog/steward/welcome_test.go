@@ -214,7 +214,7 @@ func TestTokenOfTheAuthorityKept(t *testing.T) {
 	}
 }
 
-// A member that refuses for good does not speak for the others; all who answer do.
+// A refusal is final only if every member that answers gives one.
 func TestRefusalsOfMembers(t *testing.T) {
 	no := &wire.Error{Code: wire.CodeBadRequest, Detail: "no key here"}
 	later := &wire.Error{Code: wire.CodeNoLeader}

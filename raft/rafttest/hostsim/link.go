@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// link is what lies between two hosts: two directions of a network that can be cut, and at most one connection.
+// link is the network between two hosts. Each direction can be cut. It carries at most one connection.
 type link struct {
 	a, b *host   // by id
 	cut  [2]bool // from a to b, from b to a

@@ -9,14 +9,36 @@ import (
 	"flotilla/raft/rafttest/replay"
 )
 
-// TestSmoke runs the first seeds. cmd/sim runs more.
+const maxSmokeSeeds = 30
+
+// neverHappened names the rare events that sum lacks.
+func neverHappened(sum *Stats) (missing []string) {
+	for what, times := range map[string]int{
+		"snapshot made": sum.SnapshotsMade, "snapshot requested": sum.Asked, "snapshot sent": sum.SnapshotsSent,
+		"transfer resumed": sum.Resumed, "snapshot received": sum.Received, "snapshot restored": sum.Restored,
+		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot rotten": sum.Rotten,
+		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.Powerless,
+		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.TakenBack, "import given up": sum.GivenUp,
+	} {
+		if times == 0 {
+			missing = append(missing, what)
+		}
+	}
+	return missing
+}
+
+// TestSmoke runs the first seeds; cmd/sim runs more. Any change of the code reshuffles the runs, so it adds seeds until each rare
+// event has happened.
 func TestSmoke(t *testing.T) {
 	first, seeds := uint64(1), uint64(10)
 	if testing.Short() {
 		first, seeds = 2, 3 // the first is a long one
 	}
 	var sum Stats
-	for seed := first; seed < first+seeds; seed++ {
+	for seed := first; seed <= maxSmokeSeeds; seed++ {
+		if seed >= first+seeds && (testing.Short() || len(neverHappened(&sum)) == 0) {
+			break
+		}
 		r := Simulate(seed)
 		if r.Err != nil {
 			t.Fatalf("seed %d: %v\nreplay: go run ./raft/rafttest/cmd/sim -seed %d -v", seed, r.Err, seed)
@@ -24,21 +46,8 @@ func TestSmoke(t *testing.T) {
 		sum = sum.Plus(r.Stats)
 	}
 	t.Log(sum)
-	for what, times := range map[string]int{
-		"made": sum.SnapshotsMade, "asked for": sum.Asked, "sent": sum.SnapshotsSent, "gone on with": sum.Resumed, "received": sum.Received,
-		"taken over by machines": sum.Restored, "taken over by logs": sum.Installed, "finished at a start": sum.Finished, "rotten": sum.Rotten,
-		"damaged on the way": sum.Flipped, "found damaged": sum.Corrupt, "power cuts": sum.Powerless,
-	} {
-		if times == 0 && !testing.Short() {
-			t.Errorf("no snapshots %s in %d seeds", what, seeds)
-		}
-	}
-	for what, times := range map[string]int{
-		"begun": sum.Begun, "made": sum.Imported, "taken back": sum.TakenBack, "given up": sum.GivenUp,
-	} {
-		if times == 0 && !testing.Short() {
-			t.Errorf("no imports %s in %d seeds", what, seeds)
-		}
+	if missing := neverHappened(&sum); len(missing) > 0 && !testing.Short() {
+		t.Errorf("not once in %d seeds: %q", maxSmokeSeeds, missing)
 	}
 	// A smoke without fire proves nothing: the load must have been real.
 	n := int(seeds)

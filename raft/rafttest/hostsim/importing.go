@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/rafttest/hostsim/check"
@@ -14,11 +15,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// importPause is how long an import waits before it tries again, as catalog/steward's does.
-const importPause = 50 * time.Millisecond
-
-// importing is one call of Admin.ImportGroup as the process has it that was asked: step by step, with time between them. It ends with its
-// process; what was begun is found by the steward of the next one, which does not know the token.
+// importing is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next process
+// does not know the token, so its steward cancels the import.
 type importing struct {
 	s      *Sim
 	h      *host
@@ -29,13 +27,13 @@ type importing struct {
 	caller *int
 	id     wire.GroupID // 0 before this process knows it
 	at     wire.Snapshot
-	// over: whoever waited has an answer, or has left.
+	// over: the caller has an answer or has left.
 	over bool
-	// announced: group 0 may hear, in this life of the node or later, that the group is there.
+	// announced: EndImport was proposed, and may be applied even after a restart.
 	announced bool
-	// first is where the log of the replica began then, 0 for none.
+	// first is the first index of the replica's log at that time, or 0.
 	first wire.Index
-	// given is the id as group 0 has given it out, 0 before.
+	// given is the id that group 0 reserved, or 0. The process may not know it yet.
 	given wire.GroupID
 }
 
@@ -73,7 +71,7 @@ func (s *Sim) importGroup() {
 	im.next(im.reserve)
 }
 
-// task is something that is done unless the process has ended before, or the import.
+// task wraps do so that it is skipped once the process or the import has ended.
 func (im *importing) task(do func()) *task {
 	return &task{kind: taskDo, host: im.h, life: im.life, do: func() {
 		if !im.over {
@@ -82,7 +80,7 @@ func (im *importing) task(do func()) *task {
 	}}
 }
 
-// next goes on with a step, in a while, unless whoever waits has left by then.
+// next schedules a step. Sometimes the caller leaves instead.
 func (im *importing) next(step func()) {
 	s := im.s
 	if chance(s.rng, s.rate(s.plan.Leave)) {
@@ -91,21 +89,20 @@ func (im *importing) next(step func()) {
 	s.after(between(s.rng, 0, s.plan.StepMax), im.task(step))
 }
 
-// again does it again as long as that may help, as catalog/steward's does, and goes on with then.
+// again repeats do while steward.ImportRetries allows it, and passes the last error to then.
 func (im *importing) again(do func(then func(error)), then func(error)) {
 	do(func(err error) {
-		var refused *wire.Error
 		switch {
 		case im.over:
-		case err == nil || !errors.As(err, &refused) || !refused.Retryable() || refused.Code == wire.CodeStopped || refused.Code == wire.CodeQuarantined || im.h.stopping:
+		case !steward.ImportRetries(err) || im.h.stopping:
 			then(err)
 		default:
-			im.s.after(importPause, im.task(func() { im.again(do, then) }))
+			im.s.after(steward.ImportPause, im.task(func() { im.again(do, then) }))
 		}
 	})
 }
 
-// insist has group 0 apply c, which does no harm if it is applied twice.
+// insist proposes c until it gets a result.
 func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
 	im.again(func(then func(error)) {
@@ -116,7 +113,7 @@ func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) 
 	}, func(err error) { then(result, err) })
 }
 
-// answer ends it.
+// answer ends the import with err.
 func (im *importing) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
@@ -138,14 +135,11 @@ func (im *importing) answer(err error) {
 
 func (im *importing) reserve() {
 	im.insist(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
-		if err == nil && r.Outcome.Refused() {
-			err = errRefused
-		}
-		if err != nil {
+		if im.id, err = steward.ImportReserved(r, err); err != nil {
 			im.answer(err)
 			return
 		}
-		if im.id = wire.GroupID(r.Value); im.s.plan.sabotage == hastyImport {
+		if im.s.plan.sabotage == hastyImport {
 			im.next(im.announce)
 			return
 		}
@@ -181,7 +175,7 @@ func (im *importing) create() {
 	})
 }
 
-// goOn is the end of a step, and the beginning of the next one.
+// goOn returns a callback that schedules step on success and ends the import on failure.
 func (im *importing) goOn(step func()) func(error) {
 	return func(err error) {
 		switch {
@@ -204,7 +198,7 @@ func (im *importing) lead() {
 	}, im.goOn(im.announce))
 }
 
-// knock is a client who is early.
+// knock proposes a command before the import has finished. It must not be acknowledged yet.
 func (im *importing) knock() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
@@ -221,16 +215,13 @@ func (im *importing) knock() {
 
 func (im *importing) announce() {
 	s, h := im.s, im.h
-	if s.care.victim == h { // whoever is about to take a disk away does not count on what comes to it
+	if s.care.victim == h { // this disk is about to be lost, and it holds the only replica
 		im.answer(errDeadline)
 		return
 	}
 	im.announced = true
 	im.first, _ = h.disk.Bounds(im.id)
 	im.insist(catalog.EndImport{ID: im.id, Token: im.token, Made: true}, func(r catalog.Result, err error) {
-		if g, found := h.catalog.FindGroup(im.id); err == nil && r.Outcome.Refused() && (!found || g.Deleted) { // else an earlier try did it
-			err = errRefused
-		}
-		im.answer(err)
+		im.answer(steward.ImportEnded(&h.catalog, im.id, r, err))
 	})
 }

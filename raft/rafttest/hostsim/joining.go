@@ -1,16 +1,18 @@
 package hostsim
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/catalog/steward"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
 )
 
-// stage is how far a node is in the life of a cluster.
+// stage is a node's relation to the cluster.
 type stage uint8
 
 const (
@@ -21,17 +23,17 @@ const (
 	stageGone
 )
 
-// fate is what has become of a group.
+// fate is the state of a group.
 type fate uint8
 
 const (
 	groupUnborn   fate = iota
-	groupImported      // its id is given out
+	groupImported      // its id is reserved for an import
 	groupLives
 	groupDeleted
 )
 
-// newcomer adds a node that nobody knows, unless there are enough.
+// newcomer adds a new node, unless the cluster is large enough.
 func (s *Sim) newcomer() {
 	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 || s.reverting() {
 		return
@@ -59,7 +61,7 @@ func (s *Sim) empty(h *host, after time.Duration) {
 	s.after(after, &task{kind: taskJoin, host: h, life: anyLife})
 }
 
-// knows reports whether h takes node n, which comes with a generation, for one of the cluster; see quictransport.
+// knows reports whether h accepts node n with the generation came, as quictransport does.
 func (h *host) knows(n wire.NodeID, came wire.Generation) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	return known.State != catalog.NodeRemoved && (known.Generation == 0 || known.Generation == came)
@@ -71,7 +73,7 @@ func (s *Sim) reached(h *host, f *frame) {
 	s.broken("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
 }
 
-// speaks holds a message that leaves against the tombstones.
+// speaks checks an outgoing message against the tombstones.
 func (s *Sim) speaks(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -89,7 +91,7 @@ func (s *Sim) living() (in []*host) {
 	return in
 }
 
-// newest returns the catalog that is furthest, be its node up or not.
+// newest returns the most advanced catalog, even if its node is down.
 func (s *Sim) newest() *catalog.Snapshot {
 	best := s.hosts[0]
 	for _, h := range s.hosts {
@@ -100,7 +102,7 @@ func (s *Sim) newest() *catalog.Snapshot {
 	return &best.catalog
 }
 
-// member draws a node that can act for the cluster, nil when it draws one that cannot.
+// member picks a random node. It returns nil if that node cannot act for the cluster.
 func (s *Sim) member() *host {
 	m := s.hosts[s.rng.IntN(len(s.hosts))]
 	if !m.up || m.paused() || m.stopping || !m.ready || m.fence.Administrable() != nil {
@@ -109,7 +111,7 @@ func (s *Sim) member() *host {
 	return m
 }
 
-// join has a node ask a member to take it in: as catalog/steward's joiner and welcome, but for the bytes' way.
+// join makes one attempt to join h through a random member, and schedules the next attempt.
 func (s *Sim) join(h *host) {
 	if h.stage != stageOutside {
 		return
@@ -119,38 +121,49 @@ func (s *Sim) join(h *host) {
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
 	}
-	n, _ := m.catalog.Topology.Find(h.id)
 	own := h.catalog.Identity.Generation
-	switch {
-	case n.State == catalog.NodeRemoved:
-		s.tell("node %d was removed and does not join", h.id)
-		h.stage = stageGone
-	case n.Generation == own:
-		s.welcome(h, m)
-	default:
-		s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, n.Generation)
-		s.propose(m, catalog.AdmitNode{ID: h.id, Generation: own, Old: n.Generation, Addr: fmt.Sprintf("node%d", h.id)}, func(catalog.Result, error) {})
-	}
-}
-
-// welcome gives a node what it begins with, if m can tell.
-func (s *Sim) welcome(h, m *host) {
-	view := m.catalog
-	meta, _ := view.FindGroup(wire.MetadataGroup)
-	st, _ := m.engine().GroupStatus(wire.MetadataGroup)
-	if !meta.Hosted(h.id) || view.Applied < meta.SinceOf(h.id) || st.Members.Index > view.Applied || st.Members.Joint() || !st.Members.Contains(h.id) {
-		return
-	}
-	term, err := m.disk.Term(wire.MetadataGroup, view.Applied)
-	if err != nil {
-		return
-	}
-	shared, err := catalog.ReadShared(view.AppendShared(nil))
+	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), "")
 	if s.broken("catalog", err) {
 		return
 	}
-	shared.Born, shared.Identity = true, h.catalog.Identity
-	if s.broken("disk", birth.CreateBase(h.disk, view.Applied, term, st.Members)) {
+	s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
+	life := h.life
+	s.propose(m, c, func(r catalog.Result, err error) {
+		if err != nil || h.life != life { // in a later life, another attempt has succeeded
+			return
+		}
+		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
+		case wire.CodeOf(err) == wire.CodeUnsafe:
+			s.tell("node %d was removed and does not join", h.id)
+			s.switchOff(h)
+		case admitted:
+			s.welcome(h, m)
+		default:
+			s.broken("catalog", err)
+		}
+	})
+}
+
+// base implements steward.Config.Base.
+func (h *host) base(view *catalog.Snapshot) (steward.Base, error) {
+	st, _ := h.engine().GroupStatus(wire.MetadataGroup)
+	if st.Members.Index > view.Applied || st.Members.Joint() {
+		return steward.Base{}, errors.New("the members of group 0 are changing")
+	}
+	term, err := h.disk.Term(wire.MetadataGroup, view.Applied)
+	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
+}
+
+// welcome starts h from the reply of member m. If there is no usable reply yet, h asks again later.
+func (s *Sim) welcome(h, m *host) {
+	own := h.catalog.Identity.Generation
+	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)
+	if err != nil {
+		return
+	}
+	shared, base := *start.View, start.Base
+	shared.Born, shared.Identity = true, start.Identity
+	if s.broken("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
 	if h.lying() {
@@ -158,14 +171,14 @@ func (s *Sim) welcome(h, m *host) {
 	}
 	s.broken("rebirths", s.checks.rebirths.Made(h.id, wire.MetadataGroup))
 	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
-	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, view.Applied, term)
+	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.ghost != nil {
 		s.after(between(s.rng, 0, 20*time.Second), &task{kind: taskHaunt, host: h, life: anyLife})
 	}
 }
 
-// learnTopology is a node's metadata with other nodes or groups than before.
+// learnTopology reacts to a change of the topology in h's catalog.
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {
@@ -181,7 +194,7 @@ func (s *Sim) learnTopology(h *host) {
 	})
 }
 
-// decided is a metadata command that is applied for the first time.
+// decided records a metadata command when the first node applies it.
 func (s *Sim) decided(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)

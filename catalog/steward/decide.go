@@ -20,6 +20,8 @@ type Observation struct {
 	Importing func(token uint64) bool
 	// Strays are the groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
+	// RunningImports counts the imports that this process is running. It must be read after Strays.
+	RunningImports int
 	// CanReplaceDisk says that the node can perform ReplaceDisk.
 	CanReplaceDisk bool
 	// Planning says that the task with PlanKey is running.
@@ -117,6 +119,11 @@ func (o *Observation) importTasks() (tasks []Task) {
 	}
 	for _, c := range placement.CalledOff(o.View, o.Self, o.Importing) {
 		tasks = append(tasks, groupTask(c.ID, "take back an import that was cut off", Propose{c}))
+	}
+	if o.RunningImports > 0 {
+		// An import stores its snapshot first and its log second, even if the group was deleted meanwhile. Strays are found by
+		// their snapshots, so a removal between the two steps would leave a log that nothing removes.
+		return tasks
 	}
 	for _, id := range placement.Leftovers(o.View, o.Strays) {
 		tasks = append(tasks, groupTask(id, "remove what is left of the replica here", RemoveReplica{}))

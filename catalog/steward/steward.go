@@ -116,6 +116,9 @@ func (s *Steward) look(ctx context.Context) {
 	}
 	if s.cfg.Imports != nil {
 		o.Importing, o.Strays = s.working, s.cfg.Imports.Strays()
+		s.mu.Lock()
+		o.RunningImports = len(s.mu.imports)
+		s.mu.Unlock()
 	}
 	s.mu.Lock()
 	o.Planning = s.mu.schedule.Running(PlanKey())

@@ -5,7 +5,8 @@
 // machine, the snapshot store, the record of starts, and the decisions of package steward about tasks, joins and imports.
 //
 // These parts are imitated, so a run says nothing about the product's version of them:
-//   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and the snapshot courier.
+//   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and the courier's streams
+//     (stream.go). The courier itself is the product's, without pacing, deadlines and Close.
 //   - The log store and the catalog's file (disk.go, machine.go), and opening and closing a node (host.go).
 //   - The steward's timers, its reading of the engine's status, and its calls of the engine (steward.go).
 //   - A join's retries, Config.Base and the writing of the new catalog (joining.go), and the rejoining of a reverted disk.

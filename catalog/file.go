@@ -41,7 +41,7 @@ func createFile(path string, format uint64) error {
 	if err != nil {
 		return err
 	}
-	empty := stateRecords(&Snapshot{Format: format})
+	empty := stateRecords(&View{Format: format})
 	err = db.Update(func(tx *bbolt.Tx) error { return empty.store(tx, nil) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		return err

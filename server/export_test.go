@@ -264,7 +264,7 @@ func TestExportMemory(t *testing.T) {
 // catalogOf is the state of a group 0 that knows groups 1 to n, of index 9 as its snapshot.
 func catalogOf(t testing.TB, n int) []byte {
 	t.Helper()
-	c := &catalog.Snapshot{
+	c := &catalog.View{
 		Settings: catalog.Settings{Groups: uint64(n), Replication: 3}, Topology: catalog.Topology{Version: 1}, Routing: catalog.Routing{Version: 1}, Applied: 9, Epoch: 7, EpochTerm: 2,
 	}
 	for id := range wire.NodeID(3) {

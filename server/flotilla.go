@@ -137,7 +137,7 @@ func (n node) Routes() *protocol.Routes {
 }
 
 // routesVersion is the sum of two versions that only rise along group 0's log. It lets a client ignore the routes of a lagging node.
-func routesVersion(v *catalog.Snapshot) uint64 {
+func routesVersion(v *catalog.View) uint64 {
 	return v.Routing.Version + v.Topology.Version
 }
 

@@ -96,7 +96,7 @@ func putAndGet(t *testing.T, cl *client.Client, key []byte) {
 
 // TestRoutesVersion: a change of shards and a change of nodes both make newer routes.
 func TestRoutesVersion(t *testing.T) {
-	var v catalog.Snapshot
+	var v catalog.View
 	last := routesVersion(&v)
 	for name, change := range map[string]func(){
 		"nodes": func() { v.Topology.Version++ }, "shards": func() { v.Routing.Version++ },

@@ -15,7 +15,7 @@ func TestAddedAgainBeforeItWasEnded(t *testing.T) {
 	report := func(at wire.Index, voters ids, learners ...wire.NodeID) catalog.Change {
 		return catalog.ReportMembers{ID: 1, Members: wire.Membership{Index: at, Voters: voters, Learners: learners}}
 	}
-	at := []*catalog.Snapshot{city(3, "1a 2a 3a 4a", group(0, 1, ids{1, 2, 3, 4}), group(1, 1, ids{1, 2, 3}))}
+	at := []*catalog.View{city(3, "1a 2a 3a 4a", group(0, 1, ids{1, 2, 3, 4}), group(1, 1, ids{1, 2, 3}))}
 	for i, c := range []catalog.Change{
 		report(10, ids{1, 2, 4}),
 		catalog.PlaceGroup{ID: 1, Voters: ids{1, 2, 3}, Leader: 1},

@@ -9,7 +9,7 @@ import (
 )
 
 // metropolis is 64 nodes with 10,000 groups of three voters each, spread evenly.
-func metropolis() *catalog.Snapshot {
+func metropolis() *catalog.View {
 	v := city(3, "")
 	var all ids
 	for n := wire.NodeID(1); n <= 64; n++ {
@@ -39,7 +39,7 @@ func BenchmarkPlan(b *testing.B) {
 	grown.Topology.Nodes = append(grown.Topology.Nodes, catalog.Node{ID: 65, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	for _, c := range []struct {
 		name string
-		v    *catalog.Snapshot
+		v    *catalog.View
 	}{{"content", metropolis()}, {"leaving", drained}, {"joined", grown}} {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()

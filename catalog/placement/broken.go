@@ -9,7 +9,7 @@ import (
 
 // Broken returns the commands that report the damaged replicas of node self. It skips those already reported. It also skips group
 // 0, which is repaired by replacing the whole disk (CanReplace).
-func Broken(v *catalog.Snapshot, self wire.NodeID, damaged []wire.GroupID) []catalog.ReplicaBroken {
+func Broken(v *catalog.View, self wire.NodeID, damaged []wire.GroupID) []catalog.ReplicaBroken {
 	var out []catalog.ReplicaBroken
 	n, _ := v.Topology.Find(self)
 	for _, id := range damaged {
@@ -23,7 +23,7 @@ func Broken(v *catalog.Snapshot, self wire.NodeID, damaged []wire.GroupID) []cat
 
 // CanReplace returns a *QuorumError if some group would have no quorum after node n has emptied its disk (see catalog.Wiped).
 // alive reports whether a node was heard lately.
-func CanReplace(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
+func CanReplace(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		if !slices.Contains(g.Lost, n) && !v.QuorumWithout(g, n, catalog.Wiped, alive) {

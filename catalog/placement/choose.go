@@ -6,7 +6,7 @@ import (
 )
 
 // Choose returns the voters for a new data group: the eligible nodes with the fewest replicas. There may be none.
-func Choose(v *catalog.Snapshot) []wire.NodeID {
+func Choose(v *catalog.View) []wire.NodeID {
 	p := newPlanner(v)
 	var voters []wire.NodeID
 	for len(voters) < p.want {
@@ -16,6 +16,6 @@ func Choose(v *catalog.Snapshot) []wire.NodeID {
 }
 
 // Placed reports whether a data group has exactly its wanted members, and enough voters.
-func Placed(v *catalog.Snapshot, g *catalog.Group) bool {
+func Placed(v *catalog.View, g *catalog.Group) bool {
 	return g.Settled() && len(g.Voters) >= newPlanner(v).want
 }

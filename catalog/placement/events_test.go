@@ -14,14 +14,14 @@ func birth(seed uint64, tally map[string]int, trace func(string, ...any)) *world
 		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, tally: tally, trace: trace,
 		generation: map[wire.NodeID]wire.Generation{}, groups: map[wire.GroupID]*truth{},
 	}
-	v := &catalog.Snapshot{Born: true, Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)}, Topology: catalog.Topology{Version: 1}}
+	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)}, Topology: catalog.Topology{Version: 1}}
 	var all ids
 	for n := range wire.NodeID(1 + w.r.IntN(6)) {
 		all = append(all, n+1)
 		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: n + 1, Addr: "n:1", State: catalog.NodeListed})
 	}
 	v.Groups = []catalog.Group{group(0, 0, all[:min(len(all), 5)], all[min(len(all), 5):]...)}
-	w.log = []*catalog.Snapshot{v}
+	w.log = []*catalog.View{v}
 	for id := range wire.GroupID(w.r.IntN(11)) {
 		v.Groups = append(v.Groups, group(id+1, 0, w.someOf(all)))
 	}

@@ -7,7 +7,7 @@ import (
 
 // CalledOff returns the commands that cancel the abandoned imports of node self. works reports whether this process is running
 // the import with a token. It is false for all imports from before a restart.
-func CalledOff(v *catalog.Snapshot, self wire.NodeID, works func(token uint64) bool) []catalog.EndImport {
+func CalledOff(v *catalog.View, self wire.NodeID, works func(token uint64) bool) []catalog.EndImport {
 	var out []catalog.EndImport
 	for _, i := range v.Imports {
 		if i.Node == self && !works(i.Token) {
@@ -19,7 +19,7 @@ func CalledOff(v *catalog.Snapshot, self wire.NodeID, works func(token uint64) b
 
 // Leftovers returns the deleted groups among strays, which have files on this node but no replica. The files of a failed import
 // stay until its tombstone arrives, because an EndImport with an unknown outcome may still have created the group.
-func Leftovers(v *catalog.Snapshot, strays []wire.GroupID) []wire.GroupID {
+func Leftovers(v *catalog.View, strays []wire.GroupID) []wire.GroupID {
 	var out []wire.GroupID
 	for _, id := range strays {
 		if g, _ := v.FindGroup(id); g.Deleted {
@@ -30,7 +30,7 @@ func Leftovers(v *catalog.Snapshot, strays []wire.GroupID) []wire.GroupID {
 }
 
 // Open reports whether group id may accept commands. During its import it may not: cancelling would lose acknowledged commands.
-func Open(v *catalog.Snapshot, id wire.GroupID) bool {
+func Open(v *catalog.View, id wire.GroupID) bool {
 	g, found := v.FindGroup(id)
 	return found && !g.Deleted
 }

@@ -39,7 +39,7 @@ func (e *QuorumError) Error() string {
 
 // CanRemove returns nil if node n may leave now. It returns a *QuorumError if some group would have no quorum afterwards (see
 // catalog.Departed), and ErrLastNode if no other node is eligible. alive reports whether a node was heard lately.
-func CanRemove(v *catalog.Snapshot, n wire.NodeID, alive func(wire.NodeID) bool) error {
+func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		if !v.QuorumWithout(g, n, catalog.Departed, alive) {

@@ -16,7 +16,7 @@ func TestCanRemove(t *testing.T) {
 	three := group(1, 1, ids{1, 2, 3})
 	for _, test := range []struct {
 		name   string
-		v      *catalog.Snapshot
+		v      *catalog.View
 		node   wire.NodeID
 		down   ids
 		groups []wire.GroupID

@@ -53,7 +53,7 @@ type Step struct {
 
 // Next returns the next step for the leader of group id. A stale v is safe: Next changes a membership only if v and the leader
 // agree on it, and the change is refused for any other membership.
-func Next(v *catalog.Snapshot, id wire.GroupID, w View) Step {
+func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
 	switch {
@@ -79,7 +79,7 @@ func Next(v *catalog.Snapshot, id wire.GroupID, w View) Step {
 }
 
 // Promotable reports whether learner n of group id should become a voter once it has caught up.
-func Promotable(v *catalog.Snapshot, id wire.GroupID, n wire.NodeID) bool {
+func Promotable(v *catalog.View, id wire.GroupID, n wire.NodeID) bool {
 	g, found := v.FindGroup(id)
 	if !found || g.Deleted || !slices.Contains(g.Voters, n) || slices.Contains(g.Lost, n) {
 		return false
@@ -90,7 +90,7 @@ func Promotable(v *catalog.Snapshot, id wire.GroupID, n wire.NodeID) bool {
 
 // duty holds the arguments of one call of Next.
 type duty struct {
-	v *catalog.Snapshot
+	v *catalog.View
 	g *catalog.Group
 	w *View
 	m *wire.Membership

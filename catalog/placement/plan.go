@@ -14,7 +14,7 @@ import (
 // change comes between. In that case stop and call Plan again.
 //
 // Plan does not modify v. The result shares only immutable lists with it.
-func Plan(v *catalog.Snapshot) []catalog.Change {
+func Plan(v *catalog.View) []catalog.Change {
 	p := newPlanner(v)
 	if p.eligible == 0 {
 		return nil // no node could take a replica
@@ -30,7 +30,7 @@ func Plan(v *catalog.Snapshot) []catalog.Change {
 
 // planner holds the state of one call of Plan.
 type planner struct {
-	v      *catalog.Snapshot
+	v      *catalog.View
 	roster roster
 	// eligible counts the eligible nodes; want is the number of voters that each data group is to have.
 	eligible, want int
@@ -58,7 +58,7 @@ func place(g *catalog.Group) placed {
 	return placed{Group: g, voters: g.Voters, learners: g.Learners, leader: g.Leader, moving: !g.Settled()}
 }
 
-func newPlanner(v *catalog.Snapshot) *planner {
+func newPlanner(v *catalog.View) *planner {
 	p := &planner{v: v, roster: newRoster(v), data: make([]placed, 0, len(v.Groups))}
 	p.eligible = p.roster.countEligible()
 	p.want = min(max(int(min(v.Settings.Replication, wire.MaxMembers)), 1), p.eligible)

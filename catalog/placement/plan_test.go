@@ -19,13 +19,13 @@ func lost(g catalog.Group, nodes ...wire.NodeID) catalog.Group {
 func TestPlan(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		v    *catalog.Snapshot
+		v    *catalog.View
 		want string
 	}{
 		{"content", city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), ""},
 		{"just born", city(2, "1l 2l 3l", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2})), ""},
 		{"born with six", city(1, "1l 2l 3l 4l 5l 6l", group(0, 0, ids{1, 2, 3, 4, 5}, 6), group(1, 6, ids{6})), ""},
-		{"unborn", &catalog.Snapshot{}, ""},
+		{"unborn", &catalog.View{}, ""},
 		{"nobody is eligible", city(1, "1d 2v 3r", group(0, 0, ids{1, 2}), group(1, 3, ids{3})), ""},
 
 		{"a node joins", city(1, "1a 2a", group(0, 0, ids{1}), group(1, 1, ids{1})), "0: 1 2 @10"},
@@ -103,7 +103,7 @@ func TestPlan(t *testing.T) {
 }
 
 // pair is a cluster of two, a draining node, and n groups that it has to give up.
-func pair(n int) *catalog.Snapshot {
+func pair(n int) *catalog.View {
 	v := city(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
 	for i := range n {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{3}))

@@ -105,7 +105,7 @@ func (w *world) plan() {
 }
 
 // eligible are the nodes of v that may be wanted for more, by the rule as it is told.
-func eligible(v *catalog.Snapshot) (out ids) {
+func eligible(v *catalog.View) (out ids) {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	for _, n := range v.Topology.Nodes {
 		if n.State == catalog.NodeActive || n.State == catalog.NodeListed && meta.Members.Contains(n.ID) {
@@ -120,7 +120,7 @@ func subset(list, of ids) bool {
 }
 
 // vet checks a plan that was made on v.
-func (w *world) vet(v *catalog.Snapshot, plan []catalog.Change) {
+func (w *world) vet(v *catalog.View, plan []catalog.Change) {
 	can := eligible(v)
 	replication := min(int(v.Settings.Replication), len(can))
 	low, high, good := spread(v)
@@ -162,7 +162,7 @@ func (w *world) vet(v *catalog.Snapshot, plan []catalog.Change) {
 
 // spread returns how many data groups want the eligible node that is wanted least and most, and whether each has as many
 // voters as it should have, all eligible.
-func spread(v *catalog.Snapshot) (low, high int, good bool) {
+func spread(v *catalog.View) (low, high int, good bool) {
 	can := eligible(v)
 	load := map[wire.NodeID]int{}
 	good = true
@@ -225,7 +225,7 @@ func (w *world) rest() {
 }
 
 // restOfMeta checks group 0 and the states of nodes.
-func (w *world) restOfMeta(v *catalog.Snapshot) {
+func (w *world) restOfMeta(v *catalog.View) {
 	can := eligible(v)
 	g, _ := v.FindGroup(wire.MetadataGroup)
 	if len(g.Voters) != min(len(can), 5) || !subset(g.Voters, can) {

@@ -9,7 +9,7 @@ import (
 
 // Ended returns the commands that confirm that node self has destroyed its replicas of groups it left. here lists the replicas
 // that it still has. Before proposing one, the caller must ensure that the removal is durable and no creation is running.
-func Ended(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) []catalog.ReplicaEnded {
+func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.ReplicaEnded {
 	var out []catalog.ReplicaEnded
 	n, _ := v.Topology.Find(self)
 	for g := range v.Live() {
@@ -25,7 +25,7 @@ func Ended(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) []catalog
 // It follows the reported memberships, never the wanted ones. A replica is thus created only after the change that adds it is
 // committed, and destroyed only after the change that removes it. Group 0 is left alone: founding or joining creates it. A group
 // that v does not know is left alone too, because a deleted group would have a tombstone.
-func Replicas(v *catalog.Snapshot, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
+func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)
 	for i := range v.Groups {

@@ -28,7 +28,7 @@ type roster []seat
 
 // newRoster marks the eligible nodes: active ones, and founding members that are still only listed. A node that an operator has
 // added is not eligible until it joins.
-func newRoster(v *catalog.Snapshot) roster {
+func newRoster(v *catalog.View) roster {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	r := make(roster, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {

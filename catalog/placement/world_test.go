@@ -17,7 +17,7 @@ import (
 type world struct {
 	r *rand.Rand
 	// log holds the catalog after each command; each node has applied it up to applied.
-	log     []*catalog.Snapshot
+	log     []*catalog.View
 	applied map[wire.NodeID]int
 	up      map[wire.NodeID]bool
 	// generation is that of each node's disk, 0 for one that has not come yet.
@@ -53,7 +53,7 @@ func (w *world) fail(format string, args ...any) {
 }
 
 // view is the catalog as node n has it.
-func (w *world) view(n wire.NodeID) *catalog.Snapshot {
+func (w *world) view(n wire.NodeID) *catalog.View {
 	if w.calm {
 		return w.now()
 	}
@@ -63,7 +63,7 @@ func (w *world) view(n wire.NodeID) *catalog.Snapshot {
 func (w *world) chance(percent int) bool { return w.r.IntN(100) < percent }
 
 // now is the catalog as of the last command.
-func (w *world) now() *catalog.Snapshot { return w.log[len(w.log)-1] }
+func (w *world) now() *catalog.View { return w.log[len(w.log)-1] }
 
 func (w *world) node(n wire.NodeID) catalog.Node { node, _ := w.now().Topology.Find(n); return node }
 
@@ -168,18 +168,18 @@ func (w *world) step(t *truth) {
 }
 
 // heard reports whether a node with catalog v hears n: not if n's disk is another than v says, nor if it was removed.
-func (w *world) heard(v *catalog.Snapshot, n wire.NodeID) bool {
+func (w *world) heard(v *catalog.View, n wire.NodeID) bool {
 	node, _ := v.Topology.Find(n)
 	return w.up[n] && node.Generation == w.generation[n] && node.State != catalog.NodeRemoved
 }
 
 // serves reports whether a leader with catalog v hears from n that serves t.
-func (w *world) serves(t *truth, v *catalog.Snapshot, n wire.NodeID) bool {
+func (w *world) serves(t *truth, v *catalog.View, n wire.NodeID) bool {
 	return w.heard(v, n) && t.replicas[n] && !t.broken[n]
 }
 
 // change carries out a set of changes that was decided on by v.
-func (w *world) change(t *truth, v *catalog.Snapshot, set *wire.ChangeSet) {
+func (w *world) change(t *truth, v *catalog.View, set *wire.ChangeSet) {
 	was := t.members
 	next, err := membership.Next(was, t.index+1, set)
 	switch {

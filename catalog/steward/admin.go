@@ -29,7 +29,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	if err := dialable(addr); err != nil {
 		return err
 	}
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if n, found := v.Topology.Find(id); found && n.State != catalog.NodeRemoved && n.Addr != addr {
 			return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr)}
 		}
@@ -43,7 +43,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 // would lose its majority, the error is CodeUnsafe. With Force, the node is out at once, and such a group stays without a
 // majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := known(v, id)
 		switch {
 		case err != nil:
@@ -83,7 +83,7 @@ func (a *Admin) UndrainNode(ctx context.Context, id wire.NodeID) error {
 }
 
 func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState) error {
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := known(v, id)
 		if err == nil && n.State == catalog.NodeListed {
 			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
@@ -104,13 +104,13 @@ func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error
 	if err := dialable(addr); err != nil {
 		return err
 	}
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		return catalog.MoveNode{ID: id, Addr: addr}, a.vacant(v, id, addr)
 	})
 }
 
 // vacant fails if a node other than id is running at addr. The address of a node that is down may go to its replacement.
-func (a *Admin) vacant(v *catalog.Snapshot, id wire.NodeID, addr string) error {
+func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 	alive := a.s.alive()
 	for _, n := range v.Topology.Nodes {
 		if n.ID != id && n.Addr == addr && n.State != catalog.NodeRemoved && alive(n.ID) {
@@ -128,7 +128,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	var made wire.GroupID
-	err := a.carryResult(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		wanted := slices.Clone(voters)
 		if len(wanted) == 0 {
 			wanted = placement.Choose(v)
@@ -146,7 +146,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 
 // DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		_, found := v.FindGroup(id)
 		_, begun := v.FindImport(id)
 		switch {
@@ -164,7 +164,7 @@ func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 // PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the topology's present version, the
 // error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
-	return a.carry(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
 			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("the topology has version %d", v.Topology.Version)}
 		}
@@ -185,7 +185,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 // complete it.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	recorded := false
-	err := a.carryResult(ctx, func(v *catalog.Snapshot) (catalog.Change, error) {
+	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, found := v.FindGroup(id)
 		if !found || id == wire.MetadataGroup || g.Leader == to || !slices.Contains(g.Voters, to) {
 			return nil, nil
@@ -217,17 +217,17 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	}
 	now := time.Now()
 	put := catalog.PutToken{Hash: token.Hash(), Expires: now.Add(tokenLife).Unix(), Now: now.Unix()}
-	err = a.carry(ctx, func(*catalog.Snapshot) (catalog.Change, error) { return put, nil })
+	err = a.carry(ctx, func(*catalog.View) (catalog.Change, error) { return put, nil })
 	return token.Text(), err
 }
 
 // carry proposes the change that decide derives from the catalog. If the catalog changed meanwhile, it calls decide again. A
 // nil change with a nil error is a success.
-func (a *Admin) carry(ctx context.Context, decide func(*catalog.Snapshot) (catalog.Change, error)) error {
+func (a *Admin) carry(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
 	return a.carryResult(ctx, decide, func(catalog.Result) {})
 }
 
-func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.Snapshot) (catalog.Change, error), use func(catalog.Result)) error {
+func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (catalog.Change, error), use func(catalog.Result)) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.Snapshot) 
 }
 
 // known returns node id, or an error that says that there is none.
-func known(v *catalog.Snapshot, id wire.NodeID) (catalog.Node, error) {
+func known(v *catalog.View, id wire.NodeID) (catalog.Node, error) {
 	n, found := v.Topology.Find(id)
 	if !found {
 		return n, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has no node %d", id)}

@@ -12,7 +12,7 @@ import (
 // Observation is what a node knows when its steward decides.
 type Observation struct {
 	Self     wire.NodeID
-	View     *catalog.Snapshot
+	View     *catalog.View
 	Replicas []Replica
 	// Alive reports whether a node is connected.
 	Alive func(wire.NodeID) bool

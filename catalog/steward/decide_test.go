@@ -31,7 +31,7 @@ func TestDecide(t *testing.T) {
 		{"damaged", ours, []Replica{{Group: 1, Damaged: true}}, []Action{Propose{catalog.ReplicaBroken{ID: 1, Node: 1, Generation: 7}}}},
 		{"group 0 damaged too", ours, []Replica{{Damaged: true}, {Group: 1, Damaged: true}}, []Action{ReplaceDisk{}}},
 	} {
-		view := &catalog.Snapshot{Identity: catalog.Identity{Generation: 7}, Groups: []catalog.Group{c.group}}
+		view := &catalog.View{Identity: catalog.Identity{Generation: 7}, Groups: []catalog.Group{c.group}}
 		var got []Action
 		for _, task := range Decide(&Observation{Self: 1, View: view, Replicas: c.here, CanReplaceDisk: true}).Tasks {
 			got = append(got, task.Actions...)

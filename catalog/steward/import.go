@@ -129,7 +129,7 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 
 // ImportEnded turns the result of catalog.EndImport into the result of the import. view must be taken after the command.
 // A refusal counts as success if the group exists: an earlier attempt was applied and its answer was lost.
-func ImportEnded(view *catalog.Snapshot, id wire.GroupID, r catalog.Result, err error) error {
+func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err error) error {
 	if err != nil {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the group came to be is not known"}
 	}
@@ -190,12 +190,12 @@ func (s *Steward) again(ctx context.Context, do func() error) error {
 
 // Gate calls the function Gate with this node's catalog.
 func (s *Steward) Gate(id wire.GroupID, vet func([]byte) error) func([]byte) error {
-	return Gate(func() *catalog.Snapshot { return s.cfg.Meta.View() }, id, vet)
+	return Gate(func() *catalog.View { return s.cfg.Meta.View() }, id, vet)
 }
 
 // Gate wraps vet, which may be nil, so that it refuses all commands until the import of group id has finished.
 // An unfinished import can be cancelled, which would lose acknowledged commands.
-func Gate(view func() *catalog.Snapshot, id wire.GroupID, vet func([]byte) error) func([]byte) error {
+func Gate(view func() *catalog.View, id wire.GroupID, vet func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		if !placement.Open(view(), id) {
 			return fmt.Errorf("group %d is being imported, or was", id)

@@ -10,16 +10,16 @@ import (
 )
 
 // oneView is group 0 that stands still.
-type oneView struct{ v *catalog.Snapshot }
+type oneView struct{ v *catalog.View }
 
-func (o oneView) View() *catalog.Snapshot { return o.v }
+func (o oneView) View() *catalog.View { return o.v }
 
 func (o oneView) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
 
 // A replica that leads before its group is one, as what is imported does, takes no command: it may be taken back, and what was acknowledged with it.
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
-	v := &catalog.Snapshot{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
+	v := &catalog.View{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
 	s := New(Config{Meta: oneView{v}})
 	vet := func(c []byte) error {
 		if len(c) == 0 {

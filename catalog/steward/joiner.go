@@ -55,7 +55,7 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 // Start is what a joiner writes to its empty data directory.
 type Start struct {
 	Identity catalog.Identity
-	View     *catalog.Snapshot
+	View     *catalog.View
 	Base     Base
 }
 

@@ -39,7 +39,7 @@ type Replica struct {
 // Meta is group 0 as a steward uses it; see birth.Meta.
 type Meta interface {
 	// View is the catalog as applied here.
-	View() *catalog.Snapshot
+	View() *catalog.View
 	// ProposeMeta proposes a command to group 0 and returns its result once this node has applied it.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }

@@ -50,7 +50,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 // Replace asks the members in view to admit e.Generation in place of the damaged directory dir. It then marks dir, so that the
 // next start empties it and joins. Nothing changes before the cluster has agreed, and the call is safe to repeat. A running node
 // sets e.Ask, because its transport owns the socket.
-func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.Snapshot, dir string) error {
+func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.View, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	e.Addr, e.Members = self.Addr, nil
 	if e.Ask == nil {
@@ -81,7 +81,7 @@ func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.S
 
 // withAddressOf returns view with the node's registered address from the reply to a replace, if the reply has one. A view from
 // before a move would have the node join under its old address.
-func withAddressOf(reply []byte, view *catalog.Snapshot) *catalog.Snapshot {
+func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
 	r := wire.NewReader(reply)
 	r.Array(2)
 	r.Uint()

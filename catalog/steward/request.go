@@ -37,7 +37,7 @@ type admitted struct {
 	ClusterID wire.ClusterID
 	Cluster   string
 	Base      Base
-	View      catalog.Snapshot
+	View      catalog.View
 }
 
 // certified is the answer to certify, both PEM.

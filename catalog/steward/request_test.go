@@ -17,7 +17,7 @@ func someRequests() map[string][]byte {
 }
 
 // someView is the shared state of a small cluster.
-func someView(t testing.TB) catalog.Snapshot {
+func someView(t testing.TB) catalog.View {
 	t.Helper()
 	c, err := catalog.Open(t.TempDir()+"/catalog.db", catalog.Options{})
 	if err != nil {

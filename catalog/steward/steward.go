@@ -23,7 +23,7 @@ type Config struct {
 	Administrable func() error
 	// Base returns the start of a log of group 0 that continues from view. It fails if the log was compacted beyond view or the
 	// membership is changing.
-	Base func(view *catalog.Snapshot) (Base, error)
+	Base func(view *catalog.View) (Base, error)
 	// TLS holds this node's credentials.
 	TLS *pki.Source
 	// Authority returns the cluster's certificate authority, for nodes that come with a token; nil where there is none.

@@ -85,7 +85,7 @@ func (s *Steward) admit(ctx context.Context, q *admit) error {
 }
 
 // Admission returns the command that registers generation as the data directory of node id. It fails if the cluster is full.
-func Admission(view *catalog.Snapshot, id wire.NodeID, generation wire.Generation, addr, version string) (catalog.AdmitNode, error) {
+func Admission(view *catalog.View, id wire.NodeID, generation wire.Generation, addr, version string) (catalog.AdmitNode, error) {
 	n, _ := view.Topology.Find(id)
 	c := catalog.AdmitNode{ID: id, Generation: generation, Old: n.Generation, Addr: addr, HTTP: n.HTTP, Version: version}
 	return c, roomFor(view, id)
@@ -123,7 +123,7 @@ func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Genera
 }
 
 // roomFor refuses a new node if the cluster is full.
-func roomFor(v *catalog.Snapshot, id wire.NodeID) error {
+func roomFor(v *catalog.View, id wire.NodeID) error {
 	nodes := 0
 	for _, n := range v.Topology.Nodes {
 		if n.ID == id {
@@ -141,7 +141,7 @@ func roomFor(v *catalog.Snapshot, id wire.NodeID) error {
 
 // Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0. It returns nil until the node
 // is a reported member of group 0 and baseOf (see Config.Base) succeeds. The caller then tries again with a newer view.
-func Welcome(view *catalog.Snapshot, id wire.NodeID, generation wire.Generation, baseOf func(*catalog.Snapshot) (Base, error)) []byte {
+func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, baseOf func(*catalog.View) (Base, error)) []byte {
 	n, _ := view.Topology.Find(id)
 	meta, _ := view.FindGroup(wire.MetadataGroup)
 	if n.Generation != generation || !meta.Hosted(id) {

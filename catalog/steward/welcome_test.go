@@ -18,11 +18,11 @@ import (
 // onlyMeta is group 0 of one node: what is proposed is applied at once, and counted.
 type onlyMeta struct {
 	mu       sync.Mutex
-	view     catalog.Snapshot
+	view     catalog.View
 	proposed int
 }
 
-func (m *onlyMeta) View() *catalog.Snapshot {
+func (m *onlyMeta) View() *catalog.View {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.view

@@ -113,7 +113,7 @@ func (sh *shell) offlineDump(_ context.Context, s *settings) error {
 	return errors.Join(err, groups.flush())
 }
 
-func shardsOf(v *catalog.Snapshot, group uint64) (n int) {
+func shardsOf(v *catalog.View, group uint64) (n int) {
 	for _, g := range v.Routing.Shards {
 		if uint64(g) == group {
 			n++
@@ -123,7 +123,7 @@ func shardsOf(v *catalog.Snapshot, group uint64) (n int) {
 }
 
 // dumpJSON writes one object with everything.
-func dumpJSON(sh *shell, v *catalog.Snapshot) error {
+func dumpJSON(sh *shell, v *catalog.View) error {
 	type node struct {
 		ID         uint64 `json:"id"`
 		Address    string `json:"address"`

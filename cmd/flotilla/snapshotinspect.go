@@ -88,7 +88,7 @@ func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 }
 
 // present counts the nodes that were not removed.
-func present(c *catalog.Snapshot) (n int) {
+func present(c *catalog.View) (n int) {
 	for _, x := range c.Topology.Nodes {
 		if x.State != catalog.NodeRemoved {
 			n++
@@ -97,7 +97,7 @@ func present(c *catalog.Snapshot) (n int) {
 	return n
 }
 
-func kindOf(c *catalog.Snapshot, g wire.GroupID) string {
+func kindOf(c *catalog.View, g wire.GroupID) string {
 	placed, _ := c.FindGroup(g)
 	return placed.Kind
 }

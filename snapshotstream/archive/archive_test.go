@@ -28,7 +28,7 @@ func manifest() Manifest {
 }
 
 // stateOf is s as a snapshot of group 0 holds it.
-func stateOf(t testing.TB, s *catalog.Snapshot) []byte {
+func stateOf(t testing.TB, s *catalog.View) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	if _, err := s.WriteState(&b); err != nil {
@@ -38,8 +38,8 @@ func stateOf(t testing.TB, s *catalog.Snapshot) []byte {
 }
 
 // cluster is group 0's state with groups 1, 2 and 4; 3 was deleted.
-func cluster() *catalog.Snapshot {
-	s := &catalog.Snapshot{
+func cluster() *catalog.View {
+	s := &catalog.View{
 		Settings: catalog.Settings{Groups: 3, Replication: 3}, Topology: catalog.Topology{Version: 4}, Routing: catalog.Routing{Version: 2},
 		Epoch: 9, EpochTerm: 5,
 	}

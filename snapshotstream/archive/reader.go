@@ -20,7 +20,7 @@ type Reader struct {
 	in       *counted
 	manifest Manifest
 	meta     snapshotstream.Header
-	catalog  *catalog.Snapshot
+	catalog  *catalog.View
 	left     []wire.GroupID
 	groups   int
 	present  *Group // handed out last; nil for none
@@ -87,7 +87,7 @@ func (x *Reader) Manifest() Manifest { return x.manifest }
 func (x *Reader) Meta() snapshotstream.Header { return x.meta }
 
 // Catalog is group 0's state: settings, topology, groups, routing.
-func (x *Reader) Catalog() *catalog.Snapshot { return x.catalog }
+func (x *Reader) Catalog() *catalog.View { return x.catalog }
 
 // Bytes returns the number of bytes read so far.
 func (x *Reader) Bytes() uint64 { return x.in.n }
@@ -180,7 +180,7 @@ func (x *Reader) end() error {
 // Summary is what an archive holds, every byte of it checked.
 type Summary struct {
 	Manifest Manifest
-	Catalog  *catalog.Snapshot
+	Catalog  *catalog.View
 	// Groups are the snapshots in it, group 0 first.
 	Groups []snapshotstream.Header
 	Sum    [32]byte

@@ -21,7 +21,7 @@ var ErrGroup = errors.New("snapshot does not belong here")
 // permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
 type Writer struct {
 	out     *summed
-	catalog *catalog.Snapshot // nil before group 0
+	catalog *catalog.View // nil before group 0
 	left    []wire.GroupID
 	groups  int
 	sum     [32]byte
@@ -69,7 +69,7 @@ func (x *Writer) Next() (wire.GroupID, bool) {
 }
 
 // Catalog is group 0's state once its snapshot is in, nil before.
-func (x *Writer) Catalog() *catalog.Snapshot { return x.catalog }
+func (x *Writer) Catalog() *catalog.View { return x.catalog }
 
 // Bytes returns the number of bytes written so far.
 func (x *Writer) Bytes() uint64 { return x.out.n }
@@ -140,7 +140,7 @@ func (c *copying) Read(p []byte) (int, error) {
 }
 
 // catalogOf decodes group 0's state. It returns an ErrGroup if the state is not a catalog.
-func catalogOf(d *snapshotstream.Decoder) (*catalog.Snapshot, error) {
+func catalogOf(d *snapshotstream.Decoder) (*catalog.View, error) {
 	h := d.Header()
 	if h.BodyLength > catalog.MaxState {
 		return nil, fmt.Errorf("%w: a catalog of %d bytes", ErrGroup, h.BodyLength)
@@ -157,7 +157,7 @@ func catalogOf(d *snapshotstream.Decoder) (*catalog.Snapshot, error) {
 }
 
 // others returns the ids of the live data groups.
-func others(s *catalog.Snapshot) (ids []wire.GroupID) {
+func others(s *catalog.View) (ids []wire.GroupID) {
 	for g := range s.Live() {
 		if g.ID != wire.MetadataGroup {
 			ids = append(ids, g.ID)

@@ -54,7 +54,7 @@ type Disk struct {
 
 // apply lets the catalog apply c.
 func apply(d Disk, c catalog.Command) Disk {
-	s := catalog.Snapshot{Born: true, Applied: d.Applied, Epoch: d.Epoch, EpochTerm: d.Term}
+	s := catalog.View{Born: true, Applied: d.Applied, Epoch: d.Epoch, EpochTerm: d.Term}
 	next, _, err := s.After(c.Index, []catalog.Command{c})
 	if err != nil {
 		panic(err) // every command here is a good one

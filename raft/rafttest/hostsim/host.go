@@ -28,7 +28,7 @@ type host struct {
 	// The data directory.
 	disk    *disk
 	depot   *depot.Depot
-	catalog catalog.Snapshot
+	catalog catalog.View
 	// known is the epoch of the catalog as of its last transaction with a known outcome.
 	known epoch.Epoch
 	kept  []keptState // by group
@@ -113,8 +113,8 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 }
 
 // birth returns the catalog of a founding member.
-func (s *Sim) birth(id wire.NodeID) catalog.Snapshot {
-	c := catalog.Snapshot{
+func (s *Sim) birth(id wire.NodeID) catalog.View {
+	c := catalog.View{
 		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
 		Settings: catalog.Settings{Groups: uint64(s.plan.Groups), Replication: uint64(s.plan.Replicas)},
 		Topology: catalog.Topology{Version: 1}, Routing: catalog.Routing{Version: 1},
@@ -200,7 +200,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	if id != wire.MetadataGroup {
 		h.machines[id] = h.newMachine(id)
 		cfg.Machine, cfg.Applied = keeper{h.machines[id]}, h.machines[id].at
-		cfg.Vet = steward.Gate(func() *catalog.Snapshot { return &h.catalog }, id, kv.Vet)
+		cfg.Vet = steward.Gate(func() *catalog.View { return &h.catalog }, id, kv.Vet)
 	}
 	return cfg
 }

@@ -51,7 +51,7 @@ func (s *Sim) newcomer() {
 func (s *Sim) empty(h *host, after time.Duration) {
 	s.generations++
 	h.disk, h.depot, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), newDepot(), 0, 0
-	h.catalog = catalog.Snapshot{Identity: catalog.Identity{
+	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: h.id, Generation: wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
 	h.stage, h.kept = stageOutside, make([]keptState, s.plan.groups())
@@ -92,7 +92,7 @@ func (s *Sim) living() (in []*host) {
 }
 
 // newest returns the most advanced catalog, even if its node is down.
-func (s *Sim) newest() *catalog.Snapshot {
+func (s *Sim) newest() *catalog.View {
 	best := s.hosts[0]
 	for _, h := range s.hosts {
 		if h.catalog.Applied > best.catalog.Applied {
@@ -145,7 +145,7 @@ func (s *Sim) join(h *host) {
 }
 
 // base implements steward.Config.Base.
-func (h *host) base(view *catalog.Snapshot) (steward.Base, error) {
+func (h *host) base(view *catalog.View) (steward.Base, error) {
 	st, _ := h.engine().GroupStatus(wire.MetadataGroup)
 	if st.Members.Index > view.Applied || st.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")

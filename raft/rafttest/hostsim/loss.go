@@ -33,7 +33,7 @@ type care struct {
 type directory struct {
 	disk      *disk
 	depot     *depot.Depot
-	catalog   catalog.Snapshot
+	catalog   catalog.View
 	kept      []keptState
 	metaCount int
 }
@@ -85,7 +85,7 @@ func (s *Sim) bearable() bool {
 
 // settled reports whether every group has its wanted members, in the catalog and in its log. It also checks for removed members,
 // as the planner may not have reacted to a removal yet.
-func (s *Sim) settled(v *catalog.Snapshot) bool {
+func (s *Sim) settled(v *catalog.View) bool {
 	for g := range v.Live() {
 		if !g.Settled() || s.memberships[g.ID].Index != g.Members.Index {
 			return false

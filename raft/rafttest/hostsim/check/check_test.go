@@ -267,26 +267,26 @@ func placed(t *testing.T) {
 	group := func(id wire.GroupID, voters ...wire.NodeID) catalog.Group {
 		return catalog.Group{ID: id, Voters: voters}.Founded()
 	}
-	healed := func(v catalog.Snapshot, two ...wire.GroupID) step[Placed] {
+	healed := func(v catalog.View, two ...wire.GroupID) step[Placed] {
 		v.Settings.Replication = 2
 		return func(c *Placed) error { return c.Healed(&v, map[wire.NodeID][]wire.GroupID{2: two}) }
 	}
 	active, drained := catalog.NodeActive, catalog.NodeDraining
 	all := nodes(active, active, active)
 	meta := group(0, 1, 2, 3)
-	good := healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{meta, group(1, 1, 2)}}, 0, 1)
+	good := healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, group(1, 1, 2)}}, 0, 1)
 	for _, c := range []struct {
 		name string
 		bad  step[Placed]
 		says string
 	}{
-		{"a node that leaves for ever", healed(catalog.Snapshot{Topology: nodes(active, active, catalog.NodeLeaving), Groups: []catalog.Group{meta}}, 0), "leaving still"},
-		{"too few voters", healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{meta, group(1, 2)}}, 0, 1), "1 voters"},
-		{"on a drained node", healed(catalog.Snapshot{Topology: nodes(active, active, drained), Groups: []catalog.Group{group(0, 1, 2), group(1, 2, 3)}}, 0, 1), "to have nothing"},
-		{"a member without a replica", healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{meta, group(1, 1, 2)}}, 0), "is a member: true"},
-		{"a replica of a tombstone", healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{meta, {ID: 1, Deleted: true}}}, 0, 1), "is a member: false"},
-		{"out of group 0", healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{group(0, 1, 2)}}, 0), "no member of group 0"},
-		{"never settles", healed(catalog.Snapshot{Topology: all, Groups: []catalog.Group{meta, {ID: 1, Voters: []wire.NodeID{1, 2}, Members: wire.Membership{Voters: []wire.NodeID{1, 3}}}}}, 0), "is wanted on [1 2]"},
+		{"a node that leaves for ever", healed(catalog.View{Topology: nodes(active, active, catalog.NodeLeaving), Groups: []catalog.Group{meta}}, 0), "leaving still"},
+		{"too few voters", healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, group(1, 2)}}, 0, 1), "1 voters"},
+		{"on a drained node", healed(catalog.View{Topology: nodes(active, active, drained), Groups: []catalog.Group{group(0, 1, 2), group(1, 2, 3)}}, 0, 1), "to have nothing"},
+		{"a member without a replica", healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, group(1, 1, 2)}}, 0), "is a member: true"},
+		{"a replica of a tombstone", healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, {ID: 1, Deleted: true}}}, 0, 1), "is a member: false"},
+		{"out of group 0", healed(catalog.View{Topology: all, Groups: []catalog.Group{group(0, 1, 2)}}, 0), "no member of group 0"},
+		{"never settles", healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, {ID: 1, Voters: []wire.NodeID{1, 2}, Members: wire.Membership{Voters: []wire.NodeID{1, 3}}}}}, 0), "is wanted on [1 2]"},
 	} {
 		bite(t, c.name, p{good}, p{c.bad}, c.says)
 	}
@@ -357,11 +357,11 @@ func imports(t *testing.T) {
 	acked := func(c *Imports) error { return c.Acknowledged(4) }
 	refused := func(c *Imports) error { return c.Refused(4) }
 	holds := func(sum uint64) step[Imports] { return func(c *Imports) error { return c.Holds(3, 4, sum) } }
-	healed := func(v catalog.Snapshot, strays []wire.GroupID, staged ...string) step[Imports] {
+	healed := func(v catalog.View, strays []wire.GroupID, staged ...string) step[Imports] {
 		return func(c *Imports) error { return c.Healed(&v, strays, staged) }
 	}
 	begin, whole := begun(false), restored(2, 10)
-	good := s{begin, adopted(2), whole, made(11), acked, applies(2, 10), restored(3, 12), applies(3, 12), holds(7), ended(false), acked, refused, healed(catalog.Snapshot{}, nil)}
+	good := s{begin, adopted(2), whole, made(11), acked, applies(2, 10), restored(3, 12), applies(3, 12), holds(7), ended(false), acked, refused, healed(catalog.View{}, nil)}
 	for _, c := range []struct {
 		name string
 		bad  s
@@ -384,9 +384,9 @@ func imports(t *testing.T) {
 		{"acknowledged before it is there", s{begin, whole, acked}, "no group yet"},
 		{"acknowledged after it was taken back", s{begin, whole, ended(false), acked}, "no group yet"},
 		{"another state", s{begin, whole, made(11), holds(8)}, "has not got the state"},
-		{"under way for ever", s{healed(catalog.Snapshot{Imports: []catalog.Import{{ID: 4}}}, nil)}, "under way still"},
-		{"a snapshot of nobody's", s{healed(catalog.Snapshot{}, []wire.GroupID{4})}, "without a replica"},
-		{"a file of nobody's", s{healed(catalog.Snapshot{}, nil, "/recv/1.import")}, "1.import"},
+		{"under way for ever", s{healed(catalog.View{Imports: []catalog.Import{{ID: 4}}}, nil)}, "under way still"},
+		{"a snapshot of nobody's", s{healed(catalog.View{}, []wire.GroupID{4})}, "without a replica"},
+		{"a file of nobody's", s{healed(catalog.View{}, nil, "/recv/1.import")}, "1.import"},
 	} {
 		bite(t, c.name, good, c.bad, c.says)
 	}

@@ -136,7 +136,7 @@ func (c *Imports) Holds(node wire.NodeID, g wire.GroupID, sum uint64) error {
 }
 
 // Healed checks that a healed node has no unfinished import, stray snapshot or staged file.
-func (Imports) Healed(v *catalog.Snapshot, strays []wire.GroupID, staged []string) error {
+func (Imports) Healed(v *catalog.View, strays []wire.GroupID, staged []string) error {
 	switch {
 	case len(v.Imports) > 0:
 		return fmt.Errorf("imports are under way still: %+v", v.Imports)

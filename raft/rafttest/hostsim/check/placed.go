@@ -13,7 +13,7 @@ import (
 type Placed struct{}
 
 // Healed checks the catalog against the replicas of each running node.
-func (Placed) Healed(v *catalog.Snapshot, replicas map[wire.NodeID][]wire.GroupID) error {
+func (Placed) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) error {
 	var active []wire.NodeID
 	for _, n := range v.Topology.Nodes {
 		switch n.State {
@@ -40,7 +40,7 @@ func (Placed) Healed(v *catalog.Snapshot, replicas map[wire.NodeID][]wire.GroupI
 }
 
 // whole judges one group.
-func whole(v *catalog.Snapshot, g *catalog.Group, active []wire.NodeID) error {
+func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if g.Deleted {
 		return nil
 	}

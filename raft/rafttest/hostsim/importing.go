@@ -216,7 +216,9 @@ func (im *importing) knock() {
 
 func (im *importing) announce() {
 	s, h := im.s, im.h
-	if s.care.victim == h { // this disk is about to be lost, and it holds the only replica
+	// The new group could not survive the current loss: h holds its only replica, or the node that is removed by force may
+	// become the second of two voters.
+	if s.care.victim == h || s.care.forced {
 		im.answer(errDeadline)
 		return
 	}

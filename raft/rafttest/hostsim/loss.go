@@ -112,7 +112,7 @@ func (s *Sim) lose() {
 		return
 	}
 	s.care.victim = h
-	if s.care.forced = active > 3 && chance(s.rng, 300); s.care.forced {
+	if s.care.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing); s.care.forced {
 		s.tell("node %d is to be removed by force", h.id)
 		if chance(s.rng, 500) {
 			s.switchOff(h)

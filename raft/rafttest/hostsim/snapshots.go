@@ -38,7 +38,9 @@ type Snapshots struct {
 // drawSnapshots draws from a source of its own, as drawMembership does.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	if chance(r, 100) {
+	// A joiner's log of group 0 begins where it joined. Once all founders have lost their disks, only a snapshot can bring a
+	// lagging member up to date. The product always has snapshots of group 0.
+	if chance(r, 100) && p.LossEvery == 0 {
 		return
 	}
 	s := &p.Snapshots

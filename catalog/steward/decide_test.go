@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"context"
 	"errors"
 	"reflect"
 	"testing"
@@ -66,6 +67,61 @@ func TestSchedule(t *testing.T) {
 	for id := wire.GroupID(1); id <= maxTasks; id++ {
 		if other := groupTask(id, ""); s.Begin(&other, now) != (id < maxTasks) {
 			t.Errorf("wrong answer while %d tasks run", id)
+		}
+	}
+}
+
+// A running import may be between storing its snapshot and its log. It delays the removal of leftovers and nothing else.
+func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
+	const stray, deleted, cutOff = 3, 4, 5
+	view := &catalog.View{
+		Groups:  []catalog.Group{{ID: stray, Deleted: true}, {ID: deleted, Deleted: true}},
+		Imports: []catalog.Import{{ID: cutOff, Node: 1, Token: 9}},
+	}
+	for running := range 3 {
+		o := Observation{
+			Self: 1, View: view, Replicas: []Replica{{Group: deleted}}, Strays: []wire.GroupID{stray, cutOff},
+			Importing: func(token uint64) bool { return token != 9 }, RunningImports: running,
+		}
+		want := map[wire.GroupID][]Action{deleted: {RemoveReplica{}}, cutOff: {Propose{catalog.EndImport{ID: cutOff, Token: 9}}}}
+		if running == 0 {
+			want[stray] = []Action{RemoveReplica{}}
+		}
+		got := map[wire.GroupID][]Action{}
+		for _, task := range Decide(&o).Tasks {
+			got[task.Key.Group] = append(got[task.Key.Group], task.Actions...)
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%d running imports: %#v, want %#v", running, got, want)
+		}
+	}
+}
+
+// strayNode has no replicas, and a snapshot of group 3.
+type strayNode struct {
+	Engine
+	Importer
+	listing func() // called by Strays
+	removed int
+}
+
+func (n *strayNode) Replicas() []Replica                        { return nil }
+func (n *strayNode) Strays() []wire.GroupID                     { n.listing(); return []wire.GroupID{3} }
+func (n *strayNode) Remove(context.Context, wire.GroupID) error { n.removed++; return nil }
+
+// An import that begins while the strays are listed may own one of them.
+func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
+	n := &strayNode{}
+	s := New(Config{
+		Self: 1, Engine: n, Imports: n, Meta: oneView{&catalog.View{Groups: []catalog.Group{{ID: 3, Deleted: true}}}},
+		Peers: func() map[wire.NodeID]wire.Generation { return nil },
+	})
+	for want, running := range []bool{true, false} {
+		n.listing = func() { s.work(9, running) }
+		s.look(t.Context())
+		s.tasks.Wait()
+		if n.removed != want {
+			t.Fatalf("import running %t: %d removals, want %d", running, n.removed, want)
 		}
 	}
 }

@@ -5,8 +5,10 @@
 // propose commands to its StateMachine and to ask it questions. Group 0 is the metadata group, whose machine is the
 // catalog; the groups from 1 on run what Config.NewMachine makes.
 //
-// If Propose succeeds, the command is never lost while a majority of the group keep their disks. Each error says whether the
-// command was applied. A restart from a directory gives the same node or an error. Close waits for everything that Open began, so
+// If Propose succeeds, the command is never lost while a majority of the group keep their disks. After CodeUnknownOutcome it may
+// have been applied; after any other error it was not.
+//
+// A restart from a directory gives the same node or an error. Close waits for everything that Open began, so
 // the same process can open the directory again. Example:
 //
 //	host, err := flotilla.Open(ctx, flotilla.Config{

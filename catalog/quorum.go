@@ -22,7 +22,7 @@ const (
 
 // QuorumWithout reports whether g still has a quorum when node n is absent. A voter counts if it is alive, has not lost its
 // replica and was not removed from the cluster. If n is no voter, the answer is true.
-func (s *Snapshot) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
+func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
 	if !g.Members.IsVoter(n) {
 		return true
 	}
@@ -46,6 +46,6 @@ func (s *Snapshot) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive fun
 }
 
 // DecidesWithout is QuorumWithout for a wiped replica. alive is not called for n.
-func (s *Snapshot) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
+func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
 	return s.QuorumWithout(g, n, Wiped, alive)
 }

@@ -29,7 +29,7 @@ func TestQuorumWithout(t *testing.T) {
 		{name: "five, another down", voters: ids{1, 2, 3, 4, 5}, down: 2, wiped: true, departed: true},
 		{name: "five, one down and one lost", voters: ids{1, 2, 3, 4, 5}, down: 2, lost: ids{3}},
 	} {
-		v := Snapshot{Topology: Topology{Nodes: []Node{{ID: c.removed, State: NodeRemoved}}}}
+		v := View{Topology: Topology{Nodes: []Node{{ID: c.removed, State: NodeRemoved}}}}
 		g := Group{Members: wire.Membership{Voters: c.voters}, Lost: c.lost}
 		alive := func(n wire.NodeID) bool { return n != c.down }
 		wiped, departed := v.QuorumWithout(&g, 1, Wiped, alive), v.QuorumWithout(&g, 1, Departed, alive)

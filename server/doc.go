@@ -2,7 +2,7 @@
 // HTTP for the key-value API, health, metrics, status and a live page.
 //
 // Requests are checked, bounded and timed here, so a misbehaving client harms only itself. Its memory is bounded whatever it
-// sends and however slowly it reads. No data is served before the host is ready. Every refusal is typed, and Close waits for
+// sends and however slowly it reads. No data is served until Host.Serving allows it. Every refusal is typed, and Close waits for
 // all goroutines.
 //
 //	s := server.New(host, server.Config{Metrics: registry})

@@ -35,6 +35,7 @@ type Cluster interface {
 // Administration carries out administrative operations. It may block until ctx ends.
 type Administration interface {
 	// Administer carries out a and returns the Group and Text of the reply. Errors are *wire.Error or *epoch.BehindError.
+	// It must refuse an operation that it does not know: a client may be newer than the node.
 	Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error)
 }
 

@@ -30,11 +30,9 @@ func Call(f func() error) error {
 		ended sync.WaitGroup
 		err   error
 	}
-	c.ended.Add(1)
-	go func() {
-		defer c.ended.Done()
+	c.ended.Go(func() {
 		Run(f, &c.err)
-	}()
+	})
 	c.ended.Wait()
 	return c.err
 }

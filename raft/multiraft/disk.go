@@ -73,7 +73,7 @@ func (w *worker) fence() {
 	w.batch.reset()
 }
 
-// lastWord sends TimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a fenced
+// lastWord sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a fenced
 // log, because the message claims nothing about the log.
 func (w *worker) lastWord(g *group) {
 	v := g.view.Load()

@@ -232,6 +232,7 @@ func TestCopiedDirectory(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	c.startNode(t, 3)
+	c.awaitSettled(t, 3, 1, 2, 3)
 	peer, err := c.reservePort("udp")
 	if err != nil {
 		t.Fatal(err)
@@ -244,7 +245,7 @@ func TestCopiedDirectory(t *testing.T) {
 	defer func() { _ = second.Kill() }()
 	c.eventually(t, "the copy is told", func() error {
 		raw, err := os.ReadFile(log)
-		if err == nil && !strings.Contains(string(raw), "was the data directory copied?") {
+		if err == nil && !strings.Contains(string(raw), "the data directory is an older copy or a clone") {
 			err = errors.New("its log does not say so")
 		}
 		return err

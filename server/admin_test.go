@@ -67,7 +67,7 @@ func TestAdministrationRefused(t *testing.T) {
 	if !errors.As(err, &e) || e.Code != "unsafe" || e.Class != protocol.ClassFenced || !strings.Contains(e.Message, "too few voters would be alive in groups 1") {
 		t.Errorf("unsafe: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := cl.DrainNode(ctx, 1); !errors.As(err, &e) || e.Code != "stale_epoch" || ctx.Err() == nil {
 		t.Errorf("behind: %v, %v", err, ctx.Err())

@@ -278,7 +278,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "forget-before-tombstone", Breaks: "removes what an import has made so far before it is known to be taken back",
-		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Killer: "catalog/placement TestImports",
 		Edits: []Edit{{
 			"catalog/placement/imports.go",
 			"if g, _ := v.FindGroup(id); g.Deleted {",

@@ -56,7 +56,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 			Settled: r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat),
 		})
 	}
-	if s.plan.Imported > 0 && s.plan.sabotage != abandonedImport {
+	if s.plan.sabotage != abandonedImport {
 		o.Importing, o.Strays = func(token uint64) bool { return h.steward.imports[token] }, h.strays()
 		o.RunningImports = len(h.steward.imports)
 	}

@@ -227,6 +227,19 @@ func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Fatalf("snapshot %d was not installed; failed %v", i, m.failed)
 }
 
+// deliverWhenFree tries again while the receiver is overloaded, as the loop does. On a slow disk, streams that were cut keep their
+// places until their parts are synced.
+func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
+		err := m.deliver(to, i, 5)
+		if reset, ok := errors.AsType[*quictransport.ResetError](err); !ok || reset.Reason != quictransport.ReasonOverload || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
 // Over real connections that are cut at 20 random points, with receivers that are killed there, with senders that take turns: what is sent
 // in all is less than a fifth above the snapshot.
 func TestOverQUIC(t *testing.T) {
@@ -254,12 +267,12 @@ func TestOverQUIC(t *testing.T) {
 				sender.spoil = func(s Stream) Stream {
 					return &counting{Stream: s, left: 200 + rng.IntN(size/22), then: func() { cuts++; cut(c, sender, receiver) }}
 				}
-				if err := sender.deliver(receiver.id, 10, 5); err == nil {
+				if err := sender.deliverWhenFree(receiver.id, 10); err == nil {
 					t.Fatal("it got there although it was cut")
 				}
 				sender.spoil = nil
 			}
-			if err := c.members[0].deliver(receiver.id, 20, 5); err != nil {
+			if err := c.members[0].deliverWhenFree(receiver.id, 20); err != nil {
 				t.Fatal(err)
 			}
 			receiver.waitInstalled(10)

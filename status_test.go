@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/placement"
 	"flotilla/quictransport/pki"
 )
 
@@ -52,6 +53,11 @@ func TestDisksReplacedAsSoonAsReady(t *testing.T) {
 func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
+		eventually(t, "placement is at rest", func() bool {
+			v := c.hosts[1].View()
+			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.State == catalog.NodeListed })
+			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Plan(v)) == 0
+		})
 		g, _ := c.hosts[1].View().FindGroup(1)
 		lost, left, down := g.Voters[0], g.Voters[1], g.Voters[2]
 		pauseFor(t, time.Second)
@@ -67,7 +73,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 			pauseFor(t, 3*time.Second)
 			select {
 			case <-h.Ready():
-				t.Fatalf("start %d: ready without a vote in group 1", start)
+				t.Fatalf("start %d: ready without a vote in group 1: was %+v, is %+v", start, g, h.View().Groups[1])
 			default:
 			}
 			if health := h.Health(); !slices.Contains(health.Rebuilding, 1) {

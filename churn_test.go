@@ -105,6 +105,13 @@ func TestRandomRestarts(t *testing.T) {
 			c.hosts[id] = h
 			mu.Unlock()
 			c.await(id)
+			for g := 1; g <= 2; g++ { // restarts can follow each other faster than a group elects
+				eventually(t, "a write for each restart", func() bool {
+					accounts[g].mu.Lock()
+					defer accounts[g].mu.Unlock()
+					return accounts[g].acked > uint64(i)
+				})
+			}
 		}
 		stop()
 		wg.Wait()

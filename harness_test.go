@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -161,6 +162,15 @@ func (c *testCluster) openAll() {
 	}
 	for id := range c.addrs {
 		c.await(id)
+	}
+	// Ready speaks of group 0 alone, and a split vote may delay a data group. Some tests break groups on purpose, so the wait may run out.
+	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+	defer cancel()
+	electing := func(g flotilla.GroupStatus) bool { return g.Err == nil && g.Leader == 0 }
+	for _, h := range c.hosts {
+		for ctx.Err() == nil && slices.ContainsFunc(h.Replicas(), electing) {
+			pause(ctx)
+		}
 	}
 }
 

@@ -310,7 +310,7 @@ func testGroupExport(t *testing.T, c *testCluster) {
 // exportAnywhere has the node that leads export a group, and counts those that refused in its favour.
 func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.Buffer) (h snapshotstream.Header, refused int) {
 	t.Helper()
-	for range 50 {
+	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
 		refused = 0
 		for id := range c.hosts {
 			w.Reset()

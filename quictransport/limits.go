@@ -92,7 +92,7 @@ type Limits struct {
 	Clients int
 	// Handshakes bounds handshakes under way from addresses that are not a peer's. Default 128.
 	Handshakes int
-	// UnvalidatedPerSecond is the rate, and the burst, of handshakes that may begin from unvalidated addresses. Further ones must
+	// UnvalidatedPerSecond is how many handshakes a second may begin from unvalidated addresses. Further ones must
 	// answer a QUIC Retry first. Default 50.
 	UnvalidatedPerSecond int
 	// Beacon is the interval of liveness frames on a control lane that carries nothing else. Default 100 ms.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
-	"golang.org/x/time/rate"
 
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -87,11 +86,11 @@ func New(cfg Config) (*Transport, error) {
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
-	unvalidated := rate.NewLimiter(rate.Limit(t.limits.UnvalidatedPerSecond), t.limits.UnvalidatedPerSecond)
+	var unvalidated meter
 	t.qt = &quic.Transport{
 		Conn:                cfg.Conn,
 		ConnContext:         t.connContext,
-		VerifySourceAddress: func(net.Addr) bool { return !unvalidated.Allow() },
+		VerifySourceAddress: func(net.Addr) bool { return unvalidated.over(t.limits.UnvalidatedPerSecond) },
 	}
 	if cfg.ResetKey != ([32]byte{}) {
 		t.qt.StatelessResetKey = (*quic.StatelessResetKey)(&t.cfg.ResetKey)

@@ -1,14 +1,11 @@
 // Package pace limits the rate of background I/O, such as writing, sending and scrubbing snapshots, so that commits and
-// elections find the link and the disk free.
+// elections find the link and the disk free. It does not use rate.Limiter, which refuses a chunk larger than its burst.
 package pace
 
 import (
 	"context"
-	"math"
 	"sync"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"flotilla/internal/pause"
 )
@@ -28,7 +25,7 @@ type Pacer struct {
 	busy func() bool
 
 	mu      sync.Mutex
-	limiter *rate.Limiter
+	next    time.Time // when the bytes so far are paid for
 	share   int       // the current rate is share/steps of full
 	changed time.Time // when share last changed
 }
@@ -39,7 +36,7 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	if bytesPerSecond <= 0 {
 		return nil
 	}
-	return &Pacer{full: float64(bytesPerSecond), busy: busy, limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), 0), share: steps}
+	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
 }
 
 // Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer always returns nil.
@@ -64,12 +61,10 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	if busy {
 		p.share, p.changed = max(p.share/2, 1), now
 	}
-	wait := p.limiter.ReserveN(now, 0).DelayFrom(now)
-	limit := p.full * float64(p.share) / steps
-	p.limiter.SetLimitAt(now, rate.Limit(limit))
-	// A Limiter refuses a request above its burst, and one chunk may be larger. Lift the burst for this request only.
-	p.limiter.SetBurstAt(now, math.MaxInt)
-	p.limiter.ReserveN(now, n)
-	p.limiter.SetBurstAt(now, int(min(limit*burst.Seconds(), math.MaxInt32)))
+	wait := max(p.next.Sub(now), -burst)
+	p.next = now.Add(wait + time.Duration(float64(n)/p.rate()*float64(time.Second)))
 	return wait
 }
+
+// rate is the current limit in bytes per second; mu is held.
+func (p *Pacer) rate() float64 { return p.full * float64(p.share) / steps }

@@ -43,7 +43,7 @@ func TestPacer(t *testing.T) {
 		} {
 			time.Sleep(step.after)
 			p.reserve(0, step.busy)
-			if got := int(p.limiter.Limit()); got != step.mib<<20 {
+			if got := int(p.rate()); got != step.mib<<20 {
 				t.Errorf("step %d: %d bytes per second, want %d MiB", i, got, step.mib)
 			}
 		}

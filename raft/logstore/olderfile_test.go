@@ -60,3 +60,37 @@ func TestOlderSealedFile(t *testing.T) {
 		})
 	}
 }
+
+// TestRemovalsOutOfOrder: unneeded files are removed in the background, so a crash may leave any of them. Gaps among them are no damage.
+func TestRemovalsOutOfOrder(t *testing.T) {
+	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
+	left := map[string][]byte{}
+	for n := uint32(1); n <= 5; n++ {
+		s, err := Open(opts) // each start writes to a new file, and the one before is not needed any more
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = s.Commit([]wire.LogUpdate{{
+			Group: 1, Create: n == 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}},
+			SetHardState: true, HardState: wire.HardState{Term: wire.Term(n)},
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		path := s.writer.gen.path
+		if err = s.Close(); err == nil && n%2 == 1 {
+			left[path], err = os.ReadFile(path)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for path, content := range left {
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }); err != nil {
+		t.Fatal(err)
+	}
+}

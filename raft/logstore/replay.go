@@ -176,10 +176,10 @@ func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]
 	case m.version != stateVersion:
 		return nil, &FormatError{File: gen.path, Detail: fmt.Sprintf("format %d; this version reads %d", m.version, stateVersion)}
 	}
-	if r.next != 0 && r.next != m.base && r.anyCause == nil {
+	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records settle both.
 		r.allSuspect = &CorruptionError{File: gen.path, Key: journalKey(r.next), Detail: fmt.Sprintf("journal goes on at %d", m.base)}
-		r.anyCause = r.allSuspect
+		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
 	r.align(gen, &m, records)
 	r.next, r.broken = m.base, nil

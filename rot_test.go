@@ -125,7 +125,7 @@ func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupI
 // good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned.
 func TestRotIsRepaired(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
+	c := newCluster(t, 3)
 	c.openAll()
 	rng := rand.New(rand.NewPCG(5, 6))
 	want := map[flotilla.GroupID]uint64{}
@@ -201,7 +201,7 @@ func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64)
 // cluster has agreed, which every group can spare it to, and then gets all of it back.
 func TestDamagedMetadataKeepsData(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
+	c := newCluster(t, 3)
 	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
@@ -300,11 +300,12 @@ func TestLastReplicaIsKept(t *testing.T) {
 	names, _ := c.logFiles(1)
 	b, err := os.ReadFile(names[0])
 	check(t, err)
-	at := bytes.Index(b, bytes.Repeat([]byte("0"), 299))
-	if at < 0 {
+	command := bytes.Repeat([]byte("0"), 299)
+	if !bytes.Contains(b, command) {
 		t.Fatal("the command is not in the log")
 	}
-	damage(t, names[0], int64(at), 2)
+	// bbolt leaves dead copies of a page in the file, so every copy is damaged.
+	check(t, os.WriteFile(names[0], bytes.ReplaceAll(b, command, append([]byte("4"), command[1:]...)), 0o600))
 	told := make(heard, 1)
 	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(told, nil)) }
 	h := c.open(1)
@@ -331,7 +332,7 @@ func TestLastReplicaIsKept(t *testing.T) {
 // A log that cannot be opened does not say which groups it had: the disk is replaced as a whole, by Open itself.
 func TestUnreadableLogIsReplaced(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3) // not simulated: a node asks for a new disk from a real socket
+	c := newCluster(t, 3)
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
 	c.grow(2, want)

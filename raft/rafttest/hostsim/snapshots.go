@@ -148,7 +148,7 @@ func (s *Sim) rot(h *host) {
 			return
 		}
 	}
-	if reach+1 < st.First {
+	if reach+1 < st.First || h.kept[g].at > st.Last { // a machine that is ahead of its log needs the snapshot to finish the install
 		return
 	}
 	s.stats.Rotten++

@@ -14,7 +14,8 @@ func Free(dir string) (int64, error) {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return 0, err
 	}
-	return int64(st.Bavail) * st.Bsize, nil
+	// The types of the fields differ between systems. On FreeBSD the count is negative once root has used its reserve.
+	return max(int64(st.Bavail), 0) * int64(st.Bsize), nil
 }
 
 // Check returns the free space of dir as reported by ask, which is usually Free. Errors: *LowError if it is less than need bytes,

@@ -41,31 +41,69 @@ func (v invocation) said(name string) string {
 // arrange finds the command in args, checks that its flags exist, and moves them before its arguments.
 // Everything after "--" is an argument.
 func arrange(app *cli.App, args []string) (invocation, error) {
-	v := invocation{args: args[:1:1], given: args}
-	if len(args) > 1 && isVersionFlag(args[1]) {
-		args = append([]string{args[0], "version"}, args[2:]...)
+	words := args[1:]
+	if len(words) > 0 && isVersionFlag(words[0]) {
+		words = append([]string{"version"}, words[1:]...)
 	}
-	commands, rest := app.Commands, args[1:]
-	for len(rest) > 0 && len(commands) > 0 {
-		name := rest[0]
-		if isHelp(name) {
-			v.args = append(v.args, "--help")
-			return v, nil
+	r := findCommand(app, words)
+	v := invocation{args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
+	switch {
+	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
+		return v, unknownCommand(v, r.below, r.rest[0])
+	case r.help || r.cmd == nil:
+		v.args = append(v.args, "--help")
+		return v, nil
+	case len(r.below) > 0:
+		return v, usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(r.below))
+	}
+	v.cmd.HideHelpCommand = true // else urfave/cli takes the arguments "h" and "help" for a subcommand
+	return v.permute(r.rest)
+}
+
+// route is how far the words of a command line lead into the tree of commands.
+type route struct {
+	path  []string
+	cmd   *cli.Command   // nil if path is empty
+	below []*cli.Command // the commands that may follow
+	rest  []string
+	help  bool // a word for help stood in the place of a command
+}
+
+// findCommand follows words as long as they name commands. The word "kv" may be left out.
+func findCommand(app *cli.App, words []string) route {
+	r := route{below: app.Commands, rest: words}
+	for ; len(r.rest) > 0 && len(r.below) > 0; r.rest = r.rest[1:] {
+		word := r.rest[0]
+		if word == "help" || isHelpFlag(word) {
+			r.help = true
+			continue
 		}
-		i := slices.IndexFunc(commands, func(c *cli.Command) bool { return c.HasName(name) })
+		if kv := app.Command("kv"); r.cmd == nil && app.Command(word) == nil && kv.Command(word) != nil {
+			r.path, r.below = []string{kv.Name}, kv.Subcommands
+		}
+		i := slices.IndexFunc(r.below, func(c *cli.Command) bool { return c.HasName(word) })
 		if i < 0 {
-			return v, unknownCommand(v, commands, name)
+			break
 		}
-		v.cmd, v.args, rest = commands[i], append(v.args, name), rest[1:]
-		commands = v.cmd.Subcommands
+		r.cmd = r.below[i]
+		r.path, r.below = append(r.path, word), r.cmd.Subcommands
 	}
-	if v.cmd == nil {
-		return v, nil // flotilla alone: the overview
+	return r
+}
+
+// eachCommand calls visit for every visible command without subcommands. Its path is like "kv put".
+func eachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
+	for _, c := range visible(commands) {
+		if len(visible(c.Subcommands)) == 0 {
+			visit(c.Name, c)
+		}
+		eachCommand(c.Subcommands, func(path string, sub *cli.Command) { visit(c.Name+" "+path, sub) })
 	}
-	if len(commands) > 0 {
-		return v, usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(commands))
-	}
-	return v.permute(rest)
+}
+
+// visible leaves out hidden commands, and the help command that urfave/cli adds while it runs.
+func visible(commands []*cli.Command) []*cli.Command {
+	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool { return c.Hidden || c.Name == "help" })
 }
 
 func (v invocation) permute(rest []string) (invocation, error) {
@@ -76,7 +114,7 @@ func (v invocation) permute(rest []string) (invocation, error) {
 			positional = append(positional, rest[i+1:]...)
 			break
 		}
-		if isHelp(arg) && arg != "help" {
+		if isHelpFlag(arg) || v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h") {
 			v.args = append(v.args, "--help")
 			return v, nil
 		}
@@ -97,9 +135,11 @@ func (v invocation) permute(rest []string) (invocation, error) {
 			if i++; i == len(rest) {
 				return v, usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
 			}
-			arg += "=" + rest[i]
+			value = rest[i]
+		} else if !hasValue {
+			value = "true"
 		}
-		flags = append(flags, arg)
+		flags = append(flags, "--"+f.Names()[0]+"="+value)
 	}
 	v.args = append(append(v.args, flags...), "--")
 	v.args = append(v.args, positional...)
@@ -123,6 +163,8 @@ func (v invocation) unknownFlag(arg, name string) error {
 func unknownCommand(v invocation, commands []*cli.Command, name string) error {
 	hint := "commands: " + names(commands)
 	switch {
+	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
+		return usagef("poll instead: watch flotilla kv get KEY, or watch flotilla status")("keys cannot be watched")
 	case strings.HasPrefix(name, "-") && v.cmd == nil:
 		return usagef("flags follow the command: flotilla COMMAND %s ...", name)("flag %s before a command", name)
 	case strings.HasPrefix(name, "-"):
@@ -130,8 +172,11 @@ func unknownCommand(v invocation, commands []*cli.Command, name string) error {
 		return usagef("flags follow the subcommand: flotilla %s %s ...", call, name)("flag %s before a subcommand", name)
 	}
 	var known []string
-	for _, c := range commands {
+	for _, c := range visible(commands) {
 		known = append(known, c.Names()...)
+		if c.Name == "kv" {
+			known = append(known, strings.Split(names(c.Subcommands), ", ")...)
+		}
 	}
 	if s := nearest(name, known); s != "" {
 		hint = fmt.Sprintf("did you mean %s?", strings.Join(append([]string{"flotilla"}, append(v.args[1:], s)...), " "))
@@ -139,25 +184,17 @@ func unknownCommand(v invocation, commands []*cli.Command, name string) error {
 	return usagef("%s", hint)("unknown command %q", strings.Join(append(v.args[1:], name), " "))
 }
 
-func isHelp(arg string) bool {
-	return arg == "--help" || arg == "-help" || arg == "-h" || arg == "help"
-}
+func isHelpFlag(arg string) bool { return arg == "--help" || arg == "-help" || arg == "-h" }
 
 func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" || arg == "-v" }
 
-// names lists the visible commands, or all of them if none is visible.
+// names lists the visible commands.
 func names(commands []*cli.Command) string {
-	var built, all []string
-	for _, c := range commands {
-		all = append(all, c.Name)
-		if !c.Hidden {
-			built = append(built, c.Name)
-		}
+	var list []string
+	for _, c := range visible(commands) {
+		list = append(list, c.Name)
 	}
-	if built == nil {
-		built = all
-	}
-	return strings.Join(built, ", ")
+	return strings.Join(list, ", ")
 }
 
 func flagNames(flags []cli.Flag) []string {

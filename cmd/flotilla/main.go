@@ -51,7 +51,7 @@ func newApp(sh *shell) *cli.App {
 	return &cli.App{
 		Name:      "flotilla",
 		Usage:     "many rafts, one fence: a replicated key-value store and the Raft system under it",
-		UsageText: "flotilla COMMAND [flags] [arguments]\n\nStart here:  flotilla dev    a whole cluster in this terminal",
+		UsageText: "flotilla COMMAND [flags] [arguments]\n\nStart here:  flotilla dev    a whole cluster in this terminal\nShort forms: flotilla put, get, del, scan",
 		Writer:    sh.out, ErrWriter: sh.err,
 		HideVersion: true, HideHelpCommand: true,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
@@ -59,6 +59,7 @@ func newApp(sh *shell) *cli.App {
 			serveCommand(sh), devCommand(sh),
 			kvCommand(sh), statusCommand(sh), groupCommand(sh), memberCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), configCommand(sh), versionCommand(sh),
+			completionCommand(sh), candidatesCommand(sh), manCommand(sh),
 		},
 	}
 }

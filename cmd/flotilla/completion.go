@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"embed"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// completionScripts ask the program for candidates at each Tab, so an installed script fits every version.
+//
+//go:embed completion
+var completionScripts embed.FS
+
+func completionCommand(sh *shell) *cli.Command {
+	script := func(name, load string) *cli.Command {
+		return &cli.Command{
+			Name: name, Usage: "print the completion script for " + name + "; load it with: " + load,
+			Action: action(func(context.Context, *settings) error {
+				raw, err := completionScripts.ReadFile("completion/" + name)
+				if err == nil {
+					_, err = sh.out.Write(raw)
+				}
+				return err
+			}),
+		}
+	}
+	return &cli.Command{
+		Name: "completion", Usage: "print a script with which the shell completes commands and flags",
+		Subcommands: []*cli.Command{
+			script("bash", "source <(flotilla completion bash)"),
+			script("zsh", "source <(flotilla completion zsh)"),
+			script("fish", "flotilla completion fish | source"),
+		},
+	}
+}
+
+// candidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one is to be completed.
+func candidatesCommand(sh *shell) *cli.Command {
+	return &cli.Command{
+		Name: "__complete", Hidden: true,
+		Action: func(c *cli.Context) error {
+			if last := c.NArg() - 1; last >= 0 {
+				for _, line := range candidates(c.App, c.Args().Slice()[:last], c.Args().Get(last)) {
+					fmt.Fprintln(sh.out, line)
+				}
+			}
+			return nil
+		},
+	}
+}
+
+// flagWords are the values of the flags that take one of a few words.
+var flagWords = map[string][]string{
+	"output":      {"table", "json"},
+	"consistency": {"linearizable", "stale"},
+	"log-level":   {"debug", "info", "warn", "error"},
+	"log-format":  {"text", "json"},
+}
+
+// candidates returns the completions of current, each with an optional tab and description. For a path it returns ":files" or
+// ":directories", and the shell does the rest.
+func candidates(app *cli.App, before []string, current string) (lines []string) {
+	r := findCommand(app, before)
+	f, prefix := r.awaitedValue(current)
+	switch {
+	case len(r.below) > 0 && len(r.rest) > 0:
+		return nil
+	case len(r.below) > 0:
+		if r.cmd == nil {
+			r.below = slices.Concat(r.below, app.Command("kv").Subcommands)
+		}
+		for _, c := range visible(r.below) {
+			lines = append(lines, c.Name+"\t"+c.Usage)
+		}
+	case f != nil:
+		if kind := pathKind(describeFlag(f).placeholder); kind != nil {
+			return kind
+		}
+		for _, word := range flagWords[f.Names()[0]] {
+			lines = append(lines, prefix+word)
+		}
+	case (strings.HasPrefix(current, "-") || r.cmd.ArgsUsage == "") && !slices.Contains(r.rest, "--"):
+		for _, f := range r.cmd.VisibleFlags() {
+			lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
+		}
+		lines = append(lines, "--help\tshow help")
+	default:
+		return pathKind(r.cmd.ArgsUsage)
+	}
+	return slices.DeleteFunc(lines, func(line string) bool { return !strings.HasPrefix(line, current) })
+}
+
+// awaitedValue returns the flag whose value is being typed, or nil. If current begins with "--flag=", prefix is that part.
+func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
+	word, _, inline := strings.Cut(current, "=")
+	switch {
+	case inline:
+		prefix = word + "="
+	case len(r.rest) > 0:
+		word = r.rest[len(r.rest)-1]
+	default:
+		return nil, ""
+	}
+	if r.cmd != nil && strings.HasPrefix(word, "-") {
+		f = flagNamed(r.cmd.Flags, strings.TrimLeft(word, "-"))
+	}
+	if _, boolean := f.(*cli.BoolFlag); boolean {
+		return nil, ""
+	}
+	return f, prefix
+}
+
+func pathKind(placeholder string) []string {
+	switch {
+	case strings.HasPrefix(placeholder, "FILE"):
+		return []string{":files"}
+	case strings.HasPrefix(placeholder, "DIR"):
+		return []string{":directories"}
+	}
+	return nil
+}
+
+// flagText is the help of a flag, taken apart.
+type flagText struct{ placeholder, usage, preset string }
+
+func describeFlag(f cli.Flag) flagText {
+	doc := f.(cli.DocGenerationFlag)
+	usage, _, _ := strings.Cut(doc.GetUsage(), " [$")
+	_, placeholder, _ := strings.Cut(usage, "`")
+	placeholder, _, _ = strings.Cut(placeholder, "`")
+	return flagText{placeholder, strings.ReplaceAll(usage, "`", ""), doc.GetValue()}
+}

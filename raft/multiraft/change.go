@@ -30,7 +30,7 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 	v := *g.view.Load()
 	if err == nil && members.Index != v.members.Index {
 		v.members = members
-		g.view.Store(&v)
+		g.publish(&v)
 		w.e.emit(MembershipChanged{Group: g.id, Membership: members})
 	}
 }

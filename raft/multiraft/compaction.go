@@ -71,7 +71,7 @@ func (m *logMarks) forget(index wire.Index) {
 func (w *worker) compact(g *group, core *raft.Core) {
 	s := &g.snaps
 	s.newest, s.bytes = w.e.newest(g.id) // a damaged snapshot may have been set aside
-	g.snapshot.Store(uint64(s.newest))
+	g.publishSnapshot()
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}

@@ -22,6 +22,9 @@ type Engine struct {
 	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool
 	groups         sync.Map // wire.GroupID -> *group
+	awake          sync.Map // *group -> nil: those of groups that do not sleep
+	spaceless      sync.Map // *group -> nil: those whose machine has no space
+	feeds          sync.Map // *Feed -> nil
 	moving         sync.Map // wire.GroupID of replicas that are being created or removed
 
 	proposals sync.Pool // of *proposal
@@ -93,6 +96,9 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if _, loaded := e.groups.LoadOrStore(cfg.ID, g); loaded {
 		return fmt.Errorf("add group %d: it is here already", cfg.ID)
 	}
+	e.stats.groups.Add(1)
+	e.awake.Store(g, nil)
+	g.changed()
 	if !g.w.inbox.order(func(w *worker) { w.adopt(g) }) {
 		return &wire.Error{Code: wire.CodeStopped, Group: cfg.ID}
 	}

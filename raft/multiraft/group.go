@@ -41,11 +41,12 @@ type group struct {
 	applied atomic.Uint64        // by the applier
 	kept    atomic.Uint64        // by the applier: a machine on disk restarts at this index or later
 	// snapshot is the index of the newest one here, by the worker.
-	snapshot atomic.Uint64
-	fault    atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
-	stuck    atomic.Bool                // by the applier: the machine has no space
-	still    atomic.Int64               // by the worker: ticks without progress
-	steady   atomic.Int64               // by the worker: ticks since the leader changed
+	snapshot    atomic.Uint64
+	fault       atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
+	stuck       atomic.Bool                // by the applier: the machine has no space
+	still       atomic.Int64               // by the worker: ticks without progress
+	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
+	asleep      atomic.Bool                // by the worker
 	// refusing are the keys of refused; by the worker, nil before the first.
 	refusing atomic.Pointer[[]wire.NodeID]
 	bytes    atomic.Int64 // waiting commands and requests
@@ -93,6 +94,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
 	g.reads.next = seed
+	g.steadySince.Store(e.ticks.Load())
 	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either
 	if err == nil {
 		var r restored
@@ -148,8 +150,8 @@ func (g *group) take(n int) error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
 	}
-	if g.bytes.Add(int64(n)) > int64(g.e.cfg.GroupBytes) {
-		g.bytes.Add(int64(-n))
+	if g.addBytes(n) > int64(g.e.cfg.GroupBytes) {
+		g.addBytes(-n)
 		return g.errorf(wire.CodeOverloaded, "%d bytes wait in the group: try later", g.e.cfg.GroupBytes)
 	}
 	if g.e.bytes.Add(int64(n)) > g.e.nodeRoom() {
@@ -161,8 +163,17 @@ func (g *group) take(n int) error {
 
 // release gives n reserved bytes back.
 func (g *group) release(n int) {
-	g.bytes.Add(int64(-n))
+	g.addBytes(-n)
 	g.e.bytes.Add(int64(-n))
+}
+
+// addBytes adds n to g.bytes and returns the sum. It keeps the count of groups with waiting requests.
+func (g *group) addBytes(n int) int64 {
+	sum := g.bytes.Add(int64(n))
+	if d := oneIf(sum > 0) - oneIf(sum > int64(n)); d != 0 {
+		g.e.stats.pending.Add(d)
+	}
+	return sum
 }
 
 // errorf returns a typed error of this group.

@@ -52,21 +52,27 @@ func (e *Engine) Alive() error {
 
 // DiskErr returns why the disk holds replicas back, nil if it does not: a write to the log has taken more than an election timeout,
 // or the log or a state machine has no space. It clears when the disk works again.
-func (e *Engine) DiskErr() (err error) {
-	e.groups.Range(func(_, g any) bool {
-		err = g.(*group).diskErr()
-		return err == nil
-	})
-	return err
+func (e *Engine) DiskErr() error {
+	for g := range e.spaceless.Range {
+		if err := g.(*group).diskErr(); err != nil {
+			return err
+		}
+	}
+	return e.logErr()
 }
 
 // diskErr is DiskErr for one replica.
 func (g *group) diskErr() error {
-	switch {
-	case g.e.full.Load():
-		return errLogFull
-	case g.stuck.Load() && g.fault.Load() == nil:
+	if !g.e.full.Load() && g.stuck.Load() && g.fault.Load() == nil {
 		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
 	}
-	return g.e.log.hangs(g.e.cfg.ElectionTimeout)
+	return g.e.logErr()
+}
+
+// logErr is DiskErr for the log alone.
+func (e *Engine) logErr() error {
+	if e.full.Load() {
+		return errLogFull
+	}
+	return e.log.hangs(e.cfg.ElectionTimeout)
 }

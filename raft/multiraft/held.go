@@ -13,6 +13,7 @@ type held struct {
 func (a *applier) hold(g *group, why error) {
 	g.run.held.batch, a.applyBatch = a.applyBatch, applyBatch{}
 	if !g.stuck.Swap(true) {
+		g.e.spaceless.Store(g, nil)
 		g.e.emit(ApplyWaits{Group: g.id, Err: why})
 	}
 }
@@ -35,6 +36,7 @@ func (a *applier) resume(g *group) error {
 // freed ends the wait for space, if there was one.
 func (g *group) freed() {
 	if g.stuck.Load() && g.stuck.Swap(false) {
+		g.e.spaceless.Delete(g)
 		g.e.emit(ApplyGoesOn{Group: g.id})
 	}
 }

@@ -188,7 +188,7 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 	}
 	if v := *g.view.Load(); s.Membership.Index > v.members.Index {
 		v.members = s.Membership
-		g.view.Store(&v)
+		g.publish(&v)
 		w.e.emit(MembershipChanged{Group: g.id, Membership: s.Membership})
 	}
 	g.snaps.begin(w.e, g, s.Index)
@@ -201,7 +201,7 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.newest, s.bytes = e.newest(g.id)
 	s.told = applied
-	g.snapshot.Store(uint64(s.newest))
+	g.publishSnapshot()
 	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it.
 	uncounted := int64(applied-min(applied, s.newest)) * uncountedEntryBytes
 	s.log.start(min(applied, s.newest), applied, uncounted)

@@ -8,7 +8,7 @@ import (
 // notice publishes the role, term and leader of rd, and reacts if they changed.
 func (w *worker) notice(g *group, rd *raft.Ready) {
 	if v := g.view.Load(); rd.Role != v.role || rd.Term != v.term || rd.Leader != v.leader {
-		g.view.Store(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
+		g.publish(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
 		w.leadershipMoved(g, v, rd)
 	}
 	if rd.Role == raft.Leader && g.id == wire.MetadataGroup {
@@ -17,15 +17,10 @@ func (w *worker) notice(g *group, rd *raft.Ready) {
 }
 
 func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
-	if rd.Role == raft.Leader && before.role != raft.Leader {
-		w.e.stats.led.Add(1)
-	}
 	if rd.Role != raft.Leader && before.role == raft.Leader {
-		w.e.stats.led.Add(-1)
 		g.promote = 0
 	}
 	if rd.Leader != before.leader {
-		g.steady.Store(0)
 		w.e.emit(LeaderChanged{Group: g.id, Term: rd.Term, Leader: rd.Leader})
 	}
 	if len(g.transfer) > 0 {

@@ -19,6 +19,7 @@ func (g *group) quarantine(cause error) {
 		return
 	}
 	g.e.stats.quarantined.Add(1)
+	g.changed()
 	g.e.emit(GroupQuarantined{Group: g.id, Err: cause})
 	g.w.inbox.order(func(w *worker) { w.evict(g) })
 	g.e.appliers.put(g, nil)
@@ -60,6 +61,7 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 func (g *group) tellRefusing() {
 	peers := slices.Sorted(maps.Keys(g.refused))
 	g.refusing.Store(&peers)
+	g.changed()
 }
 
 // isStranger reports whether this node leads g and m is a vote request from a non-member. Such a node is told that it was

@@ -111,6 +111,8 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 		return
 	}
 	e.groups.Delete(id)
+	e.stats.groups.Add(-1)
+	g.changed()
 	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was ended", e.cfg.Self)
 	if !g.fault.CompareAndSwap(nil, gone) {
 		e.stats.quarantined.Add(^uint64(0)) // it was out of service, and is no longer counted
@@ -118,6 +120,8 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	var closed error
 	leave := func(w *worker) {
 		w.evict(g)
+		e.awake.Delete(g)
+		e.spaceless.Delete(g)
 		w.groups = slices.DeleteFunc(w.groups, func(other *group) bool { return other == g })
 		e.dropLog(w, g.id, func(err error) { then(errors.Join(closed, err)) })
 	}

@@ -114,7 +114,7 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	}
 	w.e.stats.snapshotsMade.Add(1)
 	s.newest, s.bytes = w.e.newest(g.id)
-	g.snapshot.Store(uint64(s.newest))
+	g.publishSnapshot()
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
 	s.serve(state)

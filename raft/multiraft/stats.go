@@ -34,7 +34,8 @@ type counters struct {
 	acquisitions                         atomic.Uint64
 	snapshotsMade, snapshotsFailed       atomic.Uint64
 	snapshotsSent, snapshotsInstalled    atomic.Uint64
-	led                                  atomic.Int64
+	groups, led, withLeader              atomic.Int64
+	asleep, pending                      atomic.Int64
 }
 
 // Stats is a copy of the engine's counters since its start, and a few present figures.
@@ -121,6 +122,7 @@ func (e *Engine) Stats() Stats {
 		Stalls: c.stalls.Load(), Acquisitions: c.acquisitions.Load(), Led: int(c.led.Load()), Quarantined: int(c.quarantined.Load()),
 		SnapshotsMade: c.snapshotsMade.Load(), SnapshotsFailed: c.snapshotsFailed.Load(),
 		SnapshotsSent: c.snapshotsSent.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
+		Groups: int(c.groups.Load()), Pending: max(int(c.pending.Load()), 0),
 		WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
 		Up: e.started.Load() && !e.closing.Load() && !e.fenced.Load(),
 	}
@@ -132,12 +134,5 @@ func (e *Engine) Stats() Stats {
 			s.Errors[wire.Code(i)] = n
 		}
 	}
-	e.groups.Range(func(_, v any) bool {
-		s.Groups++
-		if v.(*group).bytes.Load() > 0 {
-			s.Pending++
-		}
-		return true
-	})
 	return s
 }

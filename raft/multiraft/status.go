@@ -40,6 +40,8 @@ type GroupStatus struct {
 	// it, or commands are refused for lack of space.
 	// In any role it is not nil while a call of the machine is stuck, and then names the method.
 	Stuck error
+	// Asleep is set while the replica sleeps. It then has a leader and has applied everything.
+	Asleep bool
 }
 
 // Status returns every group here, by rising id. It takes no lock that the loop takes.
@@ -49,6 +51,29 @@ func (e *Engine) Status() []GroupStatus {
 		all = append(all, v.(*group).status())
 		return true
 	})
+	return byID(all)
+}
+
+// Awake is Status without the replicas that sleep, and spends no time on those. It includes every replica that is quarantined,
+// stuck or leaderless, or whose indexes move.
+func (e *Engine) Awake() []GroupStatus {
+	var all []GroupStatus
+	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica
+	for id := range stuck {
+		if s, ok := e.GroupStatus(id); ok {
+			all = append(all, s)
+		}
+	}
+	for key := range e.awake.Range {
+		g := key.(*group)
+		if _, listed := stuck[g.id]; !listed && e.lookup(g.id) == g {
+			all = append(all, g.status())
+		}
+	}
+	return byID(all)
+}
+
+func byID(all []GroupStatus) []GroupStatus {
 	slices.SortFunc(all, func(a, b GroupStatus) int { return cmp.Compare(a.ID, b.ID) })
 	return all
 }
@@ -63,13 +88,13 @@ func (e *Engine) GroupStatus(id wire.GroupID) (GroupStatus, bool) {
 }
 
 func (g *group) status() GroupStatus {
-	v := g.view.Load()
+	v, since := g.view.Load(), g.steadySince.Load()
 	applied := wire.Index(g.applied.Load()) // before commit, which is never behind it
 	s := GroupStatus{
 		ID: g.id, Role: v.role, Leader: v.leader, Term: v.term, Applied: applied, Commit: wire.Index(g.commit.Load()),
-		Members: v.members, SteadyTicks: int(g.steady.Load()), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
+		Members: v.members, SteadyTicks: int(g.e.ticks.Load() - since), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
 	}
-	s.Snapshot = wire.Index(g.snapshot.Load())
+	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err = fault
 	}

@@ -101,10 +101,7 @@ func (w *worker) evict(g *group) {
 func (g *group) standDown(why *wire.Error) {
 	g.answerAll(why)
 	v := g.view.Load()
-	if v.role == raft.Leader {
-		g.e.stats.led.Add(-1)
-	}
-	g.view.Store(&view{role: raft.Follower, term: v.term, members: v.members})
+	g.publish(&view{role: raft.Follower, term: v.term, members: v.members})
 }
 
 // answerAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or

@@ -46,6 +46,7 @@ func (g *Group) ID() GroupID { return g.id }
 //
 // data is copied: the caller may reuse it when Propose has returned, with whatever error. The result is the caller's.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
+	began := time.Now()
 	var result Result
 	var err error
 	if g.serves() {
@@ -53,7 +54,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	} else {
 		result, err = g.proposeElsewhere(ctx, data)
 	}
-	return result, g.proposed(ctx, err)
+	return result, g.proposed(ctx, began, err)
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
@@ -61,10 +62,11 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 }
 
 // proposed counts the outcome of a proposal and returns the error for its caller.
-func (g *Group) proposed(ctx context.Context, err error) error {
+func (g *Group) proposed(ctx context.Context, began time.Time, err error) error {
 	switch {
 	case err == nil:
 		g.host.applied.Add(1)
+		g.host.commitTimes.Observe(time.Since(began))
 	case CodeOf(err) == CodeUnknownOutcome:
 		g.host.unknown.Add(1)
 	default:
@@ -185,6 +187,7 @@ func (p *Proposal) Result() (Result, error) {
 // While this node leads the group, commands are applied in the order of the calls. Commands that travel to another
 // node may overtake each other, and each one may fail alone. If a command depends on another, wait for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
+	began := time.Now()
 	var wait func() (Result, error)
 	if g.serves() {
 		wait = g.host.engine.Submit(ctx, g.id, data)
@@ -196,7 +199,7 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	go func() {
 		defer close(p.done)
 		result, err := wait()
-		p.result, p.err = result, g.proposed(ctx, err)
+		p.result, p.err = result, g.proposed(ctx, began, err)
 	}()
 	return p
 }

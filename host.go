@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/fanout"
+	"flotilla/internal/latency"
 	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
@@ -74,6 +75,9 @@ type Host struct {
 	readiness readiness
 	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
+	// commitTimes has how long the applied ones took.
+	commitTimes latency.Histogram
+	disk        diskMeter
 
 	// opened are the completed steps of Open. After Open, only the function run by closer reads them.
 	opened []step

@@ -26,6 +26,7 @@ var storeys = map[string]int{
 	"internal/diskspace":  0,
 	"internal/eventlog":   0,
 	"internal/fanout":     0,
+	"internal/latency":    0,
 	"internal/leak":       0,
 	"internal/pace":       0,
 	"epoch":               0,

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/eventlog"
+	"flotilla/internal/latency"
 	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
@@ -60,14 +61,11 @@ func (h *Host) Status() Status {
 		Epoch: stamp.Applied, Observed: stamp.Observed, Serving: h.Serving(),
 		Transfers: h.Transfers(),
 	}
-	up := map[NodeID]bool{h.identity.NodeID: true}
-	for _, p := range h.transport.Peers() {
-		up[p.ID] = p.Connected
-	}
+	up := h.Reached()
 	for _, n := range view.Topology.Nodes {
 		state := n.State.String()
 		if n.State == catalog.NodeActive {
-			state = map[bool]string{true: "up", false: "down"}[up[n.ID]]
+			state = map[bool]string{true: "up", false: "down"}[slices.Contains(up, n.ID)]
 		}
 		s.Nodes = append(s.Nodes, NodeStatus{ID: n.ID, Address: n.Addr, HTTP: n.HTTP, Version: n.Version, State: state})
 	}
@@ -79,6 +77,16 @@ func (h *Host) Status() Status {
 		s.Groups = append(s.Groups, local)
 	}
 	return s
+}
+
+// Reached returns this node and the peers that it is connected to, sorted.
+func (h *Host) Reached() []NodeID {
+	ids := []NodeID{h.identity.NodeID}
+	for id := range h.connected() {
+		ids = append(ids, id)
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // Replicas returns the groups that have a replica on this node, as Status has them.
@@ -100,13 +108,15 @@ type Stats struct {
 	Log       logstore.Stats
 	Scrub     scrub.Stats
 	Snapshots courier.Stats
+	// CommitTimes has how long the applied proposals took.
+	CommitTimes latency.Counts
 }
 
 // Stats returns the counters.
 func (h *Host) Stats() Stats {
 	s := Stats{
 		Epoch: h.fence.Stamp(), Engine: h.engine.Stats(), Transport: h.transport.Stats(), Log: h.store.Stats(),
-		Scrub: h.scrub.Stats(), Snapshots: h.courier.Stats(),
+		Scrub: h.scrub.Stats(), Snapshots: h.courier.Stats(), CommitTimes: h.commitTimes.Counts(),
 	}
 	s.Proposals.Applied, s.Proposals.NotApplied, s.Proposals.Unknown = h.applied.Load(), h.notApplied.Load(), h.unknown.Load()
 	return s

@@ -49,3 +49,20 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
 	return s.QuorumWithout(g, n, Wiped, alive)
 }
+
+// VotersDue returns a function that says how many voters a group needs in order not to be short. That is the replication factor, or
+// the number of nodes in a smaller cluster. Draining nodes count, although placement has stopped using them.
+func (s *View) VotersDue() func(*Group) int {
+	var nodes uint64
+	for _, n := range s.Topology.Nodes {
+		if n.State == NodeActive || n.State == NodeDraining {
+			nodes++
+		}
+	}
+	return func(g *Group) int {
+		if g.ID == wire.MetadataGroup { // the replication factor does not apply to it
+			return len(g.Voters)
+		}
+		return max(len(g.Voters), int(min(s.Settings.Replication, nodes)))
+	}
+}

@@ -60,6 +60,14 @@ const (
 	numReasons = 19
 )
 
+// Reasons returns all reasons.
+func Reasons() (all []Reason) {
+	for r := range Reason(numReasons) {
+		all = append(all, r)
+	}
+	return all
+}
+
 var reasonText = [numReasons]string{
 	ReasonNone:     "done",
 	ReasonShutdown: "shutdown", ReasonStaleEpoch: "stale epoch", ReasonWrongCluster: "wrong cluster",

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/latency"
 	"flotilla/raft/wire"
 )
 
@@ -12,6 +15,10 @@ type metrics struct {
 	conns    prometheus.Gauge
 	requests *prometheus.CounterVec
 	ok       prometheus.Counter
+	// reads and writes time the requests that reached a group, whatever their outcome.
+	reads, writes prometheus.Observer
+	// written has the successful writes, for the status.
+	written *latency.Recent
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -24,10 +31,30 @@ func newMetrics(r prometheus.Registerer) metrics {
 		}, []string{"outcome"}),
 	}
 	m.ok = m.requests.WithLabelValues("ok")
+	for _, code := range wire.Codes() {
+		m.requests.WithLabelValues(protocol.ProblemOf(&wire.Error{Code: code}).Code)
+	}
+	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "flotilla_client_request_seconds", Help: "Time per read or write of a client, with any wait for a leader.",
+		Buckets: prometheus.ExponentialBuckets(latency.Bound(0).Seconds(), 2, latency.Buckets),
+	}, []string{"kind"})
+	m.reads, m.writes, m.written = times.WithLabelValues("read"), times.WithLabelValues("write"), new(latency.Recent)
 	if r != nil {
-		r.MustRegister(m.conns, m.requests)
+		r.MustRegister(m.conns, m.requests, times)
 	}
 	return m
+}
+
+// read times a read that ends now.
+func (m *metrics) read(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
+
+// wrote times a write that ends now with err.
+func (m *metrics) wrote(began time.Time, err error) {
+	took := time.Since(began)
+	m.writes.Observe(took.Seconds())
+	if err == nil {
+		m.written.Observe(began.Add(took), took)
+	}
 }
 
 // request counts one request; e is nil if it was answered.

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/latency"
 	"flotilla/raft/wire"
 )
 
@@ -26,6 +27,7 @@ type counters struct {
 	refusedHere, refusedByPeers          atomic.Uint64
 	commits, commitTurns, commitEntries  atomic.Uint64
 	commitNanos                          atomic.Uint64
+	commitTimes                          latency.Histogram
 	commandsApplied, applied             atomic.Uint64
 	reads, readRetries, forwarded        atomic.Uint64
 	stepErrors, changeErrors, promotions atomic.Uint64
@@ -56,6 +58,7 @@ type Stats struct {
 	// Commits counts disk commits, CommitTurns the turns they made durable, CommitEntries the log entries.
 	Commits, CommitTurns, CommitEntries uint64
 	CommitTime                          time.Duration
+	CommitTimes                         latency.Counts
 	// CommandsApplied counts what the machines were given, Applied local proposals that succeeded, Reads queries
 	// answered, ReadRetries read rounds refused and asked again, Forwarded requests sent to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
@@ -71,6 +74,8 @@ type Stats struct {
 	// with waiting requests. WaitingBytes is the size of all waiting requests.
 	Groups, Led, Quarantined, Pending int
 	WaitingBytes                      int64
+	// Leaderless counts the replicas in service that know no leader.
+	Leaderless int
 	// Up is true from Start to Close while the log takes commits.
 	Up bool
 }
@@ -91,6 +96,7 @@ func (c *counters) turn(d time.Duration) {
 // commit counts turns that became durable together after d.
 func (c *counters) commit(turns []logTurn, d time.Duration) {
 	c.commits.Add(1)
+	c.commitTimes.Observe(d)
 	c.commitNanos.Add(uint64(d))
 	c.commitTurns.Add(uint64(len(turns)))
 	for _, t := range turns {
@@ -116,14 +122,14 @@ func (e *Engine) Stats() Stats {
 		SendFailures: c.sendFailures.Load(), MessagesIn: c.messagesIn.Load(), Dropped: c.dropped.Load(),
 		Foreign: c.foreign.Load(), RefusedHere: c.refusedHere.Load(), RefusedByPeers: c.refusedByPeers.Load(),
 		Commits: c.commits.Load(), CommitTurns: c.commitTurns.Load(), CommitEntries: c.commitEntries.Load(),
-		CommitTime: time.Duration(c.commitNanos.Load()), CommandsApplied: c.commandsApplied.Load(),
+		CommitTime: time.Duration(c.commitNanos.Load()), CommandsApplied: c.commandsApplied.Load(), CommitTimes: c.commitTimes.Counts(),
 		Applied: c.applied.Load(), Reads: c.reads.Load(), ReadRetries: c.readRetries.Load(), Forwarded: c.forwarded.Load(),
 		StepErrors: c.stepErrors.Load(), ChangeErrors: c.changeErrors.Load(), Promotions: c.promotions.Load(),
 		Stalls: c.stalls.Load(), Acquisitions: c.acquisitions.Load(), Led: int(c.led.Load()), Quarantined: int(c.quarantined.Load()),
 		SnapshotsMade: c.snapshotsMade.Load(), SnapshotsFailed: c.snapshotsFailed.Load(),
 		SnapshotsSent: c.snapshotsSent.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
 		Groups: int(c.groups.Load()), Pending: max(int(c.pending.Load()), 0),
-		WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
+		Leaderless: e.Totals().Leaderless, WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
 		Up: e.started.Load() && !e.closing.Load() && !e.fenced.Load(),
 	}
 	for i := range c.turnTimes {

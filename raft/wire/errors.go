@@ -57,6 +57,14 @@ var codeText = [...]string{
 	CodeConflict: "conflict", CodeUnsafe: "unsafe",
 }
 
+// Codes returns all codes.
+func Codes() (all []Code) {
+	for c := CodeInternal; c <= maxCode; c++ {
+		all = append(all, c)
+	}
+	return all
+}
+
 // String returns the code's text.
 func (c Code) String() string {
 	if int(c) < len(codeText) && codeText[c] != "" {

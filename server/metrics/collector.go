@@ -8,21 +8,31 @@ package metrics
 
 import (
 	"flotilla"
+	"flotilla/internal/latency"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream/courier"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Collector implements prometheus.Collector for one host. Register it; unregister it when the host is closed.
-type Collector struct{ host *flotilla.Host }
+type Collector struct {
+	host  *flotilla.Host
+	short shortGroups
+}
 
 // New returns the collector of host.
 func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 
+// described holds every metric, also one that a scrape leaves out. A registry knows a collector by this set.
+var described []*prometheus.Desc
+
 func describe(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("flotilla_"+name, help, labels, nil)
+	d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
+	described = append(described, d)
+	return d
 }
 
 // The metrics. Scripts rely on the names (docs/INTERFACES.md).
@@ -59,6 +69,13 @@ var (
 	descPeers        = describe("transport_peers", "Peers connected now.")
 	descClosed       = describe("transport_closed_total", "Ended peer connections.", "reason")
 	descExpiry       = describe("certificate_expiry_seconds", "Unix time at which the node's certificate expires.")
+	descAuthority    = describe("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.")
+	descSyncTime     = describe("log_sync_seconds", "Time per durable write of the log.")
+	descCommitTime   = describe("commit_seconds", "Time from a proposal at this node until it was applied.")
+	descDiskUsed     = describe("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", "kind")
+	descDiskFree     = describe("disk_free_bytes", "Room left on the file system of the data directory.")
+	descLeaderless   = describe("leaderless_groups", "Groups whose replica here is in service and knows no leader.")
+	descShort        = describe("short_groups", "Groups of the cluster with fewer voters in reach of this node than wanted.")
 	descSnapReceived = describe("snapshot_received_bytes_total", "Bytes of snapshots received.")
 	descSnapResumed  = describe("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.")
 	descSnapMoving   = describe("snapshot_transfers", "Snapshots on their way from and to this node now.", "direction")
@@ -66,7 +83,11 @@ var (
 )
 
 // Describe implements prometheus.Collector.
-func (c *Collector) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, ch) }
+func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range described {
+		ch <- d
+	}
+}
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
@@ -80,6 +101,13 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descEpoch, float64(s.Epoch.Applied))
 	gauge(descObserved, float64(s.Epoch.Observed))
 	gauge(descExpiry, float64(c.host.TLS().Current().Expires().Unix()))
+	if end := c.host.TLS().Current().Expiry(); end.Authority {
+		gauge(descAuthority, float64(end.At.Unix()))
+	}
+	gauge(descShort, float64(c.short.count(c.host.View(), c.host.Reached())))
+	disk(c.host.DiskUsage(), gauge)
+	ch <- histogram(descCommitTime, &s.CommitTimes)
+	ch <- histogram(descSyncTime, &s.Engine.CommitTimes)
 	count(descSnapSent, float64(s.Snapshots.SentBytes))
 	count(descSnapReceived, float64(s.Snapshots.ReceivedBytes))
 	count(descSnapResumed, float64(s.Snapshots.Resumed))
@@ -104,6 +132,23 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 }
 
 type sendFunc func(*prometheus.Desc, float64, ...string)
+
+func histogram(d *prometheus.Desc, c *latency.Counts) prometheus.Metric {
+	buckets := map[float64]uint64{}
+	for i, n := range c.UpTo {
+		buckets[latency.Bound(i).Seconds()] = n
+	}
+	return prometheus.MustNewConstHistogram(d, c.Total, c.Seconds, buckets)
+}
+
+func disk(u flotilla.DiskUsage, gauge sendFunc) {
+	gauge(descDiskUsed, float64(u.Log), "log")
+	gauge(descDiskUsed, float64(u.Snapshots), "snapshots")
+	gauge(descDiskUsed, float64(u.Catalog), "catalog")
+	if u.Free >= 0 {
+		gauge(descDiskFree, float64(u.Free))
+	}
+}
 
 func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 	number, left := map[courier.Direction]int{}, map[courier.Direction]uint64{}
@@ -136,6 +181,10 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge(descPending, float64(s.Pending))
 	gauge(descWaiting, float64(s.WaitingBytes))
 	gauge(descQuarantined, float64(s.Quarantined))
+	gauge(descLeaderless, float64(s.Leaderless))
+	for _, code := range wire.Codes() {
+		s.Errors[code] += 0 // rate() misses the first error of a series that begins with it
+	}
 	for code, n := range s.Errors {
 		count(descErrors, float64(n), code.String())
 	}
@@ -152,7 +201,7 @@ func transport(s *quictransport.Stats, gauge, count sendFunc) {
 		count(descBytes, float64(lane.ReceivedBytes), "in", name)
 		count(descDropped, float64(lane.Dropped), name)
 	}
-	for reason, n := range s.Closed {
-		count(descClosed, float64(n), reason.String())
+	for _, reason := range quictransport.Reasons() {
+		count(descClosed, float64(s.Closed[reason]), reason.String())
 	}
 }

@@ -31,6 +31,8 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 	if _, err := host.Group(9).Propose(ctx, nil); err == nil {
 		t.Fatal("a group that is not there took a command")
 	}
+	for host.DiskUsage().Log == 0 && ctx.Err() == nil { // each call waits for the first measurement
+	}
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.New(host))
 	families, err := registry.Gather()
@@ -57,11 +59,29 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 		"flotilla_snapshot_sent_bytes_total": 0, "flotilla_snapshot_installed_total": 0, "flotilla_leader_groups": 3,
 		"flotilla_snapshot_transfers,direction=in": 0, "flotilla_snapshot_transfers_left_bytes,direction=out": 0,
 		"flotilla_transport_frames_total,direction=out,lane=control": 0, "flotilla_transport_frames_total,direction=in,lane=append": 0,
+		"flotilla_commit_seconds": 10, "flotilla_log_sync_seconds": 10, "flotilla_disk_used_bytes,kind=log": 1, "flotilla_disk_used_bytes,kind=catalog": 1,
+		"flotilla_disk_used_bytes,kind=snapshots": 0, "flotilla_leaderless_groups": 0, "flotilla_short_groups": 0,
+		"flotilla_errors_total,kind=overloaded": 0, "flotilla_transport_closed_total,reason=silence": 0,
 		"flotilla_quarantined_groups": 0, "flotilla_pending_groups": 0, "flotilla_certificate_expiry_seconds": float64(time.Now().Unix()),
 	} {
 		if value, found := got[name]; !found || value < least {
 			t.Errorf("%s is %v (found %v), want %v at least", name, value, found, least)
 		}
+	}
+}
+
+func TestUnregisterAfterErrorsAndClose(t *testing.T) {
+	host, registry := openNode(t), prometheus.NewPedanticRegistry()
+	c := metrics.New(host)
+	registry.MustRegister(c)
+	if _, err := host.Group(1).Propose(t.Context(), make([]byte, 9<<20)); err == nil {
+		t.Fatal("an oversized command was taken")
+	}
+	_, err := registry.Gather()
+	fatal(t, err)
+	fatal(t, host.Close(t.Context()))
+	if !registry.Unregister(c) {
+		t.Error("the collector stays registered")
 	}
 }
 

@@ -1,0 +1,35 @@
+package metrics
+
+import (
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+func TestShortGroups(t *testing.T) {
+	view := func(third catalog.NodeState, voters ...wire.NodeID) *catalog.View {
+		v := &catalog.View{}
+		v.Settings.Replication = 3
+		v.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeActive}, {ID: 3, State: third}}
+		v.Groups = []catalog.Group{catalog.Group{ID: 1, Voters: voters}.Founded()}
+		return v
+	}
+	var s shortGroups
+	all, whole := []wire.NodeID{1, 2, 3}, view(catalog.NodeActive, 1, 2, 3)
+	for _, c := range []struct {
+		name    string
+		view    *catalog.View
+		reached []wire.NodeID
+		want    int
+	}{
+		{"down", whole, all[:2], 1},
+		{"back", whole, all, 0},
+		{"drained", view(catalog.NodeDraining, 1, 2), all, 1},
+		{"removed", view(catalog.NodeRemoved, 1, 2), all[:2], 0},
+	} {
+		if got := s.count(c.view, c.reached); got != c.want {
+			t.Errorf("node 3 is %s: %d short, want %d", c.name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package flotilla
+
+import (
+	"io/fs"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"flotilla/internal/diskspace"
+)
+
+// DiskUsage is the room that a node takes and has left, in bytes. It leaves out the files of Durable machines.
+type DiskUsage struct {
+	Log, Snapshots, Catalog int64
+	// Free is -1 if it is not known.
+	Free int64
+}
+
+const (
+	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
+	usageReuse  = 500
+	maxUsageAge = time.Minute
+	// usagePatience bounds the wait for a measurement, because a node whose disk hangs must still report.
+	usagePatience = 250 * time.Millisecond
+)
+
+// diskMeter holds the latest measurement of the data directory.
+type diskMeter struct {
+	mu      sync.Mutex
+	last    *DiskUsage
+	expires time.Time
+	running chan struct{} // closed when the measurement under way ends; nil without one
+}
+
+// DiskUsage measures the data directory. If there are many files or the disk is slow, it returns the previous measurement.
+func (h *Host) DiskUsage() DiskUsage {
+	m := &h.disk
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.running == nil && time.Now().After(m.expires) {
+		m.running = make(chan struct{})
+		go h.measureDisk()
+	}
+	if running := m.running; running != nil {
+		m.mu.Unlock()
+		select {
+		case <-running:
+		case <-time.After(usagePatience):
+		}
+		m.mu.Lock()
+	}
+	if m.last == nil {
+		return DiskUsage{Free: -1}
+	}
+	return *m.last
+}
+
+func (h *Host) measureDisk() {
+	began := time.Now()
+	u := DiskUsage{
+		Log: bytesBelow(h.logPath()), Catalog: bytesBelow(h.catalogPath()), Free: -1,
+		Snapshots: bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + bytesBelow(filepath.Join(h.cfg.Dir, "recv")),
+	}
+	if free, err := diskspace.Free(h.cfg.Dir); err == nil {
+		u.Free = free
+	}
+	m := &h.disk
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	close(m.running)
+	m.last, m.expires, m.running = &u, time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge)), nil
+}
+
+// bytesBelow sums the sizes of the files at and below path. It ignores errors, because files come and go during the walk.
+func bytesBelow(path string) (sum int64) {
+	path, _ = filepath.EvalSymlinks(path)
+	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			if info, err := entry.Info(); err == nil {
+				sum += info.Size()
+			}
+		}
+		return nil
+	})
+	return sum
+}

@@ -175,6 +175,10 @@ func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	return n.Generation
 }
 
+func (h *Host) registration(peer NodeID) wire.Registration {
+	return h.catalog.View().Registration(peer)
+}
+
 // undoBirth lets a directory join if it was born from a list and has never taken part. It replaces the catalog by an empty one.
 // That is the state which a crash during a first start leaves, and joining drops the untouched logs.
 func (h *Host) undoBirth(ctx context.Context) error {

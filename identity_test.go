@@ -254,6 +254,25 @@ func TestWipedNodeComesBack(t *testing.T) {
 	})
 }
 
+// A node was down while a peer got a new disk, and that peer now leads group 0. No other node can tell it of the new disk.
+func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Replication = 5 }
+		c.openAll()
+		time.Sleep(5 * time.Second) // node 5 learns every generation
+		c.close(5)
+		c.close(3)
+		check(t, os.RemoveAll(c.dirOf(3)))
+		c.reopenSuperseded(3)
+		eventually(t, "node 3 leads group 0", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil })
+		c.open(5)
+		c.await(5)
+		if leader := c.hosts[5].Status().Groups[0].Leader; leader != 3 {
+			t.Errorf("node 5 was not ready until node %d led group 0", leader)
+		}
+	})
+}
+
 // registered is the data directory by which node 1 knows node id.
 func (c *testCluster) registered(id flotilla.NodeID) wire.Generation {
 	for v := range c.hosts[1].Topology(c.t.Context()) {

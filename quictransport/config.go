@@ -41,6 +41,9 @@ type Config struct {
 	// Generations returns the data generation registered for a node, or 0. A peer with a different generation is refused. It must
 	// not block. If nil, generations are not checked.
 	Generations func(wire.NodeID) wire.Generation
+	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is accepted in spite of Generations.
+	// It must not block. If nil, Generations alone decides.
+	Registration func(wire.NodeID) wire.Registration
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start

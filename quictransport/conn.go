@@ -66,6 +66,9 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
 	}
+	if t.cfg.Registration != nil {
+		c.preface.Registration = t.cfg.Registration(peer)
+	}
 	c.lastHeard.Store(int64(t.now()))
 	for i := range c.appends.lanes {
 		c.appends.lanes[i].wake = make(chan struct{}, 1)

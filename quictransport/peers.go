@@ -42,10 +42,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if err := checkAddr(addr); err != nil {
 		return fmt.Errorf("set peer %d: %w", uint64(id), err)
 	}
-	var registered wire.Generation
-	if t.cfg.Generations != nil {
-		registered = t.cfg.Generations(id)
-	}
+	expected := t.expect(id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closing {
@@ -54,8 +51,10 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	delete(t.removed, id)
 	p := t.peerLocked(id)
 	p.addr = addr
-	if c := p.conn; c != nil && registered != 0 && registered != c.hello.Generation {
-		c.fail(ReasonGeneration, fmt.Sprintf("node %d came with data generation %d, %d is registered now", id, c.hello.Generation, registered))
+	if c := p.conn; c != nil {
+		if end := expected.refuse(c.hello); end != nil {
+			c.fail(end.Reason, end.Text)
+		}
 	}
 	if literal, err := netip.ParseAddrPort(addr); err == nil {
 		t.exemptLocked(literal)

@@ -126,11 +126,8 @@ func (c *conn) identify(p *framing.Preface) error {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf("wire versions %d to %d, this node speaks %d to %d",
 			p.Versions.Min, p.Versions.Max, t.preface.Versions.Min, t.preface.Versions.Max)}
 	}
-	if t.cfg.Generations != nil {
-		if want := t.cfg.Generations(p.Node); want != 0 && want != p.Generation {
-			return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf("node %d came with data generation %d, %d is registered: its directory was replaced",
-				p.Node, p.Generation, want)}
-		}
+	if end := t.expect(p.Node).refuse(p); end != nil {
+		return end
 	}
 	if t.cfg.Starts != nil {
 		if err := t.cfg.Starts.Check(c.peer, p.Seen); err != nil {

@@ -11,8 +11,11 @@ import (
 // prefaceMagic are the first bytes of every lane stream, the last of them the preface's own version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// prefaceFields is the number of fields this build writes; a later one may append more, which are skipped.
-const prefaceFields = 10
+// Every preface has leastPrefaceFields. This build writes prefaceFields, and skips any that a later one appends.
+const (
+	leastPrefaceFields = 10
+	prefaceFields      = 11
+)
 
 // Preface is what each side says first on each lane stream. Layout in docs/format.md.
 type Preface struct {
@@ -30,6 +33,8 @@ type Preface struct {
 	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at which it has seen the receiver.
 	KeepsStarts bool
 	Seen        wire.Start
+	// Registration is what the sender's catalog says about the receiver; zero if the sender does not tell.
+	Registration wire.Registration
 }
 
 // Versions is an inclusive range of wire versions.
@@ -61,6 +66,8 @@ func (p *Preface) Append(dst []byte) []byte {
 	} else {
 		dst = wire.AppendNil(dst)
 	}
+	dst = wire.AppendUint(wire.AppendArray(dst, 2), uint64(p.Registration.Applied))
+	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
 	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
 	return dst
 }
@@ -98,7 +105,8 @@ func (p *Preface) Confirms(later *Preface) error {
 // parsePreface parses what follows the length.
 func parsePreface(body []byte) (Preface, error) {
 	r := wire.NewReader(body)
-	if n := r.ArrayLen(maxPreface); n < prefaceFields && r.Err() == nil {
+	fields := r.ArrayLen(maxPreface)
+	if fields < leastPrefaceFields && r.Err() == nil {
 		r.Fail("preface", wire.ErrInvalid)
 	}
 	cluster := r.Bytes()
@@ -113,6 +121,10 @@ func parsePreface(body []byte) (Preface, error) {
 	}
 	if p.KeepsStarts = !r.Nil(); p.KeepsStarts {
 		p.Seen = wire.ReadStart(r)
+	}
+	if fields > leastPrefaceFields {
+		r.Array(2)
+		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
 	}
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)

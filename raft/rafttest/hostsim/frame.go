@@ -45,7 +45,8 @@ type frame struct {
 	link     *link
 	conn     int // the connection's life
 	// generation is that of the data directory it comes from.
-	generation wire.Generation
+	generation   wire.Generation
+	registration wire.Registration
 	// start is the sender's process, with its commits when the frame was made.
 	start   wire.Start
 	stamp   epoch.Stamp
@@ -115,7 +116,7 @@ func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *fr
 	}
 	l := s.link(from.id, to)
 	f.from, f.to, f.kind, f.lane, f.link, f.conn = (*hostRef)(from), (*hostRef)(l.other(from)), kind, lane, l, l.life
-	f.generation = from.catalog.Identity.Generation
+	f.generation, f.registration = from.catalog.Identity.Generation, from.catalog.Registration(to)
 	f.start = from.ownStart()
 	return f
 }
@@ -187,7 +188,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 	case cut: // a stream repeats what was lost for as long as its connection stands
 		s.after(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), &task{kind: taskArrive, host: h, life: anyLife, frame: f})
 		return
-	case !h.knows(f.from.id, f.generation) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
+	case !h.knows(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
 		s.stats.Disowned++
 		s.note("%d disowns %v", h.id, f)
 		s.free(f)

@@ -62,9 +62,10 @@ func (s *Sim) empty(h *host, after time.Duration) {
 }
 
 // knows reports whether h accepts node n with the generation came, as quictransport does.
-func (h *host) knows(n wire.NodeID, came wire.Generation) bool {
+func (h *host) knows(n wire.NodeID, came wire.Generation, says wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
-	return known.State != catalog.NodeRemoved && (known.Generation == 0 || known.Generation == came)
+	return known.State != catalog.NodeRemoved &&
+		(known.Generation == 0 || known.Generation == came || says.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
 // reached tells the checkers of messages that the engine of h is about to be given.

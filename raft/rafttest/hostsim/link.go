@@ -42,7 +42,8 @@ func (l *link) whole(halfOpen bool) bool {
 		cut = l.cut[0] && l.cut[1]
 	}
 	a, b := l.a, l.b
-	known := a.knows(b.id, b.catalog.Identity.Generation) && b.knows(a.id, a.catalog.Identity.Generation)
+	known := a.knows(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
+		b.knows(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
 	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
 }
 

@@ -1,0 +1,36 @@
+package quictransport
+
+import (
+	"fmt"
+	"math"
+
+	"flotilla/quictransport/framing"
+	"flotilla/raft/wire"
+)
+
+// expectation says with which data directory a peer may come.
+type expectation struct {
+	registered, own wire.Generation
+	applied         wire.Index
+}
+
+// expect asks the catalog about a peer. It reads the index last: if the catalog changes in between, the check gets stricter.
+func (t *Transport) expect(peer wire.NodeID) expectation {
+	e := expectation{own: t.cfg.Generation, applied: math.MaxUint64}
+	if t.cfg.Generations != nil {
+		e.registered = t.cfg.Generations(peer)
+	}
+	if t.cfg.Registration != nil {
+		e.applied = t.cfg.Registration(peer).Applied
+	}
+	return e
+}
+
+// refuse returns why the sender of p is not accepted, or nil.
+func (e expectation) refuse(p *framing.Preface) *CloseError {
+	if e.registered == 0 || e.registered == p.Generation || p.Registration.Overrules(e.applied, e.own) {
+		return nil
+	}
+	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
+		"node %d came with data generation %d, %d is registered: its directory was replaced", p.Node, p.Generation, e.registered)}
+}

@@ -25,11 +25,11 @@ func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err
 	}
-	n := int(sized.Length(f.head[:]))
+	n := sized.Length(f.head[:])
 	if n > MaxFrame || n == 0 {
 		return nil, fmt.Errorf("frame of %d bytes, want 1 to %d: %w", n, MaxFrame, ErrBadFrame)
 	}
-	buf, err := sized.ReadBody(f.src, f.buf, n, readStep)
+	buf, err := sized.ReadBody(f.src, f.buf, int(n), readStep)
 	if err != nil {
 		return nil, err
 	}

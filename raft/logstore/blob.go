@@ -321,7 +321,7 @@ func walkRecords(b []byte, off int, use func(record)) int {
 			return -1
 		}
 		length := int(binary.BigEndian.Uint32(b[off:]))
-		if length > len(b)-off-recHeaderBytes {
+		if length < 0 || length > len(b)-off-recHeaderBytes { // negative where int has 32 bits
 			return -1
 		}
 		if use != nil {

@@ -129,7 +129,7 @@ func (s *Shape) entries(u *wire.LogUpdate) string {
 	if len(u.Entries) == 0 {
 		return ""
 	}
-	if len(u.Entries) > math.MaxUint32 {
+	if uint64(len(u.Entries)) > math.MaxUint32 {
 		return "too many entries"
 	}
 	first := u.Entries[0].Index

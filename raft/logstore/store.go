@@ -49,7 +49,7 @@ func (o *Options) Validate() error {
 		errs = append(errs, errors.New("logstore: no directory"))
 	}
 	if o.RotateBytes != 0 && (o.RotateBytes < minRotateBytes || o.RotateBytes > maxRotateBytes) {
-		errs = append(errs, fmt.Errorf("logstore: RotateBytes %d outside [%d, %d]", o.RotateBytes, minRotateBytes, maxRotateBytes))
+		errs = append(errs, fmt.Errorf("logstore: RotateBytes %d outside [%d, %d]", o.RotateBytes, minRotateBytes, int64(maxRotateBytes)))
 	}
 	if o.LockTimeout < 0 || o.CacheBytes < 0 {
 		errs = append(errs, errors.New("logstore: negative LockTimeout or CacheBytes"))

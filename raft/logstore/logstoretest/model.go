@@ -248,11 +248,11 @@ func (m *Model) compare(t testing.TB, s Store) {
 }
 
 func (m *Model) compareLog(s Store, id wire.GroupID, g *twin) error {
-	got, err := s.Entries(id, nil, g.first, g.last+1, 1<<40)
+	got, err := s.Entries(id, nil, g.first, g.last+1, 1<<30)
 	if err != nil {
 		return err
 	}
-	if err := sameEntries(g.read(g.first, g.last+1, 1<<40), got); err != nil {
+	if err := sameEntries(g.read(g.first, g.last+1, 1<<30), got); err != nil {
 		return err
 	}
 	for i := g.first; i <= g.last; i++ {

@@ -34,6 +34,8 @@ var storeys = map[string]int{
 	"internal/abspath":    0,
 	"internal/guard":      0,
 	"internal/sized":      0,
+	"internal/secretfile": 0,
+	"internal/httplimit":  0,
 	"internal/udpaddr":    0,
 
 	"kv/kvwire":              1,

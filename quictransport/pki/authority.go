@@ -1,12 +1,14 @@
 package pki
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"math/big"
 	"net/url"
@@ -20,7 +22,7 @@ import (
 // Authority is a certificate authority with its private key. It is kept off the nodes.
 type Authority struct {
 	Certificate *x509.Certificate
-	key         *ecdsa.PrivateKey
+	key         crypto.Signer
 }
 
 // CreateCA makes a new authority. The cluster's name is for humans to tell authorities apart; it does not
@@ -48,7 +50,7 @@ func CreateCA(cluster string) (*Authority, error) {
 	return &Authority{Certificate: cert, key: key}, nil
 }
 
-// LoadCA reads ca.crt and ca.key from dir. The key must be readable by its owner only.
+// LoadCA reads ca.crt and ca.key from dir. The key is RSA, ECDSA or Ed25519, and others must not be able to read it.
 func LoadCA(dir string) (*Authority, error) {
 	certs, err := readCertificates(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -59,20 +61,29 @@ func LoadCA(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	ec, ok := key.(*ecdsa.PrivateKey)
-	if !ok {
-		return nil, &Error{Fault: FaultMalformed, Path: path, Detail: "not an ECDSA key"}
-	}
-	// A bundle may hold older authorities too; the one that belongs to the key signs.
+	// A bundle may hold other authorities and expired certificates of this one. The first usable one signs.
+	err = &Error{Fault: FaultKeyMismatch, Path: path}
 	for _, c := range certs {
-		if ec.PublicKey.Equal(c.PublicKey) {
-			if err := checkTime(c, filepath.Join(dir, CAFile)); err != nil {
-				return nil, err
-			}
-			return &Authority{Certificate: c, key: ec}, nil
+		if !certifies(c, key) {
+			continue
+		}
+		if err = checkAuthority(c, filepath.Join(dir, CAFile)); err == nil {
+			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
-	return nil, &Error{Fault: FaultKeyMismatch, Path: path}
+	return nil, err
+}
+
+// checkAuthority fails if nobody would accept what c signs now.
+func checkAuthority(c *x509.Certificate, path string) error {
+	if c.Version >= 3 && !c.IsCA || c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
+		return &Error{Fault: FaultWrongRole, Path: path, Detail: "it may not sign certificates", next: "an authority needs CA:TRUE and keyCertSign"}
+	}
+	err := checkTime(c, path)
+	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {
+		e.next = renewAuthority
+	}
+	return err
 }
 
 // WriteDir writes ca.crt and ca.key (mode 0600) to dir, making dir with mode 0700. It never overwrites an authority.
@@ -165,7 +176,7 @@ func template(common string, validity time.Duration) (*x509.Certificate, error) 
 	}, nil
 }
 
-func sign(tmpl, parent *x509.Certificate, pub *ecdsa.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
+func sign(tmpl, parent *x509.Certificate, pub crypto.PublicKey, key crypto.Signer) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, parent, pub, key)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package pki
 import (
 	"bytes"
 	"crypto/ecdsa"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -44,7 +43,7 @@ func (b *Bundle) WriteDir(dir string) error {
 	return b.write(dir, file{CAFile, encodeCertificates(b.CAs...), 0o644})
 }
 
-// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must contain the signing authority.
+// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must contain the signer or its parent.
 // It is left unchanged, so that issuing a certificate never changes what a node trusts.
 func (b *Bundle) WriteNew(dir string) error {
 	certFile, keyFile := fileNames(b.Name.Role)
@@ -57,7 +56,7 @@ func (b *Bundle) WriteNew(dir string) error {
 		return b.WriteDir(dir)
 	case err != nil:
 		return err
-	case !slices.ContainsFunc(trusted, b.CAs[0].Equal):
+	case !slices.ContainsFunc(trusted, b.trustedBy):
 		return &Error{Fault: FaultExists, Path: path, Detail: "another authority than the one that signs"}
 	}
 	return b.write(dir)
@@ -72,17 +71,30 @@ func (b *Bundle) write(dir string, more ...file) error {
 	certFile, keyFile := fileNames(b.Name.Role)
 	return writeFiles(dir, append([]file{
 		{keyFile, pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: der}), 0o600},
-		{certFile, encodeCertificates(b.Certificate), 0o644},
+		{certFile, encodeCertificates(b.chain()...), 0o644},
 	}, more...)...)
 }
 
 // Credentials returns the bundle as it would be after WriteDir and Load, without touching a disk.
 func (b *Bundle) Credentials() (*Credentials, error) {
-	return newCredentials(b.Name, tls.Certificate{
-		Certificate: [][]byte{b.Certificate.Raw},
-		PrivateKey:  b.key,
-		Leaf:        b.Certificate,
-	}, b.CAs, origin{})
+	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
+}
+
+// chain returns what the holder shows. It includes an intermediate authority, because others may trust only the root.
+func (b *Bundle) chain() []*x509.Certificate {
+	chain := []*x509.Certificate{b.Certificate}
+	for _, ca := range b.CAs {
+		if !bytes.Equal(ca.RawSubject, ca.RawIssuer) {
+			chain = append(chain, ca)
+		}
+	}
+	return chain
+}
+
+// trustedBy reports whether ca is the signing authority or its parent.
+func (b *Bundle) trustedBy(ca *x509.Certificate) bool {
+	signer := b.CAs[0]
+	return signer.Equal(ca) || bytes.Equal(signer.RawIssuer, ca.RawSubject) && signer.CheckSignatureFrom(ca) == nil
 }
 
 func fileNames(r Role) (cert, key string) {

@@ -4,13 +4,9 @@ import (
 	"crypto"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"flotilla/raft/wire"
@@ -25,6 +21,8 @@ type Credentials struct {
 	// CAs are the authorities others must be signed by.
 	CAs  []*x509.Certificate
 	pool *x509.CertPool
+	// paths lead from the certificate to an authority in CAs.
+	paths [][]*x509.Certificate
 }
 
 // Expires returns the end of the certificate's validity.
@@ -61,16 +59,16 @@ func load(dir string, want Name) (*Credentials, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert := tls.Certificate{PrivateKey: key, Leaf: chain[0]}
-	for _, c := range chain {
-		cert.Certificate = append(cert.Certificate, c.Raw)
+	// Some tools write the root first. TLS wants the holder's certificate there.
+	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
+		slices.Reverse(chain[:i+1])
 	}
-	return newCredentials(want, cert, cas, o)
+	return newCredentials(want, chain, key, cas, o)
 }
 
 // newCredentials validates a certificate, its key and its authorities. The checks with the most helpful errors come first.
-func newCredentials(want Name, cert tls.Certificate, cas []*x509.Certificate, o origin) (*Credentials, error) {
-	leaf := cert.Leaf
+func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas []*x509.Certificate, o origin) (*Credentials, error) {
+	leaf := chain[0]
 	name, err := NameOf(leaf)
 	if err != nil {
 		return nil, &Error{Fault: FaultName, Path: o.cert, Cause: err}
@@ -84,18 +82,24 @@ func newCredentials(want Name, cert tls.Certificate, cas []*x509.Certificate, o 
 	if err := checkTime(leaf, o.cert); err != nil {
 		return nil, err
 	}
-	signer, ok := cert.PrivateKey.(crypto.Signer)
-	pub, comparable := leaf.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
-	if !ok || !comparable || !pub.Equal(signer.Public()) {
+	if !certifies(leaf, key) {
 		return nil, &Error{Fault: FaultKeyMismatch, Path: o.key}
+	}
+	cert := tls.Certificate{PrivateKey: key, Leaf: leaf}
+	for _, c := range chain {
+		cert.Certificate = append(cert.Certificate, c.Raw)
 	}
 	c := &Credentials{Name: name, Certificate: cert, CAs: cas, pool: x509.NewCertPool()}
 	for _, ca := range cas {
 		c.pool.AddCert(ca)
 	}
 	usage := x509.ExtKeyUsageClientAuth // node and client certificates both have it
-	if _, err := c.verifyChain([]*x509.Certificate{leaf}, usage); err != nil {
-		return nil, chainError(err, o.cert)
+	if c.paths, err = c.verifyChain(chain, usage); err != nil {
+		e := chainError(err, o.cert)
+		if e.Fault == FaultUnknownCA {
+			e.Detail = fmt.Sprintf("its issuer is %q, which must be in %s or follow it in this file", leaf.Issuer, CAFile)
+		}
+		return nil, e
 	}
 	return c, nil
 }
@@ -125,89 +129,8 @@ func checkTime(c *x509.Certificate, path string) error {
 	return nil
 }
 
-func readCertificates(path string) ([]*x509.Certificate, error) {
-	data, err := readFile(path, anyMode)
-	if err != nil {
-		return nil, err
-	}
-	certs, err := parseCertificates(data)
-	if err != nil {
-		return nil, &Error{Fault: FaultMalformed, Path: path, Cause: err}
-	}
-	return certs, nil
-}
-
-// parseCertificates returns the certificates of a PEM file; at least one, or an error.
-func parseCertificates(data []byte) ([]*x509.Certificate, error) {
-	var certs []*x509.Certificate
-	for {
-		var block *pem.Block
-		if block, data = pem.Decode(data); block == nil {
-			break
-		}
-		if block.Type != certBlock {
-			continue
-		}
-		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, err
-		}
-		certs = append(certs, c)
-	}
-	if len(certs) == 0 {
-		return nil, errors.New("no certificate in PEM form found")
-	}
-	return certs, nil
-}
-
-func readKey(path string) (crypto.PrivateKey, error) {
-	data, err := readFile(path, ownerMode)
-	if err != nil {
-		return nil, err
-	}
-	block, _ := pem.Decode(data)
-	if block == nil {
-		return nil, &Error{Fault: FaultMalformed, Path: path, Detail: "no PEM block"}
-	}
-	// No cause in these errors: a parser's text may quote the secret.
-	if key, err := x509.ParsePKCS8PrivateKey(block.Bytes); err == nil {
-		return key, nil
-	}
-	if key, err := x509.ParseECPrivateKey(block.Bytes); err == nil {
-		return key, nil
-	}
-	return nil, &Error{Fault: FaultMalformed, Path: path, Detail: "neither a PKCS #8 nor an EC private key"}
-}
-
-// The permission bits a file may have: certificates are public, keys are their owner's alone.
-const (
-	anyMode   fs.FileMode = 0o777
-	ownerMode fs.FileMode = 0o700
-)
-
-// readFile reads a bounded file whose permission bits lie within mode.
-func readFile(path string, mode fs.FileMode) (data []byte, err error) {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &Error{Fault: FaultMissing, Path: path}
-	}
-	if err != nil {
-		return nil, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	info, err := f.Stat() // on the descriptor, so the mode belongs to the file that is read
-	if err != nil {
-		return nil, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
-	}
-	if perm := info.Mode().Perm(); perm&^mode != 0 {
-		return nil, &Error{Fault: FaultKeyMode, Path: path, Detail: fmt.Sprintf("mode %04o", perm)}
-	}
-	data, err = io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err != nil {
-		return nil, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
-	}
-	if len(data) > maxFile {
-		return nil, &Error{Fault: FaultMalformed, Path: path, Detail: fmt.Sprintf("larger than %d bytes", maxFile)}
-	}
-	return data, nil
+// certifies reports whether c is a certificate for key.
+func certifies(c *x509.Certificate, key crypto.Signer) bool {
+	pub, ok := c.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+	return ok && pub.Equal(key.Public())
 }

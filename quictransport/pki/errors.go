@@ -14,7 +14,7 @@ const (
 	FaultMissing Fault = 1
 	// FaultUnreadable: a file exists and cannot be read.
 	FaultUnreadable Fault = 2
-	// FaultKeyMode: a private key can be read by others than its owner.
+	// FaultKeyMode: a private key can be read by others than the service and root.
 	FaultKeyMode Fault = 3
 	// FaultMalformed: a file's content is not what its name says, or is too large.
 	FaultMalformed Fault = 4
@@ -42,7 +42,7 @@ const (
 var faultTable = [...]struct{ text, next string }{
 	FaultMissing:      {"missing", "create it with `flotilla cert` and copy it here, or name the directory that holds it"},
 	FaultUnreadable:   {"unreadable", "make it readable for the user that runs flotilla"},
-	FaultKeyMode:      {"private key readable by others", "run chmod 600 on it; if others may have read it, issue a new one"},
+	FaultKeyMode:      {"private key readable by others", "run chmod 600 on it, or mount it with mode 0440; if others may have read it, issue a new one"},
 	FaultMalformed:    {"malformed", "restore the file or issue a new one with `flotilla cert`"},
 	FaultKeyMismatch:  {"key does not belong to the certificate", "copy certificate and key from the same `flotilla cert` run"},
 	FaultName:         {"no flotilla name", "issue the certificate with `flotilla cert node` or `flotilla cert client`"},

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -20,12 +21,12 @@ type Expiry struct {
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. If the bundle holds several certificates of the signing authority, the last to end counts.
+// Expiry returns when others stop accepting c. If several paths lead to an authority, the last to end counts.
 func (c *Credentials) Expiry() Expiry {
 	var signer time.Time
-	for _, ca := range c.CAs {
-		if ca.NotAfter.After(signer) && c.Certificate.Leaf.CheckSignatureFrom(ca) == nil {
-			signer = ca.NotAfter
+	for _, path := range c.paths {
+		if end := slices.MinFunc(path, byEnd).NotAfter; end.After(signer) {
+			signer = end
 		}
 	}
 	if !signer.IsZero() && signer.Before(c.Expires()) {
@@ -33,6 +34,8 @@ func (c *Credentials) Expiry() Expiry {
 	}
 	return Expiry{At: c.Expires(), Holder: c.Name}
 }
+
+func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
 // Warning says whose certificate ends when. It is empty while the end is more than WarnBefore away.
 func (e Expiry) Warning(now time.Time) string {

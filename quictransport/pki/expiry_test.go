@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -50,7 +51,7 @@ func TestExpiredAuthorityIsNamed(t *testing.T) {
 	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the authority that signed the certificate of node 7 expired") {
 		t.Errorf("warning %q", got)
 	}
-	_, err := newCredentials(c.Name, c.Certificate, c.CAs, origin{cert: "node.crt"})
+	_, err := newCredentials(c.Name, c.paths[0], c.Certificate.PrivateKey.(crypto.Signer), c.CAs, origin{cert: "node.crt"})
 	if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), renewAuthority) {
 		t.Errorf("loading: %v", err)
 	}

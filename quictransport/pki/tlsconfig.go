@@ -110,11 +110,10 @@ func (c *Credentials) baseConfig(protocol string) *tls.Config {
 
 // verify checks the other side's chain and cluster and returns its name.
 func (c *Credentials) verify(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Name, error) {
-	leaf, err := c.verifyChain(cs.PeerCertificates, usage)
-	if err != nil {
+	if _, err := c.verifyChain(cs.PeerCertificates, usage); err != nil {
 		return Name{}, remoteChainError(err, cs.PeerCertificates)
 	}
-	name, err := NameOf(leaf)
+	name, err := NameOf(cs.PeerCertificates[0])
 	if err != nil {
 		return Name{}, &Error{Fault: FaultName, Cause: err}
 	}
@@ -127,7 +126,7 @@ func (c *Credentials) verify(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Na
 	return name, nil
 }
 
-func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) (*x509.Certificate, error) {
+func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("no certificate shown")
 	}
@@ -140,10 +139,7 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	for _, i := range chain[1:] {
 		opts.Intermediates.AddCert(i)
 	}
-	if _, err := chain[0].Verify(opts); err != nil {
-		return nil, err
-	}
-	return chain[0], nil
+	return chain[0].Verify(opts)
 }
 
 func faultOf(err error) Fault {

@@ -1,0 +1,159 @@
+package pki
+
+import (
+	"crypto"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"flotilla/internal/secretfile"
+)
+
+// toASCII undoes what editors do to ASCII text. Without its zero bytes, UTF-16 is ASCII. Byte-order marks go wherever they stand,
+// because bundles are made by joining files.
+var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "")
+
+// toLines unifies line ends, and parts blocks that were joined without one.
+var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
+
+// pemBlocks returns the blocks of a file and ignores the text around them. A damaged block is an error. pem.Decode alone would skip
+// it, and so drop an authority from a bundle unnoticed.
+func pemBlocks(data []byte) ([]*pem.Block, error) {
+	var (
+		blocks []*pem.Block
+		text   []byte
+		first  int // the line on which the open block began, or 0
+	)
+	damaged := func() error { return fmt.Errorf("the PEM block at line %d is damaged or cut short", first) }
+	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
+		line = strings.Join(strings.Fields(line), " ")
+		if strings.HasPrefix(line, "-----BEGIN") {
+			if first != 0 {
+				return nil, damaged()
+			}
+			first, text = i+1, nil
+		}
+		text = append(append(text, line...), '\n')
+		if !strings.HasPrefix(line, "-----END") {
+			continue
+		}
+		if first == 0 {
+			return nil, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1)
+		}
+		block, _ := pem.Decode(text)
+		if block == nil {
+			return nil, damaged()
+		}
+		blocks, first = append(blocks, block), 0
+	}
+	if first != 0 {
+		return nil, damaged()
+	}
+	return blocks, nil
+}
+
+// notFound says what a file holds instead of what was wanted.
+func notFound(wanted string, data []byte, blocks []*pem.Block) error {
+	found := ""
+	switch {
+	case len(blocks) > 0:
+		found = fmt.Sprintf(": the file holds %.40q", blocks[0].Type)
+	case len(data) == 0:
+		found = ": the file is empty"
+	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI"
+		found = ": the file is encoded once more, decode it with `base64 -d`"
+	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02): // an ASN.1 sequence with an integer
+		found = ": the file looks like DER or PKCS #12, convert it with openssl"
+	}
+	return fmt.Errorf("no %s in PEM form found%s", wanted, found)
+}
+
+// parseCertificates returns the certificates of a PEM file; at least one, or an error.
+func parseCertificates(data []byte) ([]*x509.Certificate, error) {
+	blocks, err := pemBlocks(data)
+	if err != nil {
+		return nil, err
+	}
+	var certs []*x509.Certificate
+	for _, block := range blocks {
+		if block.Type != certBlock {
+			continue
+		}
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("certificate %d: %w", len(certs)+1, err)
+		}
+		certs = append(certs, c)
+	}
+	if len(certs) == 0 {
+		return nil, notFound("certificate", data, blocks)
+	}
+	return certs, nil
+}
+
+// parseKey returns the first private key of a PEM file. Its errors leave out the parsers' texts, which may quote the secret.
+func parseKey(data []byte) (crypto.Signer, error) {
+	blocks, err := pemBlocks(data)
+	if err != nil {
+		return nil, err
+	}
+	for _, block := range blocks {
+		if !strings.HasSuffix(block.Type, keyBlock) {
+			continue
+		}
+		if strings.Contains(block.Type+block.Headers["Proc-Type"], "ENCRYPTED") {
+			return nil, errors.New("the key has a passphrase, remove it with `openssl pkey`")
+		}
+		key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
+		if err != nil {
+			key, err = x509.ParseECPrivateKey(block.Bytes)
+		}
+		if err != nil {
+			key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
+		}
+		if signer, ok := key.(crypto.Signer); ok && err == nil {
+			return signer, nil
+		}
+		return nil, fmt.Errorf("the %.40q is no RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
+	}
+	return nil, notFound("private key", data, blocks)
+}
+
+func readCertificates(path string) ([]*x509.Certificate, error) {
+	return readFile(path, func(fs.FileInfo) error { return nil }, parseCertificates)
+}
+
+func readKey(path string) (crypto.Signer, error) { return readFile(path, secretfile.Check, parseKey) }
+
+// readFile parses a bounded file whose permissions pass checkMode.
+func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func([]byte) (T, error)) (T, error) {
+	var none T
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, &Error{Fault: FaultMissing, Path: path}
+	}
+	if err != nil {
+		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
+	}
+	info, statErr := f.Stat() // on the descriptor, so the mode belongs to the file that is read
+	data, readErr := io.ReadAll(io.LimitReader(f, maxFile+1))
+	if err := errors.Join(statErr, readErr, f.Close()); err != nil {
+		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
+	}
+	if err := checkMode(info); err != nil {
+		return none, &Error{Fault: FaultKeyMode, Path: path, Detail: err.Error()}
+	}
+	if len(data) > maxFile {
+		return none, &Error{Fault: FaultMalformed, Path: path, Detail: fmt.Sprintf("larger than %d bytes", maxFile)}
+	}
+	v, err := parse(data)
+	if err != nil {
+		return none, &Error{Fault: FaultMalformed, Path: path, Cause: err}
+	}
+	return v, nil
+}

@@ -1,0 +1,141 @@
+package pki
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func sure[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func armor(label string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}))
+}
+
+func save[T string | []byte](t *testing.T, dir, name string, text T) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// foreignCA makes an authority as another tool would. Without a parent it is a root.
+func foreignCA(name string, key crypto.Signer, parent *Authority, life time.Duration) *Authority {
+	tmpl := sure(template(name, life))
+	tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage = true, true, x509.KeyUsageCertSign
+	if parent == nil {
+		parent = &Authority{Certificate: tmpl, key: key}
+	}
+	return &Authority{Certificate: sure(sign(tmpl, parent.Certificate, key.Public(), parent.key)), key: key}
+}
+
+func TestPEMAsSaved(t *testing.T) {
+	ca := newCA(t)
+	cert, key := string(ca.PEM()), armor(keyBlock, sure(x509.MarshalPKCS8PrivateKey(ca.key)))
+	for name, form := range map[string]func(string) string{
+		"byte-order mark": func(s string) string { return "\ufeff" + s },
+		"UTF-16":          func(s string) string { return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00" },
+		"CRLF":            strings.NewReplacer("\n", "\r\n").Replace,
+		"CR":              strings.NewReplacer("\n", "\r").Replace,
+		"indented":        strings.NewReplacer("\n", " \n\t ").Replace,
+		"no last newline": strings.TrimSpace,
+		"with text":       func(s string) string { return "Bag Attributes\n  name: x\n" + s },
+		"commented copy":  func(s string) string { return "#" + strings.ReplaceAll(s, "\n", "\n#") + "\n" + s },
+	} {
+		joined := []byte(form(cert) + form(key) + form(cert))
+		if certs, err := parseCertificates(joined); len(certs) != 2 {
+			t.Errorf("%s: %d certificates, %v", name, len(certs), err)
+		}
+		if got, err := parseKey(joined); err != nil || !certifies(ca.Certificate, got) {
+			t.Errorf("%s: key: %v", name, err)
+		}
+	}
+	for text, want := range map[string]string{
+		"":                         "empty",
+		cert:                       `holds "CERTIFICATE"`,
+		cert[:99] + "\n" + key:     "line 1 is damaged",
+		key + cert[:99]:            "line 6 is damaged",
+		cert[1:] + key:             "no BEGIN line",
+		string(ca.Certificate.Raw): "DER",
+
+		armor("ENCRYPTED PRIVATE KEY", []byte{1}):      "passphrase",
+		armor("OPENSSH PRIVATE KEY", []byte{1}):        "OPENSSH",
+		base64.StdEncoding.EncodeToString([]byte(key)): "base64 -d",
+	} {
+		if _, err := parseKey([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestForeignAuthoritiesSign(t *testing.T) {
+	r, e := sure(rsa.GenerateKey(rand.Reader, 1024)), newCA(t).key.(*ecdsa.PrivateKey)
+	ed := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	for text, key := range map[string]crypto.Signer{
+		armor("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r)):                                       r,
+		armor("EC PARAMETERS", []byte{6}) + armor("EC PRIVATE KEY", sure(x509.MarshalECPrivateKey(e))): e,
+		armor(keyBlock, sure(x509.MarshalPKCS8PrivateKey(ed))):                                         ed,
+	} {
+		dir := t.TempDir()
+		expired, renewed := foreignCA("root", key, nil, -time.Minute), foreignCA("root", key, nil, time.Hour)
+		save(t, dir, CAFile, append(expired.PEM(), renewed.PEM()...))
+		save(t, dir, CAKeyFile, text)
+		ca, err := LoadCA(dir)
+		if err == nil {
+			_, err = LoadNode(nodeDir(t, ca), "alpha", 1)
+		}
+		if err != nil {
+			t.Errorf("%T: %v", key, err)
+		}
+	}
+}
+
+func TestIntermediateAuthority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		root := foreignCA("root", newCA(t).key, nil, time.Hour)
+		middle := foreignCA("middle", newCA(t).key, root, CAValidity)
+		dir, b := t.TempDir(), sure(middle.IssueNode("alpha", 1, nil, NodeValidity))
+		save(t, dir, CAFile, root.PEM())
+		if err := b.WriteNew(dir); err != nil {
+			t.Fatal(err)
+		}
+		if e := sure(LoadNode(dir, "alpha", 1)).Expiry(); !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
+			t.Errorf("the root ends first, but the expiry is %+v", e)
+		}
+		save(t, dir, NodeFile, encodeCertificates(b.Certificate))
+		if _, err := LoadNode(dir, "alpha", 1); err == nil || !strings.Contains(err.Error(), "CN=middle") {
+			t.Errorf("without the intermediate: %v", err)
+		}
+		save(t, dir, NodeFile, encodeCertificates(root.Certificate, middle.Certificate, b.Certificate))
+		c := sure(LoadNode(dir, "alpha", 1))
+		var shown tls.ConnectionState
+		for _, der := range c.Certificate.Certificate {
+			shown.PeerCertificates = append(shown.PeerCertificates, sure(x509.ParseCertificate(der)))
+		}
+		if name, err := c.verify(shown, x509.ExtKeyUsageServerAuth); name != c.Name {
+			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
+		}
+		time.Sleep(2 * time.Hour)
+		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing authority") {
+			t.Errorf("after the root's end: %v", err)
+		}
+	})
+}

@@ -87,14 +87,14 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// blame adds an endpoint's certificate error to the timeout w, because that explains more than the silence of the other
+// blame adds an endpoint's refusal to the timeout w, because that explains more than the silence of the other
 // endpoints. If w holds a node's answer, it is returned unchanged.
 func (c *Client) blame(w error) error {
-	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || wire.CodeOf(w) != 0 {
+	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isCrowded(w) || wire.CodeOf(w) != 0 {
 		return w
 	}
 	for _, addr := range c.endpoints {
-		if p := c.peer(addr); p != nil && isAuth(p.failure()) {
+		if p := c.peer(addr); p != nil && (isAuth(p.failure()) || isCrowded(p.failure())) {
 			return fmt.Errorf("%w; %s refused: %w", w, addr, p.failure())
 		}
 	}

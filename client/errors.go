@@ -84,12 +84,13 @@ func (e *Error) Ambiguous() bool { return e.Class == protocol.ClassOutcomeUnknow
 
 // The codes that have no wire code.
 const (
-	codeNotFound = "not_found"
-	codeConflict = "conflict"
-	codeClosed   = "closed"
-	codeTLS      = "tls"
-	codeCanceled = "canceled"
-	codeTimeout  = "timeout"
+	codeNotFound   = "not_found"
+	codeConflict   = "conflict"
+	codeClosed     = "closed"
+	codeTLS        = "tls"
+	codeCanceled   = "canceled"
+	codeTimeout    = "timeout"
+	codeOverloaded = "overloaded"
 )
 
 // certain makes the error of an operation that had no effect; err is its last failure.
@@ -99,6 +100,9 @@ func certain(op string, key []byte, err error) *Error {
 	switch {
 	case isAuth(err):
 		e.Code, e.Class, e.Hint = codeTLS, protocol.ClassAuth, "check the certificates: flotilla cert inspect FILE"
+		if t, _ := errors.AsType[*quic.TransportError](err); t.Remote {
+			e.Hint = "the node refused this client's certificate; " + e.Hint
+		}
 	case errors.Is(err, ErrClosed):
 		e.Code = codeClosed
 	case errors.Is(err, context.Canceled):
@@ -109,6 +113,8 @@ func certain(op string, key []byte, err error) *Error {
 			e.Class = protocol.ClassUnavailable
 		}
 		e.Message = err.Error()
+	case isCrowded(err):
+		e.Code, e.Hint = codeOverloaded, "share one client per process, or use other nodes; serials are shown by: flotilla cert inspect FILE"
 	default:
 		e.Code, e.Hint = codeTimeout, "check endpoints and cluster: flotilla status"
 	}
@@ -161,4 +167,10 @@ func refused(op string, key []byte, o protocol.Outcome, present protocol.Revisio
 func isAuth(err error) bool {
 	var t *quic.TransportError
 	return errors.As(err, &t) && t.ErrorCode.IsCryptoError()
+}
+
+// isCrowded reports whether a node closed the connection for lack of room.
+func isCrowded(err error) bool {
+	var app *quic.ApplicationError
+	return errors.As(err, &app) && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseOverload)
 }

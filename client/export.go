@@ -123,11 +123,7 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, noAnswer(dialTimeout))
 	defer cancel()
-	addr, err := resolve(ctx, p.addr)
-	if err != nil {
-		return nil, err
-	}
-	l, err := c.connect(ctx, addr)
+	l, err := c.connect(ctx, p.addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -184,11 +183,7 @@ func (c *Client) dial(p *peer) {
 func (c *Client) establish(addr string) (*conn, error) {
 	ctx, cancel := context.WithTimeoutCause(c.life, dialTimeout, noAnswer(dialTimeout))
 	defer cancel()
-	udp, err := resolve(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	l, err := c.connect(ctx, udp)
+	l, err := c.connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -198,22 +193,6 @@ func (c *Client) establish(addr string) (*conn, error) {
 		return nil, ErrClosed
 	}
 	return cn, nil
-}
-
-// resolve is net.ResolveUDPAddr within ctx: nobody waits for a name service longer than for a node. It is asked at each attempt, as
-// names move.
-func resolve(ctx context.Context, addr string) (*net.UDPAddr, error) {
-	return udpaddr.Resolve(ctx, "ip", addr, preferred)
-}
-
-// preferred is the first address of IPv4, which is where nodes listen that were told of a port only, else the first one.
-func preferred(ips []netip.Addr) netip.Addr {
-	for _, ip := range ips {
-		if ip.Unmap().Is4() {
-			return ip.Unmap()
-		}
-	}
-	return ips[0]
 }
 
 // link is a fresh connection on which the hellos have been exchanged.
@@ -227,8 +206,16 @@ type link struct {
 // close ends the connection.
 func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
 
-// connect makes one connection, within ctx.
-func (c *Client) connect(ctx context.Context, addr net.Addr) (*link, error) {
+// connect makes one connection within ctx, to whichever address of HOST:PORT answers first.
+func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
+	addrs, err := udpaddr.Resolve(ctx, c.socket.LocalAddr(), addr)
+	if err != nil {
+		return nil, err
+	}
+	return udpaddr.Race(ctx, addrs, c.connectTo, (*link).close)
+}
+
+func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {
 	qc, err := c.transport.Dial(ctx, addr, c.tls, &quic.Config{
 		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
 		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, InitialPacketSize: initialPacketSize,

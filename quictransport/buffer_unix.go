@@ -2,7 +2,10 @@
 
 package quictransport
 
-import "syscall"
+import (
+	"runtime"
+	"syscall"
+)
 
 // receiveBuffer returns the size of a socket's receive buffer in bytes, 0 when it cannot be told.
 func receiveBuffer(raw syscall.RawConn) int {
@@ -14,6 +17,9 @@ func receiveBuffer(raw syscall.RawConn) int {
 	})
 	if err != nil {
 		return 0
+	}
+	if runtime.GOOS == "linux" {
+		return size / 2 // Linux reports twice what was set and what rmem_max counts; see socket(7)
 	}
 	return size
 }

@@ -175,17 +175,18 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", l.Silence))
 		return
 	}
-	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > refuseTimeout {
+	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(refuseTimeout, l.Silence) {
 		c.fail(ReasonStaleEpoch, "frames of an epoch that is over, though told so")
 		return
 	}
-	limit := now - clock(stallTimeout)
+	patience := max(stallTimeout, l.Silence)
+	limit := now - clock(patience)
 	stuck := c.forward.stall.stuck(limit)
 	for i := range c.appends.lanes {
 		stuck = stuck || c.appends.lanes[i].stall.stuck(limit)
 	}
 	if stuck {
-		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", stallTimeout))
+		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", patience))
 		return
 	}
 	_ = c.beacon(now - clock(l.Beacon)*3/4) // a full lane needs no beacon

@@ -2,6 +2,7 @@ package quictransport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -126,12 +127,14 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t.counters.dials.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Dial)
 	defer cancel()
-	udp, err := resolve(ctx, t.Addr(), addr)
+	addrs, err := resolve(ctx, t.Addr(), addr)
 	if err != nil {
 		return nil, fmt.Errorf("resolve %s: %w", addr, err)
 	}
-	t.exempt(udp.AddrPort())
-	qc, err := t.qt.Dial(ctx, udp, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), quicConfig())
+	for _, udp := range addrs {
+		t.exempt(udp.AddrPort())
+	}
+	qc, err := dialAny(ctx, t.qt, addrs, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, dialError(err))
 	}
@@ -165,16 +168,23 @@ func checkAddr(addr string) error {
 	return nil
 }
 
-// resolve finds the UDP address, anew at each attempt: names move. An IPv4 socket can reach IPv4 addresses only.
-func resolve(ctx context.Context, from net.Addr, addr string) (*net.UDPAddr, error) {
+// resolve finds the UDP addresses of a node.
+func resolve(ctx context.Context, from net.Addr, addr string) ([]*net.UDPAddr, error) {
 	if err := checkAddr(addr); err != nil {
 		return nil, err
 	}
-	network := "ip"
-	if local, ok := from.(*net.UDPAddr); ok && local.IP.To4() != nil && !local.IP.IsUnspecified() {
-		network = "ip4"
-	}
-	return udpaddr.Resolve(ctx, network, addr, func(ips []netip.Addr) netip.Addr { return ips[0] })
+	return udpaddr.Resolve(ctx, from, addr)
+}
+
+// dialAny connects to whichever address completes a handshake first.
+func dialAny(ctx context.Context, qt *quic.Transport, addrs []*net.UDPAddr, secure *tls.Config, conf *quic.Config) (*quic.Conn, error) {
+	return udpaddr.Race(ctx, addrs,
+		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+			return qt.Dial(ctx, to, secure, conf.Clone())
+		},
+		func(qc *quic.Conn) {
+			refuse(qc, &CloseError{Reason: ReasonDuplicate, Text: "another address answered first"})
+		})
 }
 
 // exempt frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.

@@ -168,7 +168,7 @@ func askJoin(ctx context.Context, qt *quic.Transport, conf *tls.Config, addr str
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	qc, err := qt.Dial(ctx, to, conf, quicConfig())
+	qc, err := dialAny(ctx, qt, to, conf, quicConfig())
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}

@@ -259,5 +259,5 @@ func mustResolve(t *testing.T, addr string) net.Addr {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return to
+	return to[0]
 }

@@ -51,7 +51,7 @@ const (
 	wantBuffer = 7 << 20
 )
 
-// Fixed times, each with its reason.
+// Fixed times, each with its reason. A longer Limits.Silence extends idleTimeout, stallTimeout and refuseTimeout.
 const (
 	// handshakeIdle is how long a stranger may keep a half-open handshake.
 	handshakeIdle = 2 * time.Second

@@ -117,6 +117,7 @@ func closeErrorOf(err error) *CloseError {
 	var (
 		app   *quic.ApplicationError
 		reset *quic.StatelessResetError
+		alert *quic.TransportError
 		idle  *quic.IdleTimeoutError
 	)
 	switch {
@@ -130,6 +131,8 @@ func closeErrorOf(err error) *CloseError {
 		return &CloseError{Reason: ReasonReset, Remote: true}
 	case errors.As(err, &idle):
 		return &CloseError{Reason: ReasonIdle, Text: err.Error()}
+	case errors.As(err, &alert) && alert.Remote && alert.ErrorCode.IsCryptoError():
+		return &CloseError{Reason: ReasonOther, Remote: true, Text: "this node's certificate was refused: " + err.Error()}
 	case errors.Is(err, quic.ErrTransportClosed):
 		return &CloseError{Reason: ReasonKilled}
 	case err == nil:

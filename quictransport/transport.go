@@ -113,7 +113,7 @@ func (t *Transport) listen(h Handler) error {
 	if t.closing || t.handler != nil {
 		return fmt.Errorf("start transport: started before, or closed: %w", errClosing)
 	}
-	ln, err := t.qt.Listen(t.cfg.TLS.ServerConfig(), quicConfig())
+	ln, err := t.qt.Listen(t.cfg.TLS.ServerConfig(), t.peerConfig())
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", t.cfg.Conn.LocalAddr(), err)
 	}
@@ -127,7 +127,15 @@ func (t *Transport) listen(h Handler) error {
 	return nil
 }
 
-// quicConfig is the same for every connection, dialled or accepted.
+// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence. The lower timeout of a connection's two sides applies,
+// so clients and joiners keep a short one.
+func (t *Transport) peerConfig() *quic.Config {
+	conf := quicConfig()
+	conf.MaxIdleTimeout = max(idleTimeout, 2*t.limits.Silence)
+	return conf
+}
+
+// quicConfig is what all connections share, dialled or accepted.
 func quicConfig() *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              firstPacket,

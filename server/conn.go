@@ -28,6 +28,10 @@ type clientConn struct {
 	version protocol.Version
 	// exporting is set during an export.
 	exporting atomic.Bool
+	// used is the server's age at the last reply, in nanoseconds.
+	used atomic.Int64
+	// serial is that of the client's certificate.
+	serial string
 }
 
 // closing is the reason for closing a connection, as told to the client.
@@ -40,12 +44,6 @@ func (c *closing) Error() string { return c.text }
 
 // ServeClientConn serves one connection of protocol.ALPN until it ends. It closes it.
 func (s *Server) ServeClientConn(qc *quic.Conn) {
-	code, ok := s.enter(qc)
-	if !ok {
-		_ = qc.CloseWithError(quic.ApplicationErrorCode(code), "") // refused either way
-		return
-	}
-	defer s.leave(qc)
 	ctx, cancel := context.WithCancelCause(s.life)
 	defer cancel(nil)
 	stop := context.AfterFunc(qc.Context(), func() { cancel(context.Cause(qc.Context())) })
@@ -53,6 +51,18 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	c := &clientConn{
 		server: s, qc: qc, ctx: ctx, bytes: semaphore.NewWeighted(s.limits.requestBytes),
 		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
+	}
+	if shown := qc.ConnectionState().TLS.PeerCertificates; len(shown) > 0 {
+		c.serial = shown[0].SerialNumber.Text(16)
+	}
+	displaced, refusal := s.enter(c)
+	if refusal != nil {
+		c.close(refusal)
+		return
+	}
+	defer s.leave(c)
+	if displaced != nil {
+		displaced.close(&closing{protocol.CloseOverload, "idle, and the node needed room for another client"})
 	}
 	err := c.serve()
 	why := &closing{code: protocol.CloseDone}
@@ -200,6 +210,7 @@ func (c *clientConn) refuse(id uint64, e *wire.Error) error {
 
 // reply queues a reply. A *closing error says that the client does not read.
 func (c *clientConn) reply(p *protocol.Reply) error {
+	c.touch()
 	if errors.Is(c.out.Reply(p), protocol.ErrBacklog) {
 		why := &closing{protocol.CloseOverload, "replies are not read"}
 		c.close(why)

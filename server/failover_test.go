@@ -1,42 +1,15 @@
 package server
 
 import (
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
 	"flotilla/raft/wire"
 )
-
-// cutConn is a client's socket that can be cut off from one address: to the client that node is dead, and nothing says so.
-type cutConn struct {
-	net.PacketConn
-	cut atomic.Pointer[string]
-}
-
-func (c *cutConn) gone(addr net.Addr) bool {
-	cut := c.cut.Load()
-	return cut != nil && addr != nil && addr.String() == *cut
-}
-
-func (c *cutConn) WriteTo(b []byte, addr net.Addr) (int, error) {
-	if c.gone(addr) {
-		return len(b), nil
-	}
-	return c.PacketConn.WriteTo(b, addr)
-}
-
-func (c *cutConn) ReadFrom(b []byte) (int, net.Addr, error) {
-	for {
-		n, addr, err := c.PacketConn.ReadFrom(b)
-		if err != nil || !c.gone(addr) {
-			return n, addr, err
-		}
-	}
-}
 
 // TestSilentLeaderIsLeft: a leader that says nothing any more (killed, stopped, cut off), or that is there and cannot
 // answer, is left for the next one as soon as another node knows who that is; nobody waits for QUIC to give the connection
@@ -44,14 +17,11 @@ func (c *cutConn) ReadFrom(b []byte) (int, net.Addr, error) {
 func TestSilentLeaderIsLeft(t *testing.T) {
 	for name, silent := range map[string]bool{"silent": true, "hanging": false} {
 		t.Run(name, func(t *testing.T) {
-			// A busy machine delays some tries. A client that waits for QUIC is late in all of them.
-			var took time.Duration
-			for range 5 {
-				if took = failOver(t, silent); took <= 1200*time.Millisecond {
-					return
+			synctest.Test(t, func(t *testing.T) {
+				if took := failOver(t, silent); took > 1200*time.Millisecond {
+					t.Errorf("writes took %v of fake time, with a new leader after 400 ms", took)
 				}
-			}
-			t.Errorf("writes took %v, with a new leader after 400 ms", took)
+			})
 		})
 	}
 }
@@ -67,20 +37,13 @@ func failOver(t *testing.T, silent bool) time.Duration {
 		}
 		return faultNone
 	}
-	c := newCluster(t, b, 3, defaultLimits())
+	c := newSimulatedCluster(t, b, 3, defaultLimits())
 	lead := func(n wire.NodeID) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.mu.leaders[1] = n
 	}
-	lead(1)
-	socket := &cutConn{PacketConn: must[net.PacketConn](t)(net.ListenPacket("udp", "127.0.0.1:0"))}
-	cfg := client.Config{TLS: clientTLS(t, c.ca, "test"), Conn: socket}
-	for _, n := range c.nodes {
-		cfg.Endpoints = append(cfg.Endpoints, n.addr)
-	}
-	cl := must[*client.Client](t)(client.Dial(t.Context(), cfg))
-	defer func() { _ = cl.Close() }()
+	cl := must[*client.Client](t)(c.dialSimulated(t, 0))
 	var writes atomic.Int64
 	const callers = 8
 	for range 3 {
@@ -92,7 +55,7 @@ func failOver(t *testing.T, silent bool) time.Duration {
 		}
 	}
 	if silent {
-		socket.cut.Store(&c.nodes[0].addr)
+		c.sim.Cut(simulatedClient(0), c.nodes[0].addr)
 	} else {
 		hang.Store(1)
 	}

@@ -282,6 +282,7 @@ type fakeCluster struct {
 	*backend
 	ca    *pki.Authority
 	nodes []*fakeNode
+	sim   *quictest.Network // nil on real sockets
 }
 
 func must[T any](t testing.TB) func(T, error) T {
@@ -315,7 +316,9 @@ func newCluster(t testing.TB, b *backend, n int, l limits) *fakeCluster {
 func (c *fakeCluster) start(t testing.TB, id wire.NodeID, addr string, l limits) *fakeNode {
 	t.Helper()
 	var udp net.PacketConn
-	if addr == "" {
+	if c.sim != nil {
+		udp = c.sim.Listen(t, addr)
+	} else if addr == "" {
 		udp = quictest.Loopback(t)
 	} else {
 		udp = must[net.PacketConn](t)(net.ListenPacket("udp", addr))

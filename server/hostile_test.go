@@ -280,19 +280,6 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	}
 }
 
-// TestTooManyConnections: those over the bound are refused with a reason.
-func TestTooManyConnections(t *testing.T) {
-	l := defaultLimits()
-	l.conns = 2
-	c := newCluster(t, newBackend(1), 1, l)
-	for range 2 {
-		c.raw(t, c.nodes[0]).hello(t, anyVersion)
-	}
-	if got := c.turnedAway(t, c.nodes[0]); got != protocol.CloseOverload {
-		t.Errorf("closed with %#x", got)
-	}
-}
-
 // TestCloseWhileBusy: Close ends requests under way and tells clients why.
 func TestCloseWhileBusy(t *testing.T) {
 	b := newBackend(1)

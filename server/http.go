@@ -41,9 +41,10 @@ func (s *Server) routes() http.Handler {
 		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		writeProblem(w, http.StatusNotFound, protocol.Problem{Code: "no_such_path", Class: protocol.ClassUsage, Message: "no such path", Hint: "keys are at /v1/kv/KEY, the cluster at /v1/status"})
-	})
+	mux.HandleFunc("GET "+listPath, s.httpList)
+	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
+	mux.HandleFunc("OPTIONS /readyz", s.readyz)
+	mux.Handle("/", unrouted(mux))
 	keys, rest := s.authorize(http.HandlerFunc(s.kv)), s.authorize(mux)
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
@@ -59,6 +60,30 @@ func (s *Server) routes() http.Handler {
 		}
 	})
 	return http.NewCrossOriginProtection().Handler(root) // a web page elsewhere must not write through a browser
+}
+
+// unrouted answers the requests for which mux has no route. It tells an unknown path from a wrong method.
+func unrouted(mux *http.ServeMux) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if _, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL}); pattern != "/" {
+			otherMethod(w, r, "GET, HEAD, OPTIONS")
+			return
+		}
+		writeProblem(w, http.StatusNotFound, protocol.Problem{
+			Code: "no_such_path", Class: protocol.ClassUsage, Message: "no such path",
+			Hint: "keys are at /v1/kv/KEY, their list at /v1/keys, the cluster at /v1/status",
+		})
+	}
+}
+
+// otherMethod answers OPTIONS with the allowed methods, and refuses any other method.
+func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
+	w.Header().Set("Allow", allowed)
+	if r.Method != http.MethodOptions {
+		writeProblem(w, http.StatusMethodNotAllowed, protocol.Problem{
+			Code: "method", Class: protocol.ClassUsage, Message: "method not allowed here", Hint: "use one of " + allowed,
+		})
+	}
 }
 
 // open reports whether r needs no authorization. Terse health checks and the static page reveal nothing.
@@ -110,9 +135,9 @@ func (s *Server) authorize(next http.Handler) http.Handler {
 // bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the
 // lengths are.
 func bearer(r *http.Request, want [sha256.Size]byte) bool {
-	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	got := sha256.Sum256([]byte(token))
-	return subtle.ConstantTimeCompare(got[:], want[:]) == 1 && ok
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	got := sha256.Sum256([]byte(strings.TrimLeft(token, " ")))
+	return subtle.ConstantTimeCompare(got[:], want[:]) == 1 && strings.EqualFold(scheme, "Bearer")
 }
 
 // plainHost reports whether a Host header is empty, localhost or an IP address.

@@ -259,6 +259,8 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true})
 	for _, p := range []struct{ method, path string }{
 		{"GET", "/v1/status"},
+		{"GET", "/v1/keys"},
+		{"OPTIONS", "/readyz?verbose"},
 		{"GET", "/version"},
 		{"GET", "/metrics"},
 		{"GET", "/readyz?verbose"},

@@ -2,11 +2,10 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"flotilla/client/protocol"
@@ -19,105 +18,158 @@ const revisionHeader = "X-Flotilla-Revision"
 
 var noSuchKey = protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"}
 
-// kv serves a request for one key. Its timeout starts after the body is read; the http.Server limits the reading.
+// keyRequest is a parsed request for one key.
+type keyRequest struct {
+	conditions
+	key   []byte
+	query url.Values
+}
+
+// kv serves a request for one key.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) {
-	key, query, refusal := parseKey(r)
-	if refusal != nil {
-		s.writeError(w, refusal)
+	serve, parameter := s.httpGet, "consistency"
+	switch r.Method {
+	case http.MethodGet, http.MethodHead:
+	case http.MethodPut, http.MethodDelete:
+		if s.refuseHeaders(w, r) {
+			return
+		}
+		serve, parameter = s.httpWrite, "expect_revision"
+	default:
+		otherMethod(w, r, "GET, HEAD, PUT, DELETE, OPTIONS")
+		return
+	}
+	q, err := parseKeyRequest(r, parameter)
+	if err != nil {
+		s.writeError(w, err)
 		return
 	}
 	if err := s.host.Serving(); err != nil {
 		s.writeError(w, notServing(err))
 		return
 	}
-	var value []byte
-	if r.Method == http.MethodPut {
-		var err error
-		if value, err = io.ReadAll(r.Body); err != nil { // bounded by MaxBytesReader
-			s.writeError(w, bodyError(err))
-			return
-		}
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpTimeout)
-	defer cancel()
-	defer context.AfterFunc(s.life, cancel)()
-	switch r.Method {
-	case http.MethodGet, http.MethodHead:
-		s.httpGet(ctx, w, key, query)
-	case http.MethodPut:
-		s.httpWrite(ctx, w, kv.Command{Op: kv.OpPut, Key: key, Value: value}, query)
-	case http.MethodDelete:
-		s.httpWrite(ctx, w, kv.Command{Op: kv.OpDelete, Key: key}, query)
-	default:
-		w.Header().Set("Allow", "GET, HEAD, PUT, DELETE")
-		writeProblem(w, http.StatusMethodNotAllowed, protocol.Problem{Code: "method", Class: protocol.ClassUsage, Message: "use GET, PUT or DELETE"})
+	if err := serve(w, r, q); err != nil {
+		s.writeError(w, err)
 	}
 }
 
-// parseKey takes key and query apart; the key may hold any byte, percent-encoded where it must be.
-func parseKey(r *http.Request) ([]byte, url.Values, *wire.Error) {
+// working returns the context for the work on r. It ends after httpTimeout, or with the server.
+func (s *Server) working(r *http.Request) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(r.Context(), httpTimeout)
+	stop := context.AfterFunc(s.life, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+func badRequest(detail string) *wire.Error {
+	return &wire.Error{Code: wire.CodeBadRequest, Detail: detail}
+}
+
+func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire.Error) {
+	if q.key, err = parseKey(r); err != nil {
+		return q, err
+	}
+	if q.query, err = parseQuery(r, parameter); err != nil {
+		return q, err
+	}
+	q.conditions, err = parseConditions(r.Header)
+	return q, err
+}
+
+// parseKey returns the key in the path. It may hold any byte, percent-encoded where it must be.
+func parseKey(r *http.Request) ([]byte, *wire.Error) {
 	escaped := r.URL.EscapedPath()[len(kvPrefix):]
+	if escaped == "" {
+		return nil, badRequest("the key is empty; keys are listed at " + listPath)
+	}
 	if len(escaped) > maxPath {
-		return nil, nil, checkKey(make([]byte, protocol.MaxKeyBytes+1))
+		return nil, checkKey(make([]byte, protocol.MaxKeyBytes+1))
 	}
 	key, err := url.PathUnescape(escaped)
 	if err != nil {
-		return nil, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "key: " + err.Error()}
+		return nil, badRequest("key: " + err.Error())
 	}
+	return []byte(key), checkKey([]byte(key))
+}
+
+// parseQuery refuses parameters that are repeated or not known.
+func parseQuery(r *http.Request, known ...string) (url.Values, *wire.Error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "query: " + err.Error()}
+		return nil, badRequest("query: " + err.Error())
 	}
-	return []byte(key), query, checkKey([]byte(key))
-}
-
-func bodyError(err error) *wire.Error {
-	var large *http.MaxBytesError
-	if errors.As(err, &large) {
-		return checkValue(maxBody + 1)
-	}
-	return &wire.Error{Code: wire.CodeBadRequest, Detail: "body cut short", Cause: err}
-}
-
-// only refuses a query with anything but a single parameter name.
-func only(query url.Values, name string) *wire.Error {
 	for k, v := range query {
-		if k != name || len(v) != 1 {
-			return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("query parameter %q not understood here", k)}
+		if !slices.Contains(known, k) || len(v) != 1 {
+			return nil, badRequest(fmt.Sprintf("query parameter %q not understood here", k))
 		}
+	}
+	return query, nil
+}
+
+func parseConsistency(query url.Values) (protocol.Consistency, *wire.Error) {
+	switch query.Get("consistency") {
+	case "", "linearizable":
+		return protocol.Linearizable, nil
+	case "stale":
+		return protocol.Stale, nil
+	}
+	return 0, badRequest("consistency is linearizable or stale")
+}
+
+// httpGet answers with a value, or returns the error to answer with.
+func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *wire.Error {
+	consistency, err := parseConsistency(q.query)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := s.working(r)
+	defer cancel()
+	room := share{of: s.downloads}
+	defer room.release()
+	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
+	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
+	if !room.try(int64(len(it.Value))) {
+		it = kv.Item{} // a request that waits holds no value
+		if err := room.wait(ctx, maxBody); err != nil {
+			return err
+		}
+		it, found, err = s.get(ctx, g, redirectsWaited, query, consistency)
+	}
+	if err != nil {
+		return err
+	}
+	s.metrics.request(nil)
+	switch {
+	case !found:
+		writeProblem(w, http.StatusNotFound, noSuchKey)
+	case q.mismatch(it.Revision):
+		writeConflict(w, it.Revision)
+	case q.ifNoneMatch.match(it.Revision):
+		setRevision(w, it.Revision, true)
+		w.WriteHeader(http.StatusNotModified)
+	default:
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("Content-Length", strconv.Itoa(len(it.Value)))
+		setRevision(w, it.Revision, true)
+		_, _ = w.Write(it.Value) // a client that is gone is the only error
 	}
 	return nil
 }
 
-func (s *Server) httpGet(ctx context.Context, w http.ResponseWriter, key []byte, query url.Values) {
-	if err := only(query, "consistency"); err != nil {
-		s.writeError(w, err)
-		return
+// setRevision tells a revision. If the key exists, that is also its entity tag.
+func setRevision(w http.ResponseWriter, r kv.Revision, exists bool) {
+	text := strconv.FormatUint(uint64(r), 10)
+	w.Header().Set(revisionHeader, text)
+	if exists {
+		w.Header().Set("ETag", `"`+text+`"`)
 	}
-	consistency := protocol.Linearizable
-	switch c := query.Get("consistency"); c {
-	case "", "linearizable":
-	case "stale":
-		consistency = protocol.Stale
-	default:
-		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Detail: "consistency is linearizable or stale"})
-		return
-	}
-	g := s.groupOf(key)
-	it, ok, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, key), consistency)
-	if err != nil {
-		s.writeError(w, err)
-		return
-	}
-	s.metrics.request(nil)
-	if !ok {
-		writeProblem(w, http.StatusNotFound, noSuchKey)
-		return
-	}
-	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Content-Length", strconv.Itoa(len(it.Value)))
-	w.Header().Set(revisionHeader, strconv.FormatUint(uint64(it.Revision), 10))
-	_, _ = w.Write(it.Value) // a client that is gone is the only error
+}
+
+func writeConflict(w http.ResponseWriter, present kv.Revision) {
+	setRevision(w, present, present != 0)
+	writeProblem(w, http.StatusPreconditionFailed, protocol.Problem{
+		Code: "conflict", Class: protocol.ClassPrecondition,
+		Message: fmt.Sprintf("the key's revision is %d", present), Hint: "read the key and decide anew",
+	})
 }
 
 // httpWritten is the answer to a write.
@@ -131,41 +183,49 @@ type httpWritten struct {
 }
 
 // httpWrite writes without a session. If the outcome is unknown, the caller must read the key to find out.
-func (s *Server) httpWrite(ctx context.Context, w http.ResponseWriter, c kv.Command, query url.Values) {
-	if err := only(query, "expect_revision"); err != nil {
-		s.writeError(w, err)
-		return
-	}
-	if query.Has("expect_revision") {
-		revision, err := strconv.ParseUint(query.Get("expect_revision"), 10, 64)
+// Its timeout starts after the body is read; the http.Server limits the reading.
+func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest) (err *wire.Error) {
+	c := kv.Command{Op: kv.OpDelete, Key: q.key}
+	if q.query.Has("expect_revision") {
+		revision, err := strconv.ParseUint(q.query.Get("expect_revision"), 10, 64)
 		if err != nil {
-			s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Detail: "expect_revision is a number, 0 for a key that must not exist"})
-			return
+			return badRequest("expect_revision is a number, 0 for a key that must not exist")
 		}
 		c.Require = kv.AtRevision(kv.Revision(revision))
 	}
-	g := s.groupOf(c.Key)
-	result, err := s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &c))
-	if err != nil {
-		s.writeError(w, err)
-		return
+	if r.Method == http.MethodPut {
+		room := share{of: s.uploads}
+		defer room.release()
+		c.Op = kv.OpPut
+		if c.Value, err = s.readValue(r, &room); err != nil {
+			w.Header().Set("Connection", "close") // or the answer would wait for the rest of the body
+			return err
+		}
 	}
-	s.metrics.request(nil)
+	ctx, cancel := s.working(r)
+	defer cancel()
+	g := s.groupOf(c.Key)
+	result, err := s.proposeIf(ctx, g, c, q.conditions)
+	if err != nil {
+		return err
+	}
 	switch result.Status {
 	case kv.StatusOK:
-		w.Header().Set(revisionHeader, strconv.FormatUint(uint64(result.Revision), 10))
-		writeJSON(w, http.StatusOK, httpWritten{
+		status := http.StatusOK
+		if q.ifNoneMatch.any {
+			status = http.StatusCreated
+		}
+		setRevision(w, result.Revision, c.Op == kv.OpPut)
+		writeJSON(w, status, httpWritten{
 			protocol.AsText(c.Key), protocol.EncodingOf(c.Key), c.Op == kv.OpDelete, result.Revision, g, s.host.Epoch(),
 		})
 	case kv.StatusConflict:
-		w.Header().Set(revisionHeader, strconv.FormatUint(uint64(result.Revision), 10))
-		writeProblem(w, http.StatusPreconditionFailed, protocol.Problem{
-			Code: "conflict", Class: protocol.ClassPrecondition,
-			Message: fmt.Sprintf("the key's revision is %d", result.Revision), Hint: "read the key and decide anew",
-		})
+		writeConflict(w, result.Revision)
 	case kv.StatusNotFound:
 		writeProblem(w, http.StatusNotFound, noSuchKey)
 	default:
-		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status)})
+		return &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status)}
 	}
+	s.metrics.request(nil)
+	return nil
 }

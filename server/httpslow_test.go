@@ -43,3 +43,37 @@ func TestSlowUpload(t *testing.T) {
 		}
 	})
 }
+
+// slowReader is a client that takes a minute to read an answer.
+type slowReader struct{ http.ResponseWriter }
+
+func (slowReader) Write(p []byte) (int, error) {
+	time.Sleep(time.Minute)
+	return len(p), nil
+}
+
+// Stalled clients hold a bounded amount of memory together. Small values pass them, and large ones wait their turn.
+func TestLargeBodiesShareOneBound(t *testing.T) {
+	for _, method := range []string{http.MethodPut, http.MethodGet} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits()).Handler()
+			ask := func(method, key string, size, want int) {
+				t.Helper()
+				w := httptest.NewRecorder()
+				if h.ServeHTTP(w, httptest.NewRequest(method, kvPrefix+key, &trickle{left: size})); w.Code != want {
+					t.Errorf("%s %s: %d %.100q", method, key, w.Code, w.Body)
+				}
+			}
+			ask(http.MethodPut, "large", maxBody, 200)
+			for range bodyBytes / maxBody {
+				go h.ServeHTTP(slowReader{httptest.NewRecorder()}, httptest.NewRequest(method, kvPrefix+"large", &trickle{left: 2 * smallBody}))
+			}
+			synctest.Wait()
+			ask(http.MethodPut, "small", smallBody, 200)
+			ask(http.MethodGet, "small", 0, 200)
+			ask(method, "large", maxBody, 503)
+			time.Sleep(time.Minute - httpTimeout - time.Second)
+			ask(method, "large", maxBody, 200)
+		})
+	}
+}

@@ -39,11 +39,21 @@ const (
 	// firstLeaderPause to maxLeaderPause is the pause between tries without a leader. A new leader is known within a heartbeat.
 	firstLeaderPause = 5 * time.Millisecond
 	maxLeaderPause   = 100 * time.Millisecond
+	// idleAfter is how long a native connection must have been unused before another can take its place.
+	idleAfter = time.Second
 	// httpTimeout bounds the work on one HTTP request.
 	httpTimeout = 10 * time.Second
 
 	// maxBody bounds the body of an HTTP request: one value.
 	maxBody = protocol.MaxValueBytes
+	// bodyBytes bounds the large bodies of all HTTP requests together, and likewise those of all answers.
+	bodyBytes = 32 << 20
+	// smallBody is the size up to which a body never waits for others. The limit on connections bounds their sum.
+	smallBody = 16 << 10
+	// listedAtOnce is how many groups one listing asks at a time. Each answers with up to 1 MiB.
+	listedAtOnce = 4
+	// maxListedBytes bounds the keys of one page. JSON makes them up to six times as long.
+	maxListedBytes = 256 << 10
 	// maxPath bounds the key in a URL: every byte may be percent-encoded.
 	maxPath = 3 * protocol.MaxKeyBytes
 )

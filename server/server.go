@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/quic-go/quic-go"
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
@@ -59,6 +58,9 @@ type Server struct {
 	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
 	handler http.Handler
+	born    time.Time
+	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.
+	uploads, downloads *semaphore.Weighted
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -67,7 +69,7 @@ type Server struct {
 	mu    struct {
 		sync.Mutex
 		closed bool
-		conns  map[*quic.Conn]struct{}
+		conns  map[*clientConn]struct{}
 	}
 }
 
@@ -78,35 +80,13 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s := &Server{host: host, cfg: cfg, limits: l, metrics: newMetrics(cfg.Registerer)}
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
 	s.life, s.end = context.WithCancelCause(context.Background())
-	s.mu.conns = make(map[*quic.Conn]struct{})
+	s.mu.conns = make(map[*clientConn]struct{})
 	s.exports = semaphore.NewWeighted(l.exports)
+	s.uploads, s.downloads = semaphore.NewWeighted(bodyBytes), semaphore.NewWeighted(bodyBytes)
+	s.born = time.Now()
 	s.pool = newPool(l.workers, s.life.Done())
 	s.handler = s.routes()
 	return s
-}
-
-// enter admits a native connection; leave must follow if it returns true.
-func (s *Server) enter(qc *quic.Conn) (protocol.CloseCode, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.mu.closed:
-		return protocol.CloseShutdown, false
-	case len(s.mu.conns) >= s.limits.conns:
-		return protocol.CloseOverload, false
-	}
-	s.mu.conns[qc] = struct{}{}
-	s.tasks.Add(1)
-	s.metrics.conns.Inc()
-	return 0, true
-}
-
-func (s *Server) leave(qc *quic.Conn) {
-	s.mu.Lock()
-	delete(s.mu.conns, qc)
-	s.mu.Unlock()
-	s.metrics.conns.Dec()
-	s.tasks.Done()
 }
 
 // Close refuses new work, closes the native connections with the shutdown code, ends the requests under way, and
@@ -115,11 +95,11 @@ func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.closed = true
 	conns := s.mu.conns
-	s.mu.conns = make(map[*quic.Conn]struct{})
+	s.mu.conns = make(map[*clientConn]struct{})
 	s.mu.Unlock()
 	s.end(errClosed)
-	for qc := range conns {
-		_ = qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "node is stopping") // closed either way
+	for c := range conns {
+		c.close(&closing{protocol.CloseShutdown, "node is stopping"})
 	}
 	joined := make(chan struct{})
 	go func() {

@@ -11,8 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/net/netutil"
-
+	"flotilla/internal/httplimit"
 	"flotilla/quictransport/pki"
 )
 
@@ -56,7 +55,7 @@ func (h *httpServer) addr() string { return h.listener.Addr().String() }
 
 // serve starts answering with handler.
 func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handler) {
-	l := netutil.LimitListener(h.listener, maxHTTPConns)
+	l := h.listener
 	if o.tls {
 		l = tls.NewListener(l, source.HTTPConfig())
 	}
@@ -64,6 +63,7 @@ func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handl
 		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 	}
+	httplimit.Apply(&h.server, maxHTTPConns)
 	go func() { h.done <- h.server.Serve(l) }()
 }
 

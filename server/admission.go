@@ -1,0 +1,62 @@
+package server
+
+import (
+	"fmt"
+	"time"
+
+	"flotilla/client/protocol"
+)
+
+// enter admits a native connection; leave must follow unless it is refused. At the limit, c takes the place of the idlest
+// connection, which the caller closes. That client connects again with its next request.
+func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closing) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.closed {
+		return nil, &closing{protocol.CloseShutdown, "node is stopping"}
+	}
+	if len(s.mu.conns) >= s.limits.conns {
+		if displaced = s.idlest(); displaced == nil {
+			return nil, &closing{protocol.CloseOverload, s.crowd()}
+		}
+		delete(s.mu.conns, displaced)
+	}
+	c.touch()
+	s.mu.conns[c] = struct{}{}
+	s.tasks.Add(1)
+	s.metrics.conns.Inc()
+	return displaced, nil
+}
+
+func (s *Server) leave(c *clientConn) {
+	s.mu.Lock()
+	delete(s.mu.conns, c)
+	s.mu.Unlock()
+	s.metrics.conns.Dec()
+	s.tasks.Done()
+}
+
+// touch notes that c is in use.
+func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.born))) }
+
+// idlest returns the connection that has been idle longest, or nil if none is idle; s.mu is held.
+func (s *Server) idlest() (found *clientConn) {
+	oldest := int64(time.Since(s.born) - idleAfter)
+	for c := range s.mu.conns {
+		if used := c.used.Load(); used < oldest && c.inFlight.Load() == 0 && c.out.Backlog() == 0 {
+			found, oldest = c, used
+		}
+	}
+	return found
+}
+
+// crowd says who holds the connections; s.mu is held.
+func (s *Server) crowd() string {
+	held, most := make(map[string]int), ""
+	for c := range s.mu.conns {
+		if held[c.serial]++; held[c.serial] > held[most] {
+			most = c.serial
+		}
+	}
+	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), held[most], most)
+}

@@ -1,0 +1,158 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/client/protocol"
+	"flotilla/kv"
+	"flotilla/raft/wire"
+)
+
+// listPath is where keys are listed.
+const listPath = "/v1/keys"
+
+// httpListing is one page of keys.
+type httpListing struct {
+	Keys []listedKey `json:"keys"`
+	// Next is the path and query of the next page. The last page has none.
+	Next string `json:"next,omitempty"`
+}
+
+type listedKey struct {
+	Key         string      `json:"key"`
+	KeyEncoding string      `json:"key_encoding,omitempty"`
+	Revision    kv.Revision `json:"revision"`
+	Bytes       int         `json:"bytes"`
+	raw         string
+}
+
+// httpList answers with a page of keys, in order over all groups.
+func (s *Server) httpList(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := s.working(r)
+	defer cancel()
+	room := share{of: s.downloads}
+	defer room.release()
+	page, err := s.listPage(ctx, r, &room)
+	if err != nil {
+		s.writeError(w, err)
+		return
+	}
+	s.metrics.request(nil)
+	if page.Next != "" {
+		w.Header().Set("Link", "<"+page.Next+`>; rel="next"`)
+	}
+	writeJSON(w, http.StatusOK, page)
+}
+
+func (s *Server) listPage(ctx context.Context, r *http.Request, room *share) (*httpListing, *wire.Error) {
+	query, err := parseQuery(r, "prefix", "after", "limit", "consistency")
+	if err != nil {
+		return nil, err
+	}
+	scan, err := parseScan(query)
+	if err != nil {
+		return nil, err
+	}
+	consistency, err := parseConsistency(query)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.host.Serving(); err != nil {
+		return nil, notServing(err)
+	}
+	if err := room.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
+		return nil, err
+	}
+	m, err := s.scanAll(ctx, scan, consistency)
+	if err != nil {
+		return nil, err
+	}
+	page := &httpListing{Keys: m.keys}
+	if m.last != "" {
+		query.Set("after", m.last)
+		page.Next = listPath + "?" + query.Encode()
+	}
+	return page, nil
+}
+
+func parseScan(query url.Values) (kv.Scan, *wire.Error) {
+	scan := kv.Scan{Prefix: []byte(query.Get("prefix")), After: []byte(query.Get("after")), Limit: kv.MaxPageItems}
+	if max(len(scan.Prefix), len(scan.After)) > protocol.MaxKeyBytes {
+		return scan, &wire.Error{Code: wire.CodeTooLarge, Detail: "prefix or position longer than a key"}
+	}
+	if query.Has("limit") {
+		n, err := strconv.Atoi(query.Get("limit"))
+		if err != nil || n < 1 || n > kv.MaxPageItems {
+			return scan, badRequest(fmt.Sprintf("limit is a number from 1 to %d", kv.MaxPageItems))
+		}
+		scan.Limit = n
+	}
+	return scan, nil
+}
+
+// scanAll merges one page of each group that holds keys.
+func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consistency) (*keyMerger, *wire.Error) {
+	groups := make(map[wire.GroupID]bool)
+	for shard := range wire.Shard(wire.Shards) {
+		groups[s.host.GroupOf(shard)] = true
+	}
+	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
+	// Keys are spread by hash, so a group seldom holds more of a page than this. If one does, the page ends early.
+	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
+	query := kv.AppendScan(nil, scan)
+	asking, ctx := errgroup.WithContext(ctx)
+	asking.SetLimit(listedAtOnce)
+	for g := range groups {
+		asking.Go(func() error {
+			page, err := s.scan(ctx, g, redirectsWaited, query, c)
+			if err != nil {
+				return err
+			}
+			m.add(page)
+			return nil
+		})
+	}
+	if err := asking.Wait(); err != nil {
+		return nil, queryError(0, err)
+	}
+	return m, nil
+}
+
+// keyMerger keeps the least keys of several groups' pages, without gaps.
+type keyMerger struct {
+	mu    sync.Mutex
+	limit int
+	keys  []listedKey
+	// last is the key after which some are missing, or "" if none is.
+	last string
+}
+
+func (m *keyMerger) add(page kv.Page) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, it := range page.Items {
+		m.keys = append(m.keys, listedKey{protocol.AsText(it.Key), protocol.EncodingOf(it.Key), it.Revision, len(it.Value), string(it.Key)})
+	}
+	if n := len(page.Items); page.More && n > 0 {
+		if end := string(page.Items[n-1].Key); m.last == "" || end < m.last {
+			m.last = end
+		}
+	}
+	slices.SortFunc(m.keys, func(a, b listedKey) int { return strings.Compare(a.raw, b.raw) })
+	size := 0
+	for i, k := range m.keys {
+		if size += len(k.raw); i == m.limit || size > maxListedBytes || m.last != "" && k.raw > m.last {
+			m.keys, m.last = m.keys[:i], m.keys[i-1].raw
+			return
+		}
+	}
+}

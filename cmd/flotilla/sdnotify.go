@@ -2,24 +2,67 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"log/slog"
 	"net"
 	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
-// sdNotify tells systemd how the service is doing, if systemd started it: the protocol is one datagram to
-// the socket named by NOTIFY_SOCKET (sd_notify(3)).
-func sdNotify(state string) error {
+// systemd reports the service's state, if systemd started it. See sd_notify(3).
+type systemd struct {
+	log *slog.Logger
+	// started is set once READY was sent.
+	started bool
+	// status is the line that `systemctl status` shows.
+	status string
+}
+
+// waiting says why the node is not ready.
+func (d *systemd) waiting() {
+	d.status = "waiting for the other nodes; see: flotilla health"
+	d.send("STATUS=" + d.status)
+}
+
+// ready ends `systemctl start`.
+func (d *systemd) ready(status string) {
+	d.started, d.status = true, status
+	d.send("READY=1\nSTATUS=" + status)
+}
+
+// reload runs fn between the two messages of Type=notify-reload. The protocol has no failed reload, so an error goes into the status.
+// Before the node was ready nothing is sent, because the closing READY would end the start.
+func (d *systemd) reload(fn func() error) {
+	if !d.started {
+		_ = fn() // fn logs its error
+		return
+	}
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // fails only for an unknown clock
+	d.send(fmt.Sprintf("RELOADING=1\nMONOTONIC_USEC=%d", now.Nano()/1000))
+	status := d.status
+	if err := fn(); err != nil {
+		status += "; reload failed: " + strings.ReplaceAll(err.Error(), "\n", "; ")
+	}
+	d.send("READY=1\nSTATUS=" + status)
+}
+
+func (d *systemd) stopping() { d.send("STOPPING=1\nSTATUS=") }
+
+// send writes one datagram to NOTIFY_SOCKET. Package net takes a leading @ for an abstract socket, as systemd does.
+func (d *systemd) send(state string) {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {
-		return nil
+		return
 	}
-	if path[0] == '@' { // an abstract socket
-		path = "\x00" + path[1:]
+	conn, err := net.Dial("unixgram", path)
+	if err == nil {
+		_, err = conn.Write([]byte(state))
+		err = errors.Join(err, conn.Close())
 	}
-	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path, Net: "unixgram"})
 	if err != nil {
-		return err
+		d.log.Warn("systemd not told", "state", state, "error", err)
 	}
-	_, err = conn.Write([]byte(state))
-	return errors.Join(err, conn.Close())
 }

@@ -39,6 +39,8 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 
+	manager := systemd{log: log}
+	manager.waiting()
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err
@@ -49,11 +51,12 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 		case <-ready:
 			ready = nil
 			fmt.Fprintln(sh.out, n.readyLine())
-			notify(log, "READY=1\nSTATUS="+n.readyLine())
+			manager.ready(n.readyLine())
 		case <-n.host.Failed():
 			err := n.host.Err()
 			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
 				log.Warn("this disk is given up, or another one is known to the cluster: joining anew", "reason", err)
+				manager.waiting()
 				if err := n.stop(o.drain, signals, log); err != nil {
 					return err
 				}
@@ -67,11 +70,11 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 			return errors.Join(err, n.stop(o.drain, signals, log))
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {
-				reload(s, n, level, log)
+				manager.reload(func() error { return reload(s, n, level, log) })
 				continue
 			}
 			log.Info("stopping", "signal", sig.String(), "drain_timeout", o.drain)
-			notify(log, "STOPPING=1")
+			manager.stopping()
 			return n.stop(o.drain, signals, log)
 		}
 	}
@@ -93,9 +96,10 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 }
 
 // reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
-func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) {
-	if err := n.tls.Reload(); err != nil {
-		log.Error("certificates not reloaded, the old ones stay", "error", err)
+func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
+	certErr := n.tls.Reload()
+	if certErr != nil {
+		log.Error("certificates not reloaded, the old ones stay", "error", certErr)
 	} else {
 		log.Info("certificates reloaded", "expires", n.tls.Current().Expires())
 	}
@@ -111,12 +115,7 @@ func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) {
 	if err != nil {
 		log.Error("log level not reloaded, the old one stays", "error", err)
 	}
-}
-
-func notify(log *slog.Logger, state string) {
-	if err := sdNotify(state); err != nil {
-		log.Warn("systemd not told", "state", state, "error", err)
-	}
+	return errors.Join(certErr, err)
 }
 
 // newLogger writes to w in one of the formats.

@@ -18,6 +18,9 @@ import (
 	"flotilla/raft/wire"
 )
 
+// defaultHTTP is where serve listens for HTTP and where health asks.
+const defaultHTTP = "127.0.0.1:7480"
+
 // serveFlags are the flags of serve; config print shows the same.
 func serveFlags() []cli.Flag {
 	return []cli.Flag{
@@ -25,7 +28,7 @@ func serveFlags() []cli.Flag {
 		text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
 		text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
-		text("http", "127.0.0.1:7480", "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
+		text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
 		toggle("http-tls", "serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
 		text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
 		text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),

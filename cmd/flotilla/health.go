@@ -1,0 +1,180 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// maxHealthBytes bounds the answer, which has a line for each check.
+const maxHealthBytes = 64 << 10
+
+func healthCommand(sh *shell) *cli.Command {
+	return &cli.Command{
+		Name: "health", Usage: "ask one node whether it is ready: exit code 0 if so, 5 if not, 3 without an answer",
+		Flags: healthFlags(), Action: action(sh.health),
+	}
+}
+
+// healthFlags include the flags of serve, so that a node's own file can be given. Those without effect are hidden.
+func healthFlags() []cli.Flag {
+	flags := []cli.Flag{
+		toggle("live", "ask only whether the process works, regardless of its peers"),
+		text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
+		toggle("http-tls", "the node serves HTTPS"),
+		text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
+		text("tls-dir", "", "`DIR` with a node's or a client's certificate, for --http-tls (default: the node's)"),
+		text("timeout", "3s", "how long to wait for the answer, a `DURATION`"),
+		text("config", "", "the node's YAML `FILE`, as given to serve"),
+		outputFlag(),
+	}
+	for _, f := range serveFlags() {
+		if flagNamed(flags, f.Names()[0]) != nil {
+			continue
+		}
+		switch f := f.(type) {
+		case *cli.StringFlag:
+			f.Hidden = true
+		case *cli.BoolFlag:
+			f.Hidden = true
+		}
+		flags = append(flags, f)
+	}
+	return flags
+}
+
+// nodeHealth is the result of the health command.
+type nodeHealth struct {
+	Healthy bool `json:"healthy"`
+	// Checks are the lines of the node's answer.
+	Checks []string `json:"checks"`
+}
+
+func (sh *shell) health(ctx context.Context, s *settings) error {
+	mode, live, timeout := s.output(sh), s.on("live"), s.duration("timeout", time.Millisecond, time.Hour)
+	p, err := newHealthProbe(s)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, noAnswer(timeout))
+	defer cancel()
+	h, err := p.ask(ctx, live)
+	if err != nil {
+		return err
+	}
+	if mode == "json" {
+		err = printJSON(sh.out, h)
+	} else {
+		_, err = fmt.Fprintln(sh.out, strings.Join(h.Checks, "\n"))
+	}
+	if h.Healthy {
+		return err
+	}
+	failed := slices.DeleteFunc(h.Checks, func(line string) bool { return strings.HasPrefix(line, "[+]") })
+	return fail(exitUnhealthy, fmt.Errorf("the node at %s is unhealthy: %s", p.base.Host, strings.Join(failed, "; ")),
+		"read the node's log; 'flotilla status' shows the whole cluster")
+}
+
+// healthProbe asks one node over HTTP. It uses no proxy and follows no redirect.
+type healthProbe struct {
+	base      url.URL
+	token     []byte
+	transport http.Transport
+}
+
+func newHealthProbe(s *settings) (*healthProbe, error) {
+	addr, secure := s.address("http"), s.on("http-tls")
+	if err := s.err(); err != nil {
+		return nil, err
+	}
+	if host, port, _ := net.SplitHostPort(addr); host == "" || net.ParseIP(host).IsUnspecified() {
+		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
+	}
+	token, err := readToken("HTTP token", s.text("http-token-file"))
+	if err != nil {
+		return nil, err
+	}
+	p := &healthProbe{base: url.URL{Scheme: "http", Host: addr}, token: token, transport: http.Transport{DisableKeepAlives: true}}
+	if secure {
+		credentials, err := anyCredentials(cmp.Or(s.text("tls-dir"), filepath.Join(s.text("data"), "tls")))
+		if err != nil {
+			return nil, err
+		}
+		p.base.Scheme, p.transport.TLSClientConfig = "https", pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode)
+	}
+	return p, nil
+}
+
+// anyCredentials loads the client certificate in dir if there is one, and else that of whichever node it holds.
+func anyCredentials(dir string) (*pki.Credentials, error) {
+	if _, err := os.Stat(filepath.Join(dir, pki.ClientFile)); err == nil {
+		return pki.LoadClient(dir, "")
+	}
+	path := filepath.Join(dir, pki.NodeFile)
+	chain, err := pki.Inspect(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, cert := range chain {
+		if name, err := pki.ParseName(cert.Name); err == nil {
+			return pki.LoadNode(dir, name.Cluster, name.Node)
+		}
+	}
+	return nil, &pki.Error{Fault: pki.FaultName, Path: path}
+}
+
+// ask returns the node's verdict on itself. An error means that there is none.
+func (p *healthProbe) ask(ctx context.Context, live bool) (nodeHealth, error) {
+	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
+	path := "/readyz?verbose"
+	if live {
+		path = "/livez"
+	}
+	code, body, err := p.get(ctx, path)
+	if code == http.StatusUnauthorized && !live { // only the list of checks needs authorization
+		code, body, err = p.get(ctx, "/readyz")
+	}
+	if _, refused := errors.AsType[*pki.Error](err); refused {
+		return nodeHealth{}, err
+	}
+	if err != nil {
+		return nodeHealth{}, fail(exitUnavailable, fmt.Errorf("ask %s: %w", &p.base, err), hint)
+	}
+	healthy := code == http.StatusOK && (body == "ok" || strings.HasPrefix(body, "[+]"))
+	if !healthy && code != http.StatusServiceUnavailable {
+		return nodeHealth{}, fail(exitUnavailable, fmt.Errorf("%s does not answer as a node: %d %.80q", &p.base, code, body), hint)
+	}
+	return nodeHealth{Healthy: healthy, Checks: strings.Split(body, "\n")}, nil
+}
+
+func (p *healthProbe) get(ctx context.Context, path string) (code int, body string, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.base.String()+path, nil)
+	if err != nil {
+		return 0, "", err
+	}
+	if len(p.token) > 0 {
+		request.Header.Set("Authorization", "Bearer "+string(p.token))
+	}
+	response, err := p.transport.RoundTrip(request)
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+	raw, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
+	return response.StatusCode, strings.TrimSpace(string(raw)), err
+}

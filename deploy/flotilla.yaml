@@ -1,0 +1,19 @@
+# The keys are the flags of `flotilla serve`. To check this file:
+#   flotilla config print --config /etc/flotilla/flotilla.yaml
+
+# For another place, add it to ReadWritePaths with `systemctl edit flotilla`.
+data: /var/lib/flotilla
+# Holds ca.crt, node.crt and node.key, owned by the user flotilla.
+tls-dir: /etc/flotilla/tls
+
+#node-id: 1
+#listen: 10.0.0.1:7400
+
+# The first start needs one of these three.
+#initial-cluster: 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400
+#join: 10.0.0.2:7400,10.0.0.3:7400
+#bootstrap: true
+
+# By default the HTTP API, metrics and the dashboard are open to every local user, at 127.0.0.1:7480.
+#http: 0.0.0.0:7480
+#http-tls: true

@@ -1,0 +1,73 @@
+# Alert rules for nodes that are scraped as job "flotilla". With several clusters, give the targets of each a label.
+groups:
+  - name: flotilla
+    rules:
+      - alert: FlotillaNodeDown
+        expr: up{job="flotilla"} == 0 or flotilla_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node does not answer, or its log takes no commits. Read its log.
+      - alert: FlotillaNoLeader
+        expr: flotilla_leaderless_groups > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Groups at this node know no leader. Bring back their majority.
+      - alert: FlotillaReplicasShort
+        expr: max without (instance) (flotilla_short_groups) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Groups have fewer voters than wanted. Start or replace the missing node.
+      - alert: FlotillaReplicaOutOfService
+        expr: flotilla_quarantined_groups > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A replica is out of service and was not repaired. The log of the node says why.
+      - alert: FlotillaDamageFound
+        expr: sum without (part) (increase(flotilla_scrub_damaged_total[6h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Stored data was found damaged. Check the disk.
+      - alert: FlotillaDiskLow
+        expr: flotilla_disk_free_bytes < 2^30 + sum without (kind) (flotilla_disk_used_bytes{kind="snapshots"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: New snapshots would leave less than 1 GiB free. Make room.
+      - alert: FlotillaSlowDisk
+        expr: histogram_quantile(0.99, rate(flotilla_log_sync_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: One log sync in a hundred takes over 250 ms. Give the node a disk of its own.
+      - alert: FlotillaSlowCommits
+        expr: histogram_quantile(0.99, rate(flotilla_commit_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: One write in a hundred takes over a second. Check disks, network and load.
+      - alert: FlotillaUnknownOutcomes
+        expr: sum without (outcome) (rate(flotilla_proposals_total{outcome="unknown"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Writes keep ending without a known outcome. Look for timeouts and elections.
+      - alert: FlotillaFrequentElections
+        expr: delta(flotilla_epoch[15m]) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Group 0 keeps changing its leader. Check the network, or raise the election timeout.
+      - alert: FlotillaCertificateEnding
+        expr: (flotilla_authority_expiry_seconds or flotilla_certificate_expiry_seconds) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of the node or its authority ends within 30 days. Renew it.
+      - alert: FlotillaCertificateEndingNow
+        expr: (flotilla_authority_expiry_seconds or flotilla_certificate_expiry_seconds) - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: Within three days the node can no longer connect. Renew its certificate or authority.

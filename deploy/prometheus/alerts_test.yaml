@@ -1,0 +1,111 @@
+# For `promtool test rules`. In each test the instance "bad" must raise the alert and the instance "good" must not.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="bad",job="flotilla"}', values: 0+0x30}
+      - {series: 'up{instance="good",job="flotilla"}', values: 1+0x29 0}
+      - {series: 'flotilla_up{instance="good"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNodeDown",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_leaderless_groups{instance="bad"}', values: 2+0x30}
+      - {series: 'flotilla_leaderless_groups{instance="good"}', values: 0+0x29 2}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNoLeader",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_short_groups{instance="bad",cluster="bad"}', values: 3+0x30}
+      - {series: 'flotilla_short_groups{instance="good",cluster="good"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="FlotillaReplicasShort",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_quarantined_groups{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_quarantined_groups{instance="good"}', values: 0+0x27 1+0x2}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaReplicaOutOfService",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_scrub_damaged_total{instance="bad",part="log"}', values: 0+0x9 1+0x20}
+      - {series: 'flotilla_scrub_damaged_total{instance="good",part="log"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaDamageFound",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_disk_free_bytes{instance="bad"}', values: 3e9+0x30}
+      - {series: 'flotilla_disk_used_bytes{instance="bad",kind="snapshots"}', values: 2e9+0x30}
+      - {series: 'flotilla_disk_free_bytes{instance="good"}', values: 3e9+0x30}
+      - {series: 'flotilla_disk_used_bytes{instance="good",kind="snapshots"}', values: 1e9+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaDiskLow",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="bad",le="0.1"}', values: 0+900x30}
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="bad",le="2"}', values: 0+1000x30}
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="bad",le="+Inf"}', values: 0+1000x30}
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="good",le="0.1"}', values: 0+995x30}
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="good",le="2"}', values: 0+1000x30}
+      - {series: 'flotilla_log_sync_seconds_bucket{instance="good",le="+Inf"}', values: 0+1000x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaSlowDisk",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_commit_seconds_bucket{instance="bad",le="0.1"}', values: 0+900x30}
+      - {series: 'flotilla_commit_seconds_bucket{instance="bad",le="2"}', values: 0+1000x30}
+      - {series: 'flotilla_commit_seconds_bucket{instance="bad",le="+Inf"}', values: 0+1000x30}
+      - {series: 'flotilla_commit_seconds_bucket{instance="good",le="0.1"}', values: 0+995x30}
+      - {series: 'flotilla_commit_seconds_bucket{instance="good",le="2"}', values: 0+1000x30}
+      - {series: 'flotilla_commit_seconds_bucket{instance="good",le="+Inf"}', values: 0+1000x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaSlowCommits",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_proposals_total{instance="bad",outcome="unknown"}', values: 0+1x30}
+      - {series: 'flotilla_proposals_total{instance="good",outcome="unknown"}', values: 0+0x26 9+0x3}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaUnknownOutcomes",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_epoch{instance="bad"}', values: 1+1x30}
+      - {series: 'flotilla_epoch{instance="good"}', values: 1+0x20 2 3 4+0x7}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaFrequentElections",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 2e6+0x30}
+      - {series: 'flotilla_certificate_expiry_seconds{instance="good"}', values: 3e6+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaCertificateEnding",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 9e6+0x30}
+      - {series: 'flotilla_authority_expiry_seconds{instance="bad"}', values: 2e5+0x30}
+      - {series: 'flotilla_certificate_expiry_seconds{instance="good"}', values: 3e5+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaCertificateEndingNow",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]

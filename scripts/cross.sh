@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Compiles every package for each supported system, without optimization or linking.
+#   scripts/cross.sh [OS/ARCH...]
+set -euo pipefail
+cd "$(dirname "$0")/.."
+[ $# -gt 0 ] || set -- linux/amd64 linux/arm64 linux/386 darwin/arm64 freebsd/amd64
+
+# On 32-bit systems these functions panic on a field that is not aligned. The types atomic.Int64 and Uint64 align themselves.
+if grep -rnE --include='*.go' 'atomic\.[A-Za-z]+(Int|Uint)64\(' .; then
+	echo "use atomic.Int64 or atomic.Uint64" >&2
+	exit 1
+fi
+
+for target; do
+	TIMEFORMAT="$target: %0R s, of CPU %0U s user and %0S s system"
+	if [ "$target" = "$(go env GOHOSTOS)/$(go env GOHOSTARCH)" ]; then
+		time go build ./... # shares the cache with the tests
+	else
+		time GOOS=${target%/*} GOARCH=${target#*/} CGO_ENABLED=0 GOGC=800 go build -gcflags='all=-N -l -dwarf=false -c=1' ./...
+	fi
+done

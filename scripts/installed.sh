@@ -1,0 +1,270 @@
+#!/usr/bin/env bash
+# Installs flotilla in each documented way and sees it work: scripts/installed.sh CHECK...
+#   smoke  unpacks the .tar.gz and the .deb into a directory and runs a node; needs no root
+#   go     a program in another module, by replace, workspace and git URL (of the last commit)
+#   alerts the rules' tests, then Prometheus (port $PROMETHEUS_PORT) against three nodes; needs prometheus and promtool
+#   tar    one node under systemd, in a clean Debian
+#   deb    three nodes under systemd: quorum, reload, crash, upgrade, boot, purge
+#   image  the commands at the top of deploy/compose.yaml
+# The last three need root and docker. If the image $BASE is missing, debootstrap makes it. BINARY is passed to package.sh.
+set -Eeuo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+base=${BASE:-flotilla-base:bookworm} run=flotilla-check-$$ work=$(mktemp -d)
+config=/etc/flotilla/flotilla.yaml
+prometheus=127.0.0.1:${PROMETHEUS_PORT:-24490}
+undo=()
+
+cleanup() {
+	local step
+	for step in "${undo[@]}"; do eval "$step" >/dev/null 2>&1 || true; done
+	rm -rf "$work"
+}
+trap cleanup EXIT
+trap 'echo "FAILED at line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
+[ -z "${BINARY:-}" ] || BINARY=$(realpath "$BINARY")
+
+at_exit() { undo=("$*" "${undo[@]}"); }
+package() { OUT=$work IMAGE=$run "$root/scripts/package.sh" "$@"; }
+on() { docker exec -i "$run-$1" "${@:2}"; }
+unit() { on "$1" systemctl show flotilla --value --property "$2"; }
+
+# says PATTERN COMMAND... succeeds if the command prints a match, whatever its exit code.
+says() {
+	local output
+	output=$("${@:2}" 2>&1 || true)
+	grep -qE -- "$1" <<<"$output" || { echo "want $1, got: $output" >&2; return 1; }
+}
+
+eventually() {
+	local deadline=$((SECONDS + 120))
+	until "$@" >"$work/try" 2>&1; do
+		[ $SECONDS -lt $deadline ] || { cat "$work/try" >&2; return 1; }
+		sleep 1
+	done
+}
+
+# certificates PROGRAM writes ca, client and tls-1 to tls-3.
+certificates() {
+	"$1" cert init --out ca
+	"$1" cert client --ca ca --out client
+	for n in 1 2 3; do "$1" cert node --ca ca --node-id $n --host "node$n" --out tls-$n; done
+} >/dev/null
+
+# machine NAME boots a blank Debian on a network without a way out. systemd needs SYS_ADMIN to mount its cgroups and the unit's sandbox.
+machine() {
+	if ! docker image inspect "$base" >/dev/null 2>&1; then
+		debootstrap --variant=minbase --include=systemd "${base##*:}" "$work/debian" >/dev/null
+		tar -C "$work/debian" --exclude='*.deb' -c . | docker import - "$base"
+	fi
+	if ! docker network inspect "$run" >/dev/null 2>&1; then
+		docker network create --internal "$run"
+		at_exit docker network rm "$run"
+	fi
+	at_exit docker rm --force "$run-$1"
+	docker run --detach --name "$run-$1" --hostname "$1" --network "$run" --network-alias "$1" --volume "$work:$work:ro" --workdir "$PWD" \
+		--cap-add SYS_ADMIN --cgroupns private --tmpfs /run --tmpfs /sys/fs/cgroup --env container=docker --stop-signal RTMIN+3 \
+		"$base" /lib/systemd/systemd
+	booted "$1"
+} >/dev/null
+
+booted() { eventually on "$1" systemctl is-active multi-user.target; }
+
+check_smoke() {
+	local tar deb program=deb/usr/bin/flotilla ready
+	[ -n "${BINARY:-}" ] || go -C "$root" build -ldflags=-s -o "$PWD/built" ./cmd/flotilla # shares the cache with the tests
+	BINARY=${BINARY:-built} package tar deb >files
+	{ read -r tar; read -r deb; } <files
+	tar -xzf "$tar" --strip-components=1
+	dpkg-deb --extract "$deb" deb
+	cmp bin/flotilla $program
+	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz
+	says flotilla bash -c '. deb/usr/share/bash-completion/completions/flotilla 2>/dev/null; complete -p'
+	certificates $program
+	$program serve --config deb$config --data data --tls-dir tls-1 --node-id 1 --bootstrap --listen 127.0.0.1:0 --http 127.0.0.1:0 >log 2>&1 &
+	at_exit "kill $!; wait $!"
+	eventually says '^ready ' cat log
+	ready=$(grep '^ready ' log)
+	[[ $ready =~ listen=([^ ]+)\ http=([^ ]+) ]]
+	local client=(--endpoints "${BASH_REMATCH[1]}" --tls-dir client --timeout 1m)
+	eventually $program health --config deb$config --http "${BASH_REMATCH[2]}"
+	$program kv put greeting hello "${client[@]}"
+	says '^hello$' $program kv get greeting -o raw "${client[@]}"
+}
+
+# by_replace, by_workspace and by_git are the commands of the README.
+by_replace() { go mod edit -replace "flotilla=$root" && go mod tidy; }
+by_workspace() { go work init . "$root"; }
+by_git() {
+	local -x GIT_CONFIG_GLOBAL=$PWD/gitconfig GOPRIVATE=git.invalid
+	git config --global protocol.allow never
+	git config --global protocol.file.allow always
+	git config --global "url.file://$root/.insteadOf" https://git.invalid/flotilla
+	go mod edit -replace "flotilla=git.invalid/flotilla.git@$(git -C "$root" rev-parse HEAD)" && go mod tidy
+}
+
+check_go() {
+	for way in replace workspace git; do
+		mkdir $way
+		cd $way
+		sed 's/^package .*/package main/; s/^func Example()/func main()/' "$root/example_test.go" >main.go
+		go mod init app 2>/dev/null
+		by_$way
+		says 'a read says 1' go run .
+		cd ..
+	done
+}
+
+check_tar() {
+	local tar
+	tar=$(package tar)
+	machine single
+	on single sh -e <<-END
+		tar -xzf $tar -C /usr/local --strip-components=1
+		useradd --system --user-group --shell /usr/sbin/nologin flotilla
+		install -D -m 644 /usr/local/share/flotilla/flotilla.yaml $config
+		install -d -o flotilla -m 700 /etc/flotilla/tls
+		cd /root
+		flotilla cert init --out ca
+		flotilla cert client --ca ca --out client
+		flotilla cert node --ca ca --node-id 1 --host single --out tls
+		install -o flotilla -m 600 tls/* /etc/flotilla/tls
+		printf 'node-id: 1\nbootstrap: true\n' >>$config
+		timeout 120 systemctl enable --now flotilla
+		export FLOTILLA_ENDPOINTS=127.0.0.1:7400 FLOTILLA_TLS_DIR=client FLOTILLA_TIMEOUT=1m
+		flotilla kv put greeting hello
+		timeout 120 systemctl restart flotilla
+		flotilla kv get greeting -o raw | grep -x hello
+	END
+}
+
+check_deb() {
+	local deb pid type=notify client=(--endpoints node1:7400 --tls-dir client --timeout 1m)
+	deb=$(package deb)
+	dpkg-deb --extract "$deb" deb
+	certificates deb/usr/bin/flotilla
+	for n in 1 2 3; do
+		machine node$n
+		on node$n dpkg --install "$deb" >/dev/null
+		on node$n install -o flotilla -m 600 tls-$n/* /etc/flotilla/tls
+	done
+	if on node1 systemctl --version | awk 'NR == 1 { old = $2 < 253 } END { exit old }'; then type=notify-reload; fi
+	says "^$type\$" unit node1 Type
+	says '^$' on node1 systemd-analyze verify --man=no flotilla.service
+
+	echo "Type=$type; a node without settings fails and stays down"
+	says failed on node1 timeout 120 systemctl start flotilla
+	says '^failed$' unit node1 ActiveState
+
+	echo "a node waits for its peers, and its machine boots meanwhile"
+	for n in 1 2 3; do
+		printf '%s\n' "node-id: $n" 'listen: 0.0.0.0:7400' 'initial-cluster: 1=node1:7400,2=node2:7400,3=node3:7400' \
+			'http: 0.0.0.0:7480' 'http-tls: true' | on node$n tee -a $config >/dev/null
+	done
+	on node1 systemctl --quiet enable flotilla
+	docker restart "$run-node1" >/dev/null
+	booted node1
+	eventually says 'first start waits' on node1 flotilla health --config $config
+	says '^activating$' unit node1 ActiveState
+	for n in 2 3; do on node$n systemctl start --no-block flotilla; done
+	for n in 1 2 3; do eventually on node$n flotilla health --config $config; done
+	on node2 flotilla kv put greeting hello "${client[@]}"
+
+	echo "the sandbox is in force"
+	pid=$(unit node1 MainPID)
+	says '^CapBnd:\s0+$' on node1 cat "/proc/$pid/status"
+	says '^\S+ / \S+ ro,' on node1 cat "/proc/$pid/mounts"
+
+	echo "a reload and an upgrade keep the process; a crash brings a new one"
+	deb/usr/bin/flotilla cert node --ca ca --node-id 1 --host node1 --validity 48h --out renewed >/dev/null
+	on node1 install -o flotilla -m 600 renewed/* /etc/flotilla/tls
+	on node1 timeout 120 systemctl reload flotilla
+	eventually says 'certificate ok: ' on node1 flotilla health --config $config
+	says 'keeps its old version' on node1 dpkg --install "$deb"
+	says "^$pid\$" unit node1 MainPID
+	on node1 sh -c "kill -KILL $pid"
+	eventually says '^1$' unit node1 NRestarts
+	eventually on node1 systemctl is-active flotilla
+
+	echo "a purge stops the node and keeps its data"
+	on node3 dpkg --purge flotilla >/dev/null
+	says '^inactive$' unit node3 ActiveState
+	on node3 test -s /var/lib/flotilla/catalog.db
+	says '^hello$' on node2 flotilla kv get greeting -o raw "${client[@]}"
+}
+
+compose() {
+	local tool=(docker compose)
+	docker compose version >/dev/null 2>&1 || tool=(docker-compose)
+	IMAGE=$run "${tool[@]}" --project-name "$run" --file "$root/deploy/compose.yaml" --file "$work/internal.yaml" "$@"
+}
+
+check_image() {
+	local nodes node
+	package image
+	at_exit docker rmi "$run"
+	echo 'networks: {default: {internal: true}}' >"$work/internal.yaml"
+	at_exit compose down --volumes
+	eval "$(sed -n '/^#   /{s/^#//; s/docker compose/compose/p;}' "$root/deploy/compose.yaml")"
+	compose down
+	compose up -d
+	nodes=$(compose ps -q)
+	for node in $nodes; do eventually says '^healthy$' docker inspect --format '{{.State.Health.Status}}' "$node"; done
+	says '"value":"hello"' compose run --rm cli kv get greeting -o json --timeout 1m
+	compose stop node2 node3
+	eventually says '^unhealthy$' docker inspect --format '{{.State.Health.Status}}' "$(compose ps -q node1)"
+}
+
+cluster() { FLOTILLA_CLUSTER_DIR=$work/alerts/cluster FLOTILLA_BASE_PORT=${FLOTILLA_BASE_PORT:-24400} "$root/scripts/cluster.sh" "$@"; }
+query() { promtool query instant "http://$prometheus" "$1"; }
+fires() { eventually says "\"Flotilla$1\"" query 'ALERTS{alertstate="firing"}' && echo "fires: $1"; }
+quiet() { eventually says '=> 1' query "absent(ALERTS{alertname=~'Flotilla($1)'})"; }
+
+check_alerts() {
+	local rules=$root/deploy/prometheus/alerts.yaml http=$((${FLOTILLA_BASE_PORT:-24400} + 80)) metric client
+	promtool test rules "${rules%.yaml}_test.yaml"
+	sed 's/for: .*/for: 2s/' "$rules" >alerts.yaml
+	cat >prometheus.yaml <<-END
+		global: {scrape_interval: 2s, evaluation_interval: 2s}
+		rule_files: [alerts.yaml]
+		scrape_configs:
+		- job_name: flotilla
+		  static_configs: [{targets: ["127.0.0.1:$http", "127.0.0.1:$((http + 1))", "127.0.0.1:$((http + 2))"]}]
+	END
+	at_exit cluster down
+	FLOTILLA_SCRUB_INTERVAL=2s cluster up >/dev/null
+	client=(--endpoints "$(cluster endpoints)" --tls-dir cluster/tls-client --timeout 1m)
+	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &
+	at_exit "kill $!; wait $!"
+	# The authority's metric exists only if the authority ends first.
+	grep -oE 'flotilla_\w+' "$rules" | grep -v authority | sort -u | while read -r metric; do
+		eventually says '=> 3' query "count(count by (instance) ($metric))"
+	done
+	quiet '.*'
+
+	cluster/flotilla group snapshot 1 "${client[@]}" >/dev/null
+	for file in cluster/node-1/snap/*/*.snap; do printf damage | dd of="$file" bs=1 seek=40 conv=notrunc status=none; done
+	fires DamageFound
+	cluster/flotilla cert node --ca cluster/ca --node-id 1 --host 127.0.0.1 --validity 48h --out brief >/dev/null
+	cp brief/* cluster/tls-1
+	cluster signal 1 HUP
+	fires CertificateEnding
+	fires CertificateEndingNow
+	for n in 1 2 3 1 2 3 1 2; do cluster/flotilla group transfer 0 $n "${client[@]}" >/dev/null; done
+	fires FrequentElections
+	cluster kill 3
+	fires NodeDown
+	fires ReplicasShort
+	cluster kill 2
+	fires NoLeader
+	cluster start 2
+	cluster start 3
+	quiet 'NodeDown|ReplicasShort|NoLeader'
+}
+
+for check in "${@:-}"; do
+	declare -F "check_$check" >/dev/null || { sed -n '2,9s/^# //p' "$root/scripts/installed.sh" >&2; exit 2; }
+	mkdir "$work/$check"
+	cd "$work/$check"
+	"check_$check" </dev/null
+	echo "ok: $check"
+done

@@ -1,0 +1,101 @@
+#!/usr/bin/env bash
+# Builds packages: scripts/package.sh [tar] [deb] [image]       (default: tar deb)
+#   GOOS, GOARCH  the target (default: this machine); deb and image are for Linux
+#   VERSION       begins with a digit (default: the commit's tag, else its time and hash)
+#   OUT           the directory for the files (default: dist)
+#   IMAGE         the image's name (default: flotilla:latest)
+#   BINARY        a program to pack instead of building one; for an image it must be static
+# Needs GNU tar, dpkg-deb for deb, and docker for image.
+set -euo pipefail
+umask 022
+root=$(cd "$(dirname "$0")/.." && pwd)
+os=$(go env GOOS) arch=$(go env GOARCH) out=${OUT:-$root/dist}
+
+usage() { sed -n '2,8s/^# //p' "$0"; }
+refuse() { echo "package.sh: $*" >&2; exit 2; }
+commit() { TZ=UTC git -C "$root" log -1 --date=format-local:%Y%m%d%H%M%S --format="$1"; }
+
+[ $# -gt 0 ] || set -- tar deb
+for kind; do
+	case $kind in
+	tar) ;;
+	deb | image) [ "$os" = linux ] || refuse "$kind is for Linux, not for $os" ;;
+	-h | --help) usage; exit ;;
+	*) usage >&2; exit 2 ;;
+	esac
+done
+version=${VERSION:-$(git -C "$root" describe --tags --exact-match --match 'v[0-9]*' 2>/dev/null || commit '0.0.0+%cd.%h')}
+version=${version#v}
+[[ $version =~ ^[0-9][0-9A-Za-z.+-]*$ ]] || refuse "$version is not a version like 1.2.3"
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(commit %ct)}
+export SOURCE_DATE_EPOCH
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+name=flotilla-$version-$os-$arch
+tree=$work/$name
+
+# describe runs the program on this machine, for its manual and completions.
+describe() {
+	if "$tree/bin/flotilla" version >/dev/null 2>&1; then
+		"$tree/bin/flotilla" "$@"
+	else
+		GOOS='' GOARCH='' go -C "$root" run ./cmd/flotilla "$@"
+	fi
+}
+
+# stage lays out the files as under /usr or /usr/local.
+stage() {
+	local share=$tree/share
+	mkdir -p "$tree"/bin "$share"/{flotilla,doc/flotilla,man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+	if [ -n "${BINARY:-}" ]; then
+		cp "$BINARY" "$tree/bin/flotilla"
+	else
+		CGO_ENABLED=0 go -C "$root" build -trimpath -ldflags "-s -X main.version=v$version" -o "$tree/bin/flotilla" ./cmd/flotilla
+	fi
+	describe man | gzip -9n >"$share/man/man1/flotilla.1.gz"
+	describe completion bash >"$share/bash-completion/completions/flotilla"
+	describe completion zsh >"$share/zsh/site-functions/_flotilla"
+	describe completion fish >"$share/fish/vendor_completions.d/flotilla.fish"
+	cp -R "$root"/{README.md,LICENSE,docs} "$share/doc/flotilla"
+	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,prometheus/alerts.yaml} "$share/flotilla"
+	if [ "$os" = linux ]; then
+		mkdir -p "$tree/lib/systemd/system"
+		cp "$root/deploy/flotilla.service" "$tree/lib/systemd/system"
+	fi
+	chmod -R u=rwX,go=rX "$tree"
+}
+
+pack_tar() {
+	tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$name" | gzip -n >"$out/$name.tar.gz"
+	echo "$out/$name.tar.gz"
+}
+
+pack_deb() {
+	local deb=$work/deb debarch=${arch/386/i386} debversion=${version//-/\~} # a tilde sorts 1.0-rc1 before 1.0
+	local file=$out/flotilla_${debversion}_$debarch.deb
+	mkdir -p "$deb"/{DEBIAN,etc/flotilla}
+	cp -R "$tree" "$deb/usr"
+	mv "$deb/usr/lib" "$deb/lib"
+	mv "$deb/usr/share/flotilla/flotilla.yaml" "$deb/etc/flotilla"
+	mv "$deb"/usr/share/zsh/{site-functions,vendor-completions}
+	mv "$deb"/usr/share/doc/flotilla/{LICENSE,copyright}
+	install -m 0755 "$root"/deploy/debian/{postinst,prerm,postrm} "$deb/DEBIAN"
+	echo /etc/flotilla/flotilla.yaml >"$deb/DEBIAN/conffiles"
+	printf '%s: %s\n' Package flotilla Version "$debversion" Architecture "$debarch" Maintainer "$(commit '%cn <%ce>')" \
+		Installed-Size "$(du -sk --apparent-size "$deb" | cut -f1)" | cat - "$root/deploy/debian/control" >"$deb/DEBIAN/control"
+	dpkg-deb --root-owner-group -Zgzip -z6 --build "$deb" "$file" >/dev/null
+	echo "$file"
+}
+
+pack_image() {
+	mkdir -p "$work/image/volume/data"
+	chmod 0700 "$work/image/volume/data"
+	cp "$tree/bin/flotilla" "$root/LICENSE" "$root/deploy/Dockerfile" "$work/image"
+	docker build --quiet --platform "linux/$arch" --tag "${IMAGE:=flotilla:latest}" "$work/image" >/dev/null
+	echo "$IMAGE"
+}
+
+stage
+mkdir -p "$out"
+for kind; do "pack_$kind"; done

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 // newSimulatedCluster is newCluster for a synctest bubble. Node 1 leads group 1.
 func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster {
+	emptyPools()
+	t.Cleanup(emptyPools)
 	c := &fakeCluster{backend: b, ca: must[*pki.Authority](t)(pki.CreateCA("test")), sim: quictest.NewNetwork(time.Millisecond)}
 	t.Cleanup(c.sim.Close)
 	b.mu.leaders[1] = 1
@@ -21,6 +24,12 @@ func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster
 		c.start(t, wire.NodeID(i+1), fmt.Sprintf("127.0.0.%d:7400", i+1), l)
 	}
 	return c
+}
+
+// emptyPools drops the client's pooled channels, which must not pass into or out of a bubble. A sync.Pool survives one collection.
+func emptyPools() {
+	runtime.GC()
+	runtime.GC()
 }
 
 func simulatedClient(i int) string { return fmt.Sprintf("127.0.1.%d:7400", i+1) }

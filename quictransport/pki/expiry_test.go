@@ -1,7 +1,6 @@
 package pki
 
 import (
-	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -46,12 +45,13 @@ func TestExpiryWarning(t *testing.T) {
 }
 
 func TestExpiredAuthorityIsNamed(t *testing.T) {
-	c := source(t, newCA(t), NodeName("alpha", 7), NodeValidity).Current()
+	b := sure(newCA(t).IssueNode("alpha", 7, nil, NodeValidity))
+	c := sure(b.Credentials())
 	c.CAs[0].NotAfter = time.Now().Add(-time.Minute)
 	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the authority that signed the certificate of node 7 expired") {
 		t.Errorf("warning %q", got)
 	}
-	_, err := newCredentials(c.Name, c.paths[0], c.Certificate.PrivateKey.(crypto.Signer), c.CAs, origin{cert: "node.crt"})
+	_, err := newCredentials(c.Name, b.chain(), b.key, c.CAs, origin{cert: "node.crt"})
 	if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), renewAuthority) {
 		t.Errorf("loading: %v", err)
 	}

@@ -3,6 +3,7 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -238,14 +239,27 @@ func (c *Catalog) checkSpace(r records) error {
 	return nil
 }
 
-// write makes r durable in one transaction. wire.ErrNoSpace says that nothing was attempted; after any other error the
+// foundNoRoom reports whether transaction id failed in a write for lack of room, before its meta page changed. Until then bbolt
+// touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
+func (c *Catalog) foundNoRoom(id int, err error) bool {
+	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !diskspace.Full(err) {
+		return false
+	}
+	last := id
+	err = guard(func() error { return c.mu.db.View(func(tx *bbolt.Tx) error { last = tx.ID(); return nil }) })
+	return err == nil && last < id
+}
+
+// write makes r durable in one transaction. wire.ErrNoSpace says that nothing was committed; after any other error the
 // outcome is unknown, so the catalog is fenced.
 func (c *Catalog) write(r records) error {
 	if err := c.checkSpace(r); err != nil {
 		return err
 	}
+	var id int
 	err := guard(func() error {
 		return c.mu.db.Update(func(tx *bbolt.Tx) error {
+			id = tx.ID()
 			if err := r.store(tx, c.mu.records); err != nil {
 				return err
 			}
@@ -255,6 +269,9 @@ func (c *Catalog) write(r records) error {
 			return nil
 		})
 	})
+	if c.foundNoRoom(id, err) {
+		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
+	}
 	if err != nil {
 		c.mu.fenced = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
 		return c.mu.fenced

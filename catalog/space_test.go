@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"errors"
+	"io/fs"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -45,5 +46,24 @@ func TestNoSpaceHeals(t *testing.T) {
 	}
 	if _, err := c.Apply(3, bump); err != nil || c.View().Epoch != 1 {
 		t.Errorf("epoch %d, %v", c.View().Epoch, err)
+	}
+}
+
+// A quota does not show in the free space. A write that meets it can be repeated; a sync that meets it cannot.
+func TestQuotaIsNoBrokenDisk(t *testing.T) {
+	for fault, heals := range map[error]bool{
+		&fs.PathError{Op: "write", Err: syscall.EDQUOT}: true,
+		&fs.PathError{Op: "write", Err: syscall.EIO}:    false,
+		&fs.PathError{Op: "sync", Err: syscall.EDQUOT}:  false,
+	} {
+		var now error
+		c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{beforeCommit: func() error { return now }})
+		must(t, c.Bootstrap(someBirth()))
+		now = fault
+		_, first := c.NextIncarnation()
+		now = nil
+		if _, again := c.NextIncarnation(); errors.Is(first, wire.ErrNoSpace) != heals || (again == nil) != heals {
+			t.Errorf("%v: %v, then %v", fault, first, again)
+		}
 	}
 }

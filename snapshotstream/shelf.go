@@ -70,8 +70,7 @@ func saved(err error) error {
 }
 
 func markNoSpace(err error) error {
-	var low *diskspace.LowError
-	if errors.As(err, &low) {
+	if diskspace.Full(err) {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return err

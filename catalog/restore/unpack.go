@@ -41,8 +41,7 @@ func Run(ctx context.Context, cfg Config) (Restored, error) {
 		return Restored{}, err
 	}
 	r, err := run(ctx, &cfg)
-	var low *diskspace.LowError
-	if errors.As(err, &low) {
+	if diskspace.Full(err) {
 		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {

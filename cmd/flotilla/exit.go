@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/diskspace"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -133,7 +134,7 @@ func classify(err error) *exitError {
 		return &exitError{exitRefused, "format", err, "start it with the flotilla version that wrote it, or a newer one"}
 	case errors.Is(err, flotilla.ErrRemoved):
 		return fail(exitRemoved, err, "a removed node does not come back: give the machine a new node id and an empty directory")
-	case errors.Is(err, wire.ErrFenced), errors.Is(err, catalog.ErrFenced):
+	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !diskspace.Full(err):
 		return &exitError{exitUnhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again"}
 	case errors.As(err, &corruptLog), errors.As(err, &corruptCat):
 		return fail(exitCorrupt, err, "look closer with: flotilla offline verify --data DIR")
@@ -143,8 +144,8 @@ func classify(err error) *exitError {
 		return fail(exitInterrupted, err, "")
 	case errors.Is(err, context.DeadlineExceeded):
 		return &exitError{exitUnavailable, "timeout", err, "raise --timeout, or look at: flotilla status"}
-	case errors.Is(err, wire.ErrNoSpace), errors.Is(err, syscall.ENOSPC):
-		return &exitError{exitUnhealthy, "no_space", err, "make room on that disk, then start it again"}
+	case errors.Is(err, wire.ErrNoSpace), diskspace.Full(err):
+		return &exitError{exitUnhealthy, "no_space", err, "make room on that disk or raise the quota, then start it again"}
 	case errors.Is(err, syscall.EADDRINUSE):
 		return &exitError{exitUnavailable, "port_busy", err, "another process listens there: stop it, or choose another port"}
 	case errors.As(err, &opErr):

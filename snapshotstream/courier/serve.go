@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"syscall"
 
 	"flotilla/internal/diskspace"
 	"flotilla/raft/wire"
@@ -268,7 +267,6 @@ func reasonOf(err error) snapshotstream.Reason {
 	var (
 		version *snapshotstream.VersionError
 		out     *snapshotstream.QuarantinedError
-		low     *diskspace.LowError
 		stale   *staleError
 		link    *linkError
 	)
@@ -283,7 +281,7 @@ func reasonOf(err error) snapshotstream.Reason {
 		return snapshotstream.ReasonOvertaken
 	case errors.As(err, &out):
 		return snapshotstream.ReasonQuarantined
-	case errors.As(err, &low), errors.Is(err, syscall.ENOSPC):
+	case diskspace.Full(err):
 		return snapshotstream.ReasonNoSpace
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		return snapshotstream.ReasonCorrupt

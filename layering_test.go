@@ -84,9 +84,13 @@ var storeys = map[string]int{
 	"raft/rafttest/hostsim/depot": 7,
 	"server":                      7,
 
-	"cmd/flotilla/internal/autopsy":  7,
-	"cmd/flotilla/internal/progress": 7,
-	"cmd/flotilla/internal/typo":     7,
+	"cmd/flotilla/internal/autopsy":   7,
+	"cmd/flotilla/internal/progress":  7,
+	"cmd/flotilla/internal/escape":    7,
+	"cmd/flotilla/internal/textfile":  7,
+	"cmd/flotilla/internal/units":     7,
+	"cmd/flotilla/internal/yamlflags": 7,
+	"cmd/flotilla/internal/typo":      7,
 
 	"raft/rafttest/hostsim": 8,
 

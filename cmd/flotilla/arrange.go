@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/units"
 )
 
 // invocation is a command line whose flags stand before its arguments, as urfave/cli wants them; people
@@ -128,16 +130,16 @@ func (v invocation) permute(rest []string) (invocation, error) {
 			return v, v.unknownFlag(arg, name)
 		}
 		_, boolean := f.(*cli.BoolFlag)
-		if _, err := strconv.ParseBool(value); boolean && hasValue && err != nil {
+		switch on, valid := units.Bool(value); {
+		case boolean && hasValue && !valid:
 			return v, usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
-		}
-		if !boolean && !hasValue {
+		case boolean:
+			value = strconv.FormatBool(on || !hasValue)
+		case !hasValue:
 			if i++; i == len(rest) {
 				return v, usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
 			}
 			value = rest[i]
-		} else if !hasValue {
-			value = "true"
 		}
 		flags = append(flags, "--"+f.Names()[0]+"="+value)
 	}

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,9 +52,10 @@ func (s *settings) groups() []uint64 {
 	if x.value == "all" {
 		return nil
 	}
+	s.required("groups")
 	var ids []uint64
-	for part := range strings.SplitSeq(x.value, ",") {
-		id, err := strconv.ParseUint(strings.TrimSpace(part), 10, 64)
+	for _, part := range s.items(x) {
+		id, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || id == 0 {
 			s.fault(x, "%q is neither all nor a list of data group ids", x.value)
 			return nil

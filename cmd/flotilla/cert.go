@@ -65,14 +65,10 @@ func (s *settings) hosts(name string) []string {
 	if s.required(name) == "" {
 		return nil
 	}
-	list := strings.Split(x.value, ",")
-	for i, h := range list {
-		list[i] = strings.TrimSpace(h)
-		switch {
-		case list[i] == "":
-			s.fault(x, "%q has an empty part", x.value)
-		case net.ParseIP(list[i]) == nil && strings.ContainsAny(list[i], ":/ "):
-			s.fault(x, "%q is not a host name or IP address (no port, no URL)", list[i])
+	list := s.items(x)
+	for _, h := range list {
+		if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/;") {
+			s.fault(x, "%q is not a host name or IP address (no port, no URL)", h)
 		}
 	}
 	return list

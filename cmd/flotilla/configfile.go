@@ -1,124 +1,94 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
-	"github.com/goccy/go-yaml/ast"
-	"github.com/goccy/go-yaml/parser"
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/cmd/flotilla/internal/yamlflags"
 )
 
-type fileValue struct {
-	value, path string
-	line        int
-}
+// configFile holds a YAML file's settings by flag name.
+type configFile map[string]setting
 
-// configFile holds a YAML file's values by flag name.
-type configFile map[string]fileValue
-
-// maxConfigBytes bounds a configuration file: fifty flags do not need more.
-const maxConfigBytes = 1 << 20
-
-// readConfigFile reads path, whose keys must all be among known. Lists become text separated by commas, a
-// mapping becomes k=v pairs, so that initial-cluster reads well. An empty path is an empty file.
-func readConfigFile(path string, known []string) (configFile, error) {
+// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file.
+func readConfigFile(path string, flags []cli.Flag) (configFile, error) {
 	if path == "" {
 		return nil, nil
 	}
-	info, err := os.Stat(path)
-	if err == nil && info.Size() > maxConfigBytes {
-		err = fmt.Errorf("%d bytes, %d at most", info.Size(), maxConfigBytes)
-	}
-	var raw []byte
-	if err == nil {
-		raw, err = os.ReadFile(path)
-	}
+	text, err := textfile.Read(path, yamlflags.MaxBytes)
 	if err != nil {
 		return nil, usagef("check --config")("configuration file %s: %w", path, err)
 	}
-	parsed, err := parser.ParseBytes(raw, 0)
+	malformed := usagef("the file is YAML: one \"flag: value\" a line")
+	entries, err := yamlflags.Parse(path, text)
 	if err != nil {
-		return nil, usagef("the file is YAML: one \"flag: value\" a line")("configuration file %s: %w", path, err)
+		return nil, malformed("configuration file %w", err)
 	}
-	file := configFile{}
-	for _, doc := range parsed.Docs {
-		if err := file.add(path, doc.Body, known); err != nil {
-			return nil, err
+	file, known := configFile{}, slices.DeleteFunc(flagNames(flags), func(name string) bool { return name == "config" })
+	for _, e := range entries {
+		at := fmt.Sprintf("%s:%d", path, e.Line)
+		if !slices.Contains(known, e.Key) {
+			hint := "keys are the flags of the command, without dashes before them"
+			if s := nearest(strings.ToLower(e.Key), known); s != "" {
+				hint = "did you mean " + s + "?"
+			}
+			return nil, usagef("%s", hint)("configuration file %s: unknown key %q", at, e.Key)
 		}
+		if pathKind(describeFlag(flagNamed(flags, e.Key)).placeholder) != nil {
+			if err := checkPath(e); err != nil {
+				return nil, malformed("configuration file %s: %s: %q %w", at, e.Key, e.Value, err)
+			}
+		}
+		if dir := misreadDataDir(e); dir != "" {
+			return nil, usagef("move it to %s if it is this node's data, else out of the way", e.Value)(
+				"configuration file %s: an earlier version misread this line and kept its data in the directory %q", at, "./"+dir)
+		}
+		file[e.Key] = setting{e.Key, e.Value, fromFile, e.Key + " in " + at}
 	}
 	return file, nil
 }
 
-func (file configFile) add(path string, body ast.Node, known []string) error {
-	if body == nil || body.Type() == ast.NullType || body.Type() == ast.CommentType {
+// checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a valid path, so nothing else would.
+func checkPath(e yamlflags.Entry) error {
+	switch {
+	case exists(e.Value):
 		return nil
-	}
-	pairs, ok := mapping(body)
-	if !ok {
-		return usagef("the file is YAML: one \"flag: value\" a line")("configuration file %s:%d: not a mapping", path, line(body))
-	}
-	for _, p := range pairs {
-		key, at := p.Key.String(), line(p.Key)
-		if !slices.Contains(known, key) || key == "config" {
-			hint := "keys are the flags of the command, without dashes before them"
-			if s := nearest(key, known); s != "" {
-				hint = "did you mean " + s + "?"
-			}
-			return usagef("%s", hint)("configuration file %s:%d: unknown key %q", path, at, key)
-		}
-		value, err := flatten(p.Value)
-		if err != nil {
-			return usagef("give one value, a list, or a mapping of values")("configuration file %s:%d: %s: %w", path, at, key, err)
-		}
-		file[key] = fileValue{value, path, at}
+	case e.Compound:
+		return errors.New("comes from a list or mapping: give one path")
+	case strings.IndexAny(e.Value, "~$") == 0 || strings.Contains(e.Value, "${"):
+		return errors.New("is not expanded as in a shell: write the path out")
+	case strings.IndexAny(e.Value, "“”„‘’") == 0:
+		return errors.New("is in typographic quotes: use straight ones")
+	case strings.ContainsFunc(e.Value, invisible) || strings.TrimSpace(e.Value) != e.Value:
+		return errors.New("has a line break, an invisible character or a space at its edge")
 	}
 	return nil
 }
 
-func line(n ast.Node) int { return n.GetToken().Position.Line }
+func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
-func mapping(n ast.Node) ([]*ast.MappingValueNode, bool) {
-	switch n := n.(type) {
-	case *ast.MappingNode:
-		return n.Values, true
-	case *ast.MappingValueNode:
-		return []*ast.MappingValueNode{n}, true
+// misreadDataDir returns the data directory that release 9afe1c3 made for e, or "". That release took a YAML indicator for the
+// value. Without this check its node would start from an empty directory after an upgrade.
+func misreadDataDir(e yamlflags.Entry) string {
+	if e.Key != "data" || !e.Marked {
+		return ""
 	}
-	return nil, false
+	if found, _ := filepath.Glob("[>|&*!]*/catalog.db"); len(found) > 0 { // the pattern is valid
+		return filepath.Dir(found[0])
+	}
+	return ""
 }
 
-// flatten writes a value the way the flag takes it.
-func flatten(n ast.Node) (string, error) {
-	if pairs, ok := mapping(n); ok {
-		parts := make([]string, len(pairs))
-		for i, p := range pairs {
-			v, err := flatten(p.Value)
-			if err != nil {
-				return "", err
-			}
-			parts[i] = p.Key.String() + "=" + v
-		}
-		return strings.Join(parts, ","), nil
-	}
-	switch n := n.(type) {
-	case *ast.SequenceNode:
-		parts := make([]string, len(n.Values))
-		for i, e := range n.Values {
-			v, err := flatten(e)
-			if err != nil {
-				return "", err
-			}
-			parts[i] = v
-		}
-		return strings.Join(parts, ","), nil
-	case *ast.StringNode:
-		return n.Value, nil
-	case *ast.NullNode:
-		return "", nil
-	case ast.ScalarNode:
-		return n.GetToken().Value, nil
-	}
-	return "", fmt.Errorf("a %s is not a value", n.Type())
+// exists reports whether the path made of parts can be found.
+func exists(parts ...string) bool {
+	_, err := os.Lstat(filepath.Join(parts...))
+	return err == nil
 }

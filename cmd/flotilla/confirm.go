@@ -15,11 +15,11 @@ const maxAnswer = 256
 // attended reports whether a person can be prompted: stdin and stderr are both terminals.
 func attended() bool { return isTerminal(os.Stdin) && isTerminal(os.Stderr) }
 
-// confirm asks a person whether to go on; scripts are not asked. Pass a ctx that only a signal ends, so that --timeout does not
+// confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a signal ends, so that --timeout does not
 // limit the time to think.
 func (sh *shell) confirm(ctx context.Context, question string) error {
 	if !sh.attended {
-		return nil
+		return fail(exitRefused, errors.New("not confirmed, and no terminal to ask on: nothing was changed"), "if you mean it, add --yes")
 	}
 	fmt.Fprintf(sh.err, "%s [y/N] ", question)
 	answer := make(chan string, 1)

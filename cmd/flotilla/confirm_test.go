@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestConfirm: a person is asked and has to say yes; a script, which cannot be asked, goes on.
+// TestConfirm: a person is asked and has to say yes; a script, which cannot be asked, is refused.
 func TestConfirm(t *testing.T) {
 	for _, c := range []struct {
 		attended bool
@@ -24,8 +24,8 @@ func TestConfirm(t *testing.T) {
 		{true, "yeah\n", false},
 		{true, "", false},
 		{true, strings.Repeat(" ", 2*maxAnswer) + "y\n", false},
-		{false, "n\n", true},
-		{false, "", true},
+		{false, "y\n", false},
+		{false, "", false},
 	} {
 		var said bytes.Buffer
 		sh := &shell{in: strings.NewReader(c.answer), err: &said, attended: c.attended}

@@ -33,10 +33,10 @@ func devCommand(sh *shell) *cli.Command {
 		Name: "dev", Usage: "a whole cluster in this process, on loopback, with certificates of its own",
 		Flags: []cli.Flag{
 			text("nodes", "3", "`N` nodes"),
-			text("data", "", "keep the data in `DIR` (default: a temporary one that is removed)"),
+			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
 			text("groups", "4", "`N` data groups"),
 			text("base-port", "7400", "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
-			text("tls-dir", "", "`DIR` to write the client certificate to (default: DATA/tls)"),
+			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
 			text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
 			text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
 			configFlag(),
@@ -44,13 +44,16 @@ func devCommand(sh *shell) *cli.Command {
 		Action: action(func(ctx context.Context, s *settings) error {
 			d := devCluster{
 				sh: sh, size: int(s.number("nodes", 1, maxDevNodes)), groups: int(s.number("groups", 1, 10_000)),
-				base: int(s.number("base-port", 1, 65535-devHTTPOffset-maxDevNodes)), dir: s.text("data"), tlsDir: s.text("tls-dir"),
+				base:  int(s.number("base-port", 1, 65535-devHTTPOffset-maxDevNodes)),
 				drain: s.duration("drain-timeout", 0, time.Hour),
 			}
 			var level slog.Level
 			_ = level.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error")))
 			d.log = newLogger(sh.err, "text", level)
 			if err := s.err(); err != nil {
+				return err
+			}
+			if err := d.chooseDirs(s); err != nil {
 				return err
 			}
 			if err := d.remember(s); err != nil {
@@ -75,6 +78,7 @@ type devCluster struct {
 
 func (d *devCluster) run(ctx context.Context) (err error) {
 	outliveReaders()
+	captureLibraries(d.log)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
 	defer signal.Stop(signals)

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
@@ -9,8 +11,53 @@ import (
 	"strconv"
 
 	"flotilla/catalog"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
+
+// chooseDirs sets the directories that dev writes to, and refuses those of others. The environment usually describes a real node,
+// so it counts only if it names the data of an earlier dev.
+func (d *devCluster) chooseDirs(s *settings) error {
+	choose := func(name string, own bool) string {
+		x := s.find(name)
+		if s.inherited(x) && !own {
+			fmt.Fprintf(d.sh.err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n", x.where, x.value, name)
+			return ""
+		}
+		return x.value
+	}
+	d.dir, d.tlsDir = choose("data", madeByDev(s.text("data"))), choose("tls-dir", false)
+	refuse := func(flag, dir, what string) error {
+		return &exitError{exitRefused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --" + flag}
+	}
+	if d.dir != "" {
+		if exists(d.dir, "catalog.db") || (exists(d.dir, "ca") || exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
+			return refuse("data", d.dir, "a node or an authority")
+		}
+		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
+	}
+	if d.tlsDir != "" && foreignCertificates(d.tlsDir) {
+		return refuse("tls-dir", d.tlsDir, "certificates")
+	}
+	return nil
+}
+
+// madeByDev reports whether dir has dev's authority.
+func madeByDev(dir string) bool {
+	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
+	return err == nil && ca.Cluster() == devClusterName
+}
+
+// foreignCertificates reports whether dir has credentials other than those of a client of dev.
+func foreignCertificates(dir string) bool {
+	if exists(dir, pki.NodeFile) || exists(dir, pki.CAKeyFile) {
+		return true
+	}
+	if certs, err := pki.Inspect(filepath.Join(dir, pki.ClientFile)); err == nil {
+		return certs[0].Name != pki.ClientName(devClusterName).String()
+	}
+	return exists(dir, pki.CAFile) || exists(dir, pki.ClientFile) || exists(dir, pki.ClientKeyFile)
+}
 
 // remember takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
 // an error.

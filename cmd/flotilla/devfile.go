@@ -8,12 +8,17 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/atomicfile"
 )
 
 // devFileName is where client commands find a running dev in the working directory.
 const devFileName = ".flotilla-dev.json"
 
-// devFile is its content.
+const maxDevFileBytes = 64 << 10
+
+// devFile is the content of devFileName.
 type devFile struct {
 	Endpoints []string `json:"endpoints"`
 	TLSDir    string   `json:"tls_dir"`
@@ -25,12 +30,15 @@ type devFile struct {
 // which explains more than a timeout would.
 func readDevFile() (devFile, bool, error) {
 	var d devFile
-	raw, err := os.ReadFile(devFileName)
+	text, err := textfile.Read(devFileName, maxDevFileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return d, false, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(raw, &d)
+		err = json.Unmarshal([]byte(text), &d)
+	}
+	if err == nil && (len(d.Endpoints) == 0 || d.TLSDir == "") {
+		err = errors.New("endpoints or tls_dir is missing")
 	}
 	if err != nil {
 		return d, false, usagef("remove it, or give --endpoints and --tls-dir")("%s: %w", devFileName, err)
@@ -59,12 +67,8 @@ func (d devFile) write() (remove func() error, holder int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	tmp := fmt.Sprintf("%s.%d", devFileName, d.PID)
-	if err := os.WriteFile(tmp, append(raw, '\n'), 0o600); err != nil {
+	if err := atomicfile.WriteMode(devFileName, append(raw, '\n'), 0o600); err != nil {
 		return nil, 0, err
-	}
-	if err := os.Rename(tmp, devFileName); err != nil {
-		return nil, 0, errors.Join(err, os.Remove(tmp))
 	}
 	path, err := filepath.Abs(devFileName)
 	return func() error { return d.removeFrom(path) }, 0, err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/escape"
 )
 
 // callName returns the command that starts this program in another terminal. That is arg0, unless it is a temporary binary of go run.
@@ -22,16 +23,21 @@ func callName(arg0 string) string {
 	return arg0
 }
 
-// welcome prints commands to try. If another dev, process holder, owns the file in this directory, they include flags to reach
-// this one.
+// welcome prints commands to try. If another dev, process holder, owns the file in this directory, or if the environment
+// names a cluster, they include flags to reach this one.
 func (d *devCluster) welcome(holder int) {
-	call, http := callName(os.Args[0]), d.nodes[0].http.addr()
-	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + d.tlsDir
+	call, http := escape.Line(callName(os.Args[0])), d.nodes[0].http.addr()
+	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Line(d.tlsDir)
 	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+"):", ""
+	for _, name := range []string{envName("config"), envName("tls-dir"), envName("endpoints")} {
+		if os.Getenv(name) != "" {
+			where, suffix = name+" may lead to another cluster; for this one:", flags
+		}
+	}
 	if holder != 0 {
 		where, suffix = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder), flags
 	}
-	fmt.Fprintf(d.sh.out, `
+	fmt.Fprintf(escape.Bypass(d.sh.out), `
 %[1]s  %[2]d nodes, %[3]d data groups, data in %[4]s
 
   %[5]s
@@ -47,7 +53,7 @@ func (d *devCluster) welcome(holder int) {
   over HTTP:        curl -X PUT --data-binary hello http://%[8]s/v1/kv/greeting
   stop with Ctrl-C
 
-`, d.bold("flotilla dev"), d.size, d.groups, d.dir, where, call, suffix, http)
+`, d.bold("flotilla dev"), d.size, d.groups, escape.Line(d.dir), where, call, suffix, http)
 }
 
 func (d *devCluster) bold(s string) string {
@@ -69,7 +75,7 @@ func (d *devCluster) live(signals <-chan os.Signal) error {
 			return nil
 		case <-ticker.C:
 			if d.sh.terminal {
-				screen.draw(d.sh.out, d.summary(&screen))
+				screen.draw(escape.Bypass(d.sh.out), d.summary(&screen))
 			}
 		}
 		if err := d.heedEnds(); err != nil || len(d.nodes) == 0 {

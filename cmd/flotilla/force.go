@@ -52,3 +52,47 @@ func reachable(st client.Status, g client.GroupStatus, beside wire.NodeID) (n in
 	}
 	return n
 }
+
+// drain drains a node. Unless force is set, it refuses if groups would be short of replicas.
+func (c connection) drain(ctx context.Context, id wire.NodeID, force bool) error {
+	if !force {
+		st, err := c.Status(ctx)
+		if err == nil {
+			err = refuseShortage(st, id)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.DrainNode(ctx, id)
+}
+
+// refuseShortage fails if a data group on node id wants more voters than other nodes are up.
+func refuseShortage(st client.Status, id wire.NodeID) error {
+	others, up := 0, 0
+	for _, n := range st.Nodes {
+		active := n.State == "up" || n.State == "down"
+		switch {
+		case n.ID == id && !active:
+			return nil // the drain changes nothing, or the cluster refuses it
+		case n.ID != id && active:
+			others++
+			if n.State == "up" {
+				up++
+			}
+		}
+	}
+	short, wanted := 0, 0
+	for _, g := range st.Groups {
+		if g.ID != wire.MetadataGroup && slices.Contains(g.WantedVoters, id) && len(g.WantedVoters) > up {
+			short, wanted = short+1, max(wanted, len(g.WantedVoters))
+		}
+	}
+	if short == 0 || others == 0 { // without others the cluster refuses, and force would not help
+		return nil
+	}
+	return &exitError{
+		exitRefused, "unsafe", fmt.Errorf("draining node %d would leave %d of the groups with %d of %d replicas: nothing was changed", id, short, up, wanted),
+		"let another node join or return first, or accept it with --force; a restart needs no drain",
+	}
+}

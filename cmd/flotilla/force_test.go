@@ -38,3 +38,18 @@ func TestLosses(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainRefusesShortage(t *testing.T) {
+	for states, refused := range map[string]bool{
+		"up up up": true, "down up up": true, "up up up down": true, "up up up draining": true, "up up up removed": true,
+		"up up up up": false, "down up up up": false, "draining up up": false,
+	} {
+		st := client.Status{Groups: []client.GroupStatus{{ID: 1, WantedVoters: []wire.NodeID{1, 2, 3}}}}
+		for i, state := range strings.Fields(states) {
+			st.Nodes = append(st.Nodes, client.NodeStatus{ID: wire.NodeID(i + 1), State: state})
+		}
+		if err := refuseShortage(st, 1); (err != nil) != refused {
+			t.Errorf("the first of %s: %v", states, err)
+		}
+	}
+}

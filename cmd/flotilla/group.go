@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -103,8 +102,8 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 	if x.value == "" {
 		return nil
 	}
-	for part := range strings.SplitSeq(x.value, ",") {
-		n, err := strconv.ParseUint(strings.TrimSpace(part), 10, 64)
+	for _, part := range s.items(x) {
+		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
 			s.fault(x, "%q is no node id", part)
 			continue

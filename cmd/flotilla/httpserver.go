@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"strings"
 	"time"
 
 	"golang.org/x/net/netutil"
@@ -32,7 +30,6 @@ const (
 	readTimeout       = 30 * time.Second // 1 MiB at 35 kB/s
 	writeTimeout      = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
 	idleTimeout       = 2 * time.Minute
-	maxTokenBytes     = 4 << 10
 )
 
 // httpServer is a node's listening HTTP side.
@@ -80,27 +77,4 @@ func (h *httpServer) close(ctx context.Context) error {
 		err = errors.Join(err, e)
 	}
 	return err
-}
-
-// readToken reads a token from file, or returns nil if file is "". what names the token in errors.
-func readToken(what, file string) ([]byte, error) {
-	if file == "" {
-		return nil, nil
-	}
-	info, err := os.Stat(file)
-	if err != nil {
-		return nil, fail(exitAuth, fmt.Errorf("%s: %w", what, err), "check --http-token-file")
-	}
-	if info.Mode().Perm()&0o077 != 0 {
-		return nil, fail(exitAuth, fmt.Errorf("%s %s: mode %04o lets others read it", what, file, info.Mode().Perm()), "run chmod 600 on it")
-	}
-	raw, err := os.ReadFile(file)
-	token := strings.TrimSpace(string(raw))
-	if err == nil && (token == "" || len(token) > maxTokenBytes) {
-		err = fmt.Errorf("the token has %d bytes, 1 to %d wanted", len(token), maxTokenBytes)
-	}
-	if err != nil {
-		return nil, fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "write a random token into it: openssl rand -hex 32")
-	}
-	return []byte(token), nil
 }

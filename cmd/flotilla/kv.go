@@ -34,6 +34,9 @@ func kvCommand(sh *shell) *cli.Command {
 
 // expected reads --expect-revision.
 func (s *settings) expected() (client.Revision, bool) {
+	if x := s.find("expect-revision"); x.origin == fromFlag && x.value == "" { // an unset variable must not lift the condition
+		s.fault(x, "the revision is blank: give a number, or leave the flag out")
+	}
 	return client.Revision(s.number("expect-revision", 0, math.MaxInt64)), s.text("expect-revision") != ""
 }
 
@@ -102,7 +105,7 @@ func (sh *shell) kvGet(ctx context.Context, s *settings) error {
 		case "json":
 			return printJSON(sh.out, itemJSON(item))
 		case "raw":
-			_, err = sh.out.Write(item.Value)
+			_, err = sh.binary().Write(item.Value)
 		default:
 			_, err = fmt.Fprintf(sh.out, "%s\n", printable(item.Value))
 		}

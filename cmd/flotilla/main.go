@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"io"
+	"log"
 	"os"
 
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 
 	"github.com/urfave/cli/v2"
@@ -12,12 +14,17 @@ import (
 )
 
 func main() {
-	os.Exit(run(os.Args, &shell{in: os.Stdin, out: os.Stdout, err: os.Stderr, terminal: isTerminal(os.Stdout), live: progress.Mode(isTerminal(os.Stderr)), attended: attended()}))
+	log.SetOutput(io.Discard) // stderr of a command is for its error; a node sends the lines of libraries to its log
+	os.Exit(run(os.Args, &shell{
+		in: os.Stdin, out: escape.Writer{To: os.Stdout, Keep: "\n\t"}, err: escape.Writer{To: os.Stderr, Keep: "\n\t"},
+		terminal: isTerminal(os.Stdout), live: progress.Mode(isTerminal(os.Stderr)), attended: attended(),
+	}))
 }
 
 // shell is the process's surroundings as the commands see them.
 type shell struct {
-	in       io.Reader
+	in io.Reader
+	// out and err escape control characters, because keys, names and reasons come from outside.
 	out, err io.Writer
 	// terminal is set if out is a terminal. Results are tables then, and JSON otherwise.
 	terminal bool
@@ -28,7 +35,17 @@ type shell struct {
 }
 
 // progress returns a reporter on stderr, because stdout has the result.
-func (sh *shell) progress() *progress.Progress { return progress.New(sh.err, sh.live) }
+func (sh *shell) progress() *progress.Progress {
+	return progress.New(escape.Writer{To: escape.Bypass(sh.err), Keep: "\r\n"}, sh.live)
+}
+
+// binary returns stdout for bytes that must arrive unchanged. A terminal still gets them escaped.
+func (sh *shell) binary() io.Writer {
+	if sh.terminal {
+		return sh.out
+	}
+	return escape.Bypass(sh.out)
+}
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 

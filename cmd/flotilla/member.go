@@ -31,9 +31,9 @@ func memberCommand(sh *shell) *cli.Command {
 			},
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement", memberAdd(sh)),
 			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
-				toggle("undo", "let the node have replicas again"), wait()),
+				toggle("undo", "let the node have replicas again"), toggle("force", "although groups are left with fewer replicas than wanted"), wait()),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
-				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "ask nothing"), wait()),
+				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait()),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on", memberMove(sh)),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
 		},
@@ -75,7 +75,7 @@ func withAddress(sh *shell, do func(context.Context, connection, wire.NodeID, st
 }
 
 func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
-	id, undo, wait := s.nodeID(0), s.on("undo"), s.on("wait")
+	id, undo, force, wait := s.nodeID(0), s.on("undo"), s.on("force"), s.on("wait")
 	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if undo {
@@ -84,7 +84,7 @@ func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
 			}
 			return c.printNode(ctx, sh, id, fmt.Sprintf("node %d takes replicas again", id))
 		}
-		err := c.DrainNode(ctx, id)
+		err := c.drain(ctx, id, force)
 		if err == nil && wait {
 			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return drained(st, id) })
 		}
@@ -173,6 +173,7 @@ func (sh *shell) memberToken(ctx context.Context, s *settings) error {
 		if err != nil {
 			return err
 		}
+		keepPrivate(sh.out)
 		if c.mode == "json" {
 			return printJSON(sh.out, struct {
 				Token string `json:"token"`

@@ -38,7 +38,7 @@ func offlineSaveCommand(sh *shell) *cli.Command {
 func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 	mode := s.output(sh)
 	cfg := salvage.Config{
-		Dirs: strings.Split(s.text("data"), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
+		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
 		AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
 		Version: versionInfo().Version,
 	}

@@ -9,6 +9,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/escape"
 )
 
 // outputFlag is -o.
@@ -68,7 +70,7 @@ func newTable(w io.Writer, heads ...string) *table {
 func (t *table) row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, c := range cells {
-		texts[i] = fmt.Sprint(c)
+		texts[i] = escape.Line(fmt.Sprint(c))
 	}
 	fmt.Fprintln(t.w, strings.Join(texts, "\t"))
 }

@@ -35,6 +35,10 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
 	log := newLogger(sh.err, o.logFormat, level)
+	captureLibraries(log)
+	for _, warning := range strayVariables(s.context.App, os.Environ(), true) {
+		log.Warn(warning)
+	}
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
@@ -126,4 +130,10 @@ func newLogger(w io.Writer, format string, level slog.Leveler) *slog.Logger {
 		return slog.New(slog.NewJSONHandler(w, opts))
 	}
 	return slog.New(slog.NewTextHandler(w, opts))
+}
+
+// captureLibraries turns what net/http and quic-go write through package log into warnings of log.
+func captureLibraries(log *slog.Logger) {
+	slog.SetLogLoggerLevel(slog.LevelWarn)
+	slog.SetDefault(log.With("from", "library"))
 }

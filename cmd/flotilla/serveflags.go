@@ -14,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
-	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -102,10 +101,10 @@ func (s *settings) birthOnly(c *flotilla.Config) {
 	if s.given("cluster") {
 		c.Cluster = s.text("cluster")
 	}
-	if n := s.number("groups", 1, 10_000); s.given("groups") {
+	if n := s.number("groups", 1, 10_000); s.given("groups") && s.text("groups") != "" {
 		c.Groups = int(n)
 	}
-	if n := s.number("replication", 1, 9); s.given("replication") {
+	if n := s.number("replication", 1, 9); s.given("replication") && s.text("replication") != "" {
 		c.Replication = int(n)
 	}
 	c.Join = s.addresses("join")
@@ -116,14 +115,11 @@ func (s *settings) birthOnly(c *flotilla.Config) {
 		s.fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
 	}
 	if x := s.find("join-token-file"); x.value != "" {
-		token, err := readToken("join token", x.value)
-		if err == nil {
-			_, err = pki.ParseJoinToken(string(token))
-		}
+		token, err := readJoinToken(x.value)
 		if err != nil {
 			s.fault(x, "%v", err)
 		}
-		c.JoinToken = string(token)
+		c.JoinToken = token
 	}
 }
 
@@ -140,8 +136,8 @@ func (s *settings) initialCluster() map[flotilla.NodeID]string {
 		return nil
 	}
 	list := map[flotilla.NodeID]string{}
-	for part := range strings.SplitSeq(x.value, ",") {
-		id, addr, ok := strings.Cut(strings.TrimSpace(part), "=")
+	for _, part := range s.items(x) {
+		id, addr, ok := strings.Cut(part, "=")
 		n, err := strconv.ParseUint(id, 10, 64)
 		if !ok || err != nil || n == 0 || n > math.MaxInt64 {
 			s.fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)

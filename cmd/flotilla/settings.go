@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/units"
 )
 
 // origin says where a setting's value came from.
@@ -38,11 +41,6 @@ type settings struct {
 	list    []setting
 	faults  []error
 	context *cli.Context // to resolve again
-}
-
-// envName is the rule: --node-id -> FLOTILLA_NODE_ID.
-func envName(flag string) string {
-	return "FLOTILLA_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
 // text declares a flag with a value. Whatever its type, it is read as text and parsed by settings, so that a
@@ -74,7 +72,10 @@ func (l *commaList) Get() any { return l.String() }
 
 // toggle declares a flag without a value.
 func toggle(name, usage string) cli.Flag {
-	return &cli.BoolFlag{Name: name, Usage: usage + " [$" + envName(name) + "]", DisableDefaultText: true}
+	if !slices.Contains(dangerous, name) {
+		usage += " [$" + envName(name) + "]"
+	}
+	return &cli.BoolFlag{Name: name, Usage: usage, DisableDefaultText: true}
 }
 
 // configFlag is common to every command that has settings worth a file.
@@ -87,6 +88,7 @@ func action(fn func(ctx context.Context, s *settings) error) cli.ActionFunc {
 		if err != nil {
 			return err
 		}
+		s.warnOfStrayVariables()
 		if err := fn(c.Context, s); err != nil {
 			return &runError{err, s}
 		}
@@ -122,7 +124,7 @@ func resolve(c *cli.Context) (*settings, error) {
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
 		path := valueOf(c, f, given, nil).value
 		var err error
-		if file, err = readConfigFile(path, flagNames(c.Command.Flags)); err != nil {
+		if file, err = readConfigFile(path, c.Command.Flags); err != nil {
 			return nil, err
 		}
 	}
@@ -142,8 +144,8 @@ func valueOf(c *cli.Context, f cli.Flag, given []string, file configFile) settin
 	if v := os.Getenv(envName(name)); v != "" {
 		return setting{name, v, fromEnv, envName(name)}
 	}
-	if v, ok := file[name]; ok {
-		return setting{name, v.value, fromFile, fmt.Sprintf("%s in %s:%d", name, v.path, v.line)}
+	if x, ok := file[name]; ok {
+		return x
 	}
 	return setting{name, fmt.Sprint(c.Value(name)), fromDefault, "--" + name}
 }
@@ -195,20 +197,29 @@ func (s *settings) text(name string) string { return s.find(name).value }
 // on returns a toggle.
 func (s *settings) on(name string) bool {
 	x := s.find(name)
-	v, err := strconv.ParseBool(x.value)
-	if err != nil {
+	v, ok := units.Bool(x.value)
+	if !ok {
 		s.fault(x, "%q is neither true nor false", x.value)
+	}
+	if v && slices.Contains(dangerous, name) && s.inherited(x) {
+		s.fault(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it", name)
+		return false
 	}
 	return v
 }
 
-// number returns a whole number within [lo, hi].
+// preset returns the default of a flag.
+func (s *settings) preset(name string) string {
+	return describeFlag(flagNamed(s.context.Command.Flags, name)).preset
+}
+
+// number returns a whole number within [lo, hi]. A blank value is the default, or else 0.
 func (s *settings) number(name string, lo, hi uint64) uint64 {
 	x := s.find(name)
-	if x.value == "" {
+	if x.value = cmp.Or(x.value, s.preset(name)); x.value == "" {
 		return 0
 	}
-	v, err := strconv.ParseUint(x.value, 10, 64)
+	v, err := strconv.ParseUint(strings.TrimSpace(x.value), 10, 64)
 	if err != nil || v < lo || v > hi {
 		s.fault(x, "%q is not a whole number from %d to %d", x.value, lo, hi)
 	}
@@ -218,9 +229,9 @@ func (s *settings) number(name string, lo, hi uint64) uint64 {
 // duration returns a duration within [lo, hi].
 func (s *settings) duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.find(name)
-	v, err := time.ParseDuration(x.value)
-	if err != nil || v < lo || v > hi {
-		s.fault(x, "%q is not a duration from %v to %v (like 250ms or 10s)", x.value, lo, hi)
+	v, ok := units.Duration(x.value)
+	if !ok || v < lo || v > hi {
+		s.fault(x, "%q is not a duration from %v to %v (like 250ms, 10s or 30d)", x.value, lo, hi)
 	}
 	return v
 }

@@ -2,55 +2,41 @@ package main
 
 import (
 	"fmt"
-	"math"
 	"net"
 	"strconv"
 	"strings"
+	"unicode"
+
+	"flotilla/cmd/flotilla/internal/units"
 )
 
 // bytes returns a size like 64MiB, 256KiB/s or 4096 within [lo, hi].
 func (s *settings) bytes(name string, lo, hi int64) int64 {
 	x := s.find(name)
-	v, err := parseBytes(strings.TrimSuffix(x.value, "/s"))
-	if err != nil || v < lo || v > hi {
-		s.fault(x, "%q is not a size from %s to %s (like 256KiB or 64MiB)", x.value, formatBytes(lo), formatBytes(hi))
+	v, ok := units.Size(strings.TrimSuffix(x.value, "/s"))
+	if !ok || v < lo || v > hi {
+		s.fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.value, units.FormatSize(lo), units.FormatSize(hi))
 	}
 	return v
 }
 
-var byteUnits = []struct {
-	suffix string
-	size   int64
-}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}, {"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3}, {"B", 1}, {"", 1}}
-
-func parseBytes(text string) (int64, error) {
-	for _, u := range byteUnits {
-		digits, ok := strings.CutSuffix(text, u.suffix)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
-		if err != nil || n < 0 || n > math.MaxInt64/u.size {
-			return 0, fmt.Errorf("size %q", text)
-		}
-		return n * u.size, nil
+// items returns the items of a list, which commas or white space separate. Separators alone are a fault: they are
+// what is left of "$A,$B" if both are unset.
+func (s *settings) items(x setting) []string {
+	list := strings.FieldsFunc(x.value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	if len(list) == 0 && x.value != "" {
+		s.fault(x, "%q is an empty list", x.value)
 	}
-	return 0, fmt.Errorf("size %q", text)
-}
-
-func formatBytes(n int64) string {
-	for _, u := range byteUnits[:3] {
-		if n >= u.size && n%u.size == 0 {
-			return strconv.FormatInt(n/u.size, 10) + u.suffix
-		}
-	}
-	return strconv.FormatInt(n, 10) + "B"
+	return list
 }
 
 // address returns a setting of the form HOST:PORT, or "" if it is empty.
 func (s *settings) address(name string) string {
 	x := s.find(name)
 	if x.value == "" {
+		if preset := s.preset(name); preset != "" { // to listen on "" is to listen everywhere, on a random port
+			s.fault(x, "the address is blank: give HOST:PORT, or leave the setting out for %s", preset)
+		}
 		return ""
 	}
 	if err := checkAddress(x.value); err != nil {
@@ -65,10 +51,9 @@ func (s *settings) addresses(name string) []string {
 	if x.value == "" {
 		return nil
 	}
-	list := strings.Split(x.value, ",")
-	for i, a := range list {
-		list[i] = strings.TrimSpace(a)
-		if err := checkAddress(list[i]); err != nil {
+	list := s.items(x)
+	for _, a := range list {
+		if err := checkAddress(a); err != nil {
 			s.fault(x, "%v", err)
 		}
 	}
@@ -76,11 +61,14 @@ func (s *settings) addresses(name string) []string {
 }
 
 func checkAddress(a string) error {
-	_, port, err := net.SplitHostPort(a)
-	if err != nil {
+	if scheme, _, isURL := strings.Cut(a, "://"); isURL {
+		return fmt.Errorf("%q is not HOST:PORT: leave out %s://", a, scheme)
+	}
+	host, port, err := net.SplitHostPort(a)
+	if err != nil || strings.ContainsFunc(host, invisible) || strings.ContainsFunc(host, unicode.IsSpace) {
 		return fmt.Errorf("%q is not HOST:PORT", a)
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n > math.MaxUint16 {
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("%q: the port is not a number from 0 to 65535", a)
 	}
 	return nil

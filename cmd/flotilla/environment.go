@@ -1,0 +1,64 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/typo"
+)
+
+const envPrefix = "FLOTILLA_"
+
+// envName is the rule: --node-id -> FLOTILLA_NODE_ID.
+func envName(flag string) string {
+	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// dangerous are the toggles that override a safety check or give up data. The environment cannot turn them on, because a variable
+// outlives the command that it was set for.
+var dangerous = []string{"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only"}
+
+// inherited reports whether x comes from the environment, or from a file that the environment names.
+func (s *settings) inherited(x setting) bool {
+	return x.origin == fromEnv || x.origin == fromFile && s.find("config").origin == fromEnv
+}
+
+// foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for services named flotilla.
+var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
+
+// strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is set, it leaves out those that
+// resemble no flag: scripts have variables of their own.
+func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
+	var known []string
+	eachCommand(app.Commands, func(_ string, c *cli.Command) { known = append(known, flagNames(c.Flags)...) })
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		rest, ours := strings.CutPrefix(strings.ToUpper(name), envPrefix)
+		flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
+		if !ours || value == "" || slices.Contains(known, flag) && name == envName(flag) || foreignVariable.MatchString(entry) {
+			continue
+		}
+		warning := name + " is not a setting and is ignored"
+		if meant := typo.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
+			warnings = append(warnings, warning+": did you mean "+envName(meant)+"?")
+		} else if all {
+			warnings = append(warnings, warning)
+		}
+	}
+	return warnings
+}
+
+// warnOfStrayVariables writes to stderr. serve has a log and warns there.
+func (s *settings) warnOfStrayVariables() {
+	if s.command == "serve" {
+		return
+	}
+	for _, warning := range strayVariables(s.context.App, os.Environ(), s.command == "config print") {
+		fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", warning)
+	}
+}

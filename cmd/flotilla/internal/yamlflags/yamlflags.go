@@ -1,0 +1,131 @@
+// Package yamlflags reads a YAML or JSON mapping as the values of flags. A list becomes "a,b", and a mapping "k=a,l=b".
+package yamlflags
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// MaxBytes bounds a file, and all its values together once aliases are expanded.
+const MaxBytes = 1 << 20
+
+// maxDepth bounds the nesting of a value. It also ends an alias that contains itself.
+const maxDepth = 4
+
+// Entry is one key of the mapping.
+type Entry struct {
+	Key, Value string
+	Line       int
+	// Compound is set if Value was made from a mapping, or from a list of several values.
+	Compound bool
+	// Marked is set if the value is a block scalar or an alias, or has an anchor or a tag.
+	Marked bool
+}
+
+// Parse returns the entries of all documents of text, in order. Errors begin with name.
+func Parse(name, text string) ([]Entry, error) {
+	var r reader
+	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var doc yaml.Node
+		if err := d.Decode(&doc); err == io.EOF {
+			return r.entries, nil
+		} else if err != nil {
+			return nil, explain(name, text, err)
+		}
+		if line, err := r.document(doc.Content[0]); err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", name, line, err)
+		}
+	}
+}
+
+// explain adds the usual causes to a syntax error.
+func explain(name, text string, err error) error {
+	for i, line := range strings.Split(text, "\n") {
+		switch {
+		case !utf8.ValidString(line):
+			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, i+1)
+		case strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
+			return fmt.Errorf("%s: %w; line %d is indented with a tab, where YAML wants spaces", name, err, i+1)
+		case strings.Contains(line, " [") && strings.Contains(line, "]:"):
+			return fmt.Errorf("%s: %w; an IPv6 address as in line %d needs quotes", name, err, i+1)
+		}
+	}
+	return fmt.Errorf("%s: %w", name, err)
+}
+
+type reader struct {
+	entries []Entry
+	size    int // of the values so far
+}
+
+func (r *reader) document(body *yaml.Node) (line int, err error) {
+	if body.Tag == "!!null" {
+		return 0, nil
+	}
+	if body.Kind != yaml.MappingNode {
+		return body.Line, errors.New("not a mapping")
+	}
+	seen := map[string]int{}
+	for pair := range slices.Chunk(body.Content, 2) {
+		key, value := pair[0], pair[1]
+		e := Entry{Key: key.Value, Line: key.Line}
+		if key.Kind != yaml.ScalarNode || key.Tag == "!!merge" {
+			return e.Line, errors.New("a key must be a name, not a merge (<<), an alias or a collection")
+		}
+		if first, twice := seen[e.Key]; twice {
+			return e.Line, fmt.Errorf("%q is already set in line %d", e.Key, first)
+		}
+		seen[e.Key] = e.Line
+		e.Marked = value.Alias != nil || value.Anchor != "" || value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
+		if e.Value, err = r.flatten(&e, value, 0); err != nil {
+			return e.Line, fmt.Errorf("%s: %w", e.Key, err)
+		}
+		r.entries = append(r.entries, e)
+	}
+	return 0, nil
+}
+
+// plainTags leave the text of a value as it is written.
+var plainTags = []string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!seq", "!!map"}
+
+func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
+	if n.Alias != nil {
+		n = n.Alias
+	}
+	r.size += len(n.Value) + 1
+	switch {
+	case depth > maxDepth:
+		return "", fmt.Errorf("nested deeper than %d levels", maxDepth)
+	case r.size > MaxBytes:
+		return "", fmt.Errorf("aliases expand to more than %d bytes", MaxBytes)
+	case n.Style&yaml.TaggedStyle != 0 && !slices.Contains(plainTags, n.Tag):
+		return "", fmt.Errorf("the tag %s is not supported", n.Tag)
+	case n.Tag == "!!null":
+		return "", nil
+	case n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
+		return strings.TrimSpace(n.Value), nil
+	case n.Kind == yaml.ScalarNode:
+		return n.Value, nil
+	}
+	var b strings.Builder
+	for i, child := range n.Content {
+		part, err := r.flatten(e, child, depth+1)
+		if err != nil {
+			return "", err
+		}
+		if n.Kind == yaml.MappingNode && i%2 == 1 {
+			b.WriteByte('=')
+		} else if i > 0 {
+			b.WriteByte(',')
+		}
+		b.WriteString(part)
+	}
+	e.Compound = e.Compound || len(n.Content) > 1
+	return b.String(), nil
+}

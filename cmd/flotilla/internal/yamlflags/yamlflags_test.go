@@ -1,0 +1,66 @@
+package yamlflags
+
+import (
+	"strings"
+	"testing"
+)
+
+// values maps a file to the value of its last entry.
+var values = map[string]string{
+	"k: >-\n  /srv\n":           "/srv",
+	"k: |\n  /srv\n":            "/srv",
+	"k: &a /srv":                "/srv",
+	"j: &a /srv\nk: *a":         "/srv",
+	"'k': !!str 010":            "010",
+	"k: ~":                      "",
+	"k: [a:1, b:2, ]":           "a:1,b:2",
+	"k:\n- 1: a:1\n- 2: b:2":    "1=a:1,2=b:2",
+	"k: a\n---\nk: b\n---\n":    "b",
+	`{"k": {"1":"a", "2":"b"}}`: "1=a,2=b",
+}
+
+func TestValues(t *testing.T) {
+	for text, want := range values {
+		got, err := Parse("f", text)
+		if last := len(got) - 1; err != nil || got[last].Key != "k" || got[last].Value != want {
+			t.Errorf("%q: %+v, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestRefusals(t *testing.T) {
+	for _, c := range [][2]string{
+		{"k: a\nk: b", `f:2: "k" is already set in line 1`},
+		{"k: !env HOME", "tag !env"},
+		{"k: !!binary YQ==", "tag !!binary"},
+		{"<<: {k: a}", "merge"},
+		{"k: caf\xe9\n", "f:1: not UTF-8"},
+		{"k:\n\t- a", "tab"},
+		{"k: [::1]:7400", "needs quotes"},
+		{"k: &a [*a]", "nested deeper"},
+		{"k: " + strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "nested deeper"},
+		{"k: " + strings.Repeat("[", 500_000), "depth"},
+		{"j: &a [" + strings.Repeat("xxxxxxxxx,", 400) + "]\nk: [" + strings.Repeat("*a,", 400) + "]", "aliases expand"},
+	} {
+		if _, err := Parse("f", c[0]); err == nil || !strings.Contains(err.Error(), c[1]) {
+			t.Errorf("%.40q: %v, want %q", c[0], err, c[1])
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for text := range values {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		entries, err := Parse("file", text)
+		if err != nil && !strings.HasPrefix(err.Error(), "file:") {
+			t.Errorf("the file is not named: %v", err)
+		}
+		for _, e := range entries {
+			if len(e.Value) > MaxBytes || e.Line < 1 {
+				t.Errorf("%d bytes in line %d", len(e.Value), e.Line)
+			}
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/quictransport/pki"
+)
+
+const (
+	maxTokenBytes     = 4 << 10
+	maxTokenFileBytes = 4 * maxTokenBytes // room for UTF-16 and blank lines
+)
+
+// readSecret returns the trimmed text of a file that others cannot read. what names it in errors.
+func readSecret(what, file string) (string, error) {
+	text, err := textfile.Read(file, maxTokenFileBytes)
+	var info os.FileInfo
+	if err == nil {
+		info, err = os.Stat(file)
+	}
+	if err != nil {
+		return "", fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "name a text file that holds the token")
+	}
+	if info.Mode().Perm()&0o077 != 0 {
+		return "", fail(exitAuth, fmt.Errorf("%s %s: mode %04o lets others read it", what, file, info.Mode().Perm()), "run chmod 600 on it")
+	}
+	return strings.TrimSpace(text), nil
+}
+
+// checkToken refuses a token that no client would send.
+func checkToken(token string) error {
+	switch {
+	case token == "" || len(token) > maxTokenBytes:
+		return fmt.Errorf("the token has %d bytes, 1 to %d wanted", len(token), maxTokenBytes)
+	case strings.Contains(token, "\n"):
+		return errors.New("the file has several lines, but must hold the token alone")
+	}
+	for at, r := range token {
+		if invisible(r) && r != '\t' {
+			return fmt.Errorf("the token has the invisible character %U at byte %d", r, at+1)
+		}
+	}
+	return nil
+}
+
+// readHTTPToken returns the bearer token in file, or nil if file is "".
+func readHTTPToken(file string) ([]byte, error) {
+	if file == "" {
+		return nil, nil
+	}
+	token, err := readSecret("HTTP token", file)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkToken(token); err != nil {
+		return nil, fail(exitAuth, fmt.Errorf("HTTP token %s: %w", file, err), "write a random token into it: openssl rand -hex 32")
+	}
+	return []byte(token), nil
+}
+
+// readJoinToken reads what "member token" prints, in either format.
+func readJoinToken(file string) (string, error) {
+	token, err := readSecret("join token", file)
+	if err != nil {
+		return "", err
+	}
+	if strings.HasPrefix(token, "{") {
+		var printed struct{ Token string }
+		if err := json.Unmarshal([]byte(token), &printed); err != nil {
+			return "", fmt.Errorf("join token %s: not the JSON of 'member token': %w", file, err)
+		}
+		token = printed.Token
+	}
+	if err := checkToken(token); err != nil {
+		return "", fmt.Errorf("join token %s: %w", file, err)
+	}
+	_, err = pki.ParseJoinToken(token)
+	return token, err
+}
+
+// keepPrivate gives w mode 0600 if it is an empty file, as the shell makes one for "> FILE".
+func keepPrivate(w io.Writer) {
+	if f, ok := escape.Bypass(w).(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			_ = f.Chmod(0o600) // if it fails, readSecret names the mode
+		}
+	}
+}

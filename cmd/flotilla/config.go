@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/urfave/cli/v2"
 )
@@ -15,9 +16,14 @@ func configCommand(sh *shell) *cli.Command {
 			Flags: append(serveFlags(), outputFlag()),
 			Action: action(func(_ context.Context, s *settings) error {
 				mode := s.output(sh)
-				readServe(s) // for its faults
+				o := readServe(s)
 				if err := s.err(); err != nil {
 					return err
+				}
+				if exists(o.http.tokenFile) { // a file for another machine may name one that is not here
+					if _, err := readHTTPToken(o.http.tokenFile); err != nil {
+						fmt.Fprintln(sh.err, "flotilla: serve would refuse the", err)
+					}
 				}
 				return printSettings(sh, mode, s.list)
 			}),

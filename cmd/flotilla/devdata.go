@@ -26,12 +26,13 @@ func (d *devCluster) chooseDirs(s *settings) error {
 		}
 		return x.value
 	}
-	d.dir, d.tlsDir = choose("data", madeByDev(s.text("data"))), choose("tls-dir", false)
+	data := s.text("data")
+	d.dir, d.tlsDir = choose("data", exists(data, "node-1") && madeByDev(data)), choose("tls-dir", false)
 	refuse := func(flag, dir, what string) error {
 		return &exitError{exitRefused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --" + flag}
 	}
 	if d.dir != "" {
-		if exists(d.dir, "catalog.db") || (exists(d.dir, "ca") || exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
+		if exists(d.dir, "catalog.db") || (exists(d.dir, "ca", pki.CAFile) || exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
 			return refuse("data", d.dir, "a node or an authority")
 		}
 		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))

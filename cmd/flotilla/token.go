@@ -18,15 +18,15 @@ const (
 	maxTokenFileBytes = 4 * maxTokenBytes // room for UTF-16 and blank lines
 )
 
-// readSecret returns the trimmed text of a file that others cannot read. what names it in errors.
-func readSecret(what, file string) (string, error) {
+// readSecret returns the trimmed text of a file that others cannot read. what and flag name it in errors.
+func readSecret(what, flag, file string) (string, error) {
 	text, err := textfile.Read(file, maxTokenFileBytes)
 	var info os.FileInfo
 	if err == nil {
 		info, err = os.Stat(file)
 	}
 	if err != nil {
-		return "", fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "name a text file that holds the token")
+		return "", fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "check "+flag)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
 		return "", fail(exitAuth, fmt.Errorf("%s %s: mode %04o lets others read it", what, file, info.Mode().Perm()), "run chmod 600 on it")
@@ -55,7 +55,7 @@ func readHTTPToken(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
 	}
-	token, err := readSecret("HTTP token", file)
+	token, err := readSecret("HTTP token", "--http-token-file", file)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func readHTTPToken(file string) ([]byte, error) {
 
 // readJoinToken reads what "member token" prints, in either format.
 func readJoinToken(file string) (string, error) {
-	token, err := readSecret("join token", file)
+	token, err := readSecret("join token", "--join-token-file", file)
 	if err != nil {
 		return "", err
 	}

@@ -2,10 +2,13 @@
 package yamlflags
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -31,7 +34,7 @@ type Entry struct {
 // Parse returns the entries of all documents of text, in order. Errors begin with name.
 func Parse(name, text string) ([]Entry, error) {
 	var r reader
-	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
+	for d := yaml.NewDecoder(strings.NewReader(normalize(text))); ; {
 		var doc yaml.Node
 		if err := d.Decode(&doc); err == io.EOF {
 			return r.entries, nil
@@ -44,16 +47,46 @@ func Parse(name, text string) ([]Entry, error) {
 	}
 }
 
-// explain adds the usual causes to a syntax error.
+var (
+	jsonString       = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	versionDirective = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
+)
+
+// normalize rewrites what the parser does not know: the directive of YAML 1.2, and JSON's \/ and surrogate pairs.
+func normalize(text string) string {
+	if !json.Valid([]byte(text)) || !utf8.ValidString(text) {
+		return versionDirective.ReplaceAllString(text, "%YAML 1.1")
+	}
+	return jsonString.ReplaceAllStringFunc(text, func(quoted string) string {
+		var s string
+		_ = json.Unmarshal([]byte(quoted), &s) // the text is valid
+		return strconv.Quote(s)
+	})
+}
+
+// slips are the usual causes of syntax errors.
+var slips = []struct {
+	line  *regexp.Regexp
+	cause string
+}{
+	{regexp.MustCompile("^```"), "is a Markdown fence: remove it"},
+	{regexp.MustCompile(`^\s*//`), "begins with //, but comments begin with #"},
+	{regexp.MustCompile(`^[^#]*\x{a0}`), "has a no-break space: type a plain one"},
+	{regexp.MustCompile(`^ *\t`), "is indented with a tab, where YAML wants spaces"},
+	{regexp.MustCompile(`^[^#"']*(\]:\d|[\[,] *:\d)`), "has an address that needs quotes"},
+	{regexp.MustCompile(`^[^#]*"[^"]*\\`), "has a backslash in double quotes: use single ones"},
+}
+
+// explain adds a likely cause to a syntax error.
 func explain(name, text string, err error) error {
 	for i, line := range strings.Split(text, "\n") {
-		switch {
-		case !utf8.ValidString(line):
+		if !utf8.ValidString(line) {
 			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, i+1)
-		case strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
-			return fmt.Errorf("%s: %w; line %d is indented with a tab, where YAML wants spaces", name, err, i+1)
-		case strings.Contains(line, " [") && strings.Contains(line, "]:"):
-			return fmt.Errorf("%s: %w; an IPv6 address as in line %d needs quotes", name, err, i+1)
+		}
+		for _, slip := range slips {
+			if slip.line.MatchString(line) {
+				return fmt.Errorf("%s: line %d %s (%w)", name, i+1, slip.cause, err)
+			}
 		}
 	}
 	return fmt.Errorf("%s: %w", name, err)

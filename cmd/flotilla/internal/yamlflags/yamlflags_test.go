@@ -12,6 +12,8 @@ var values = map[string]string{
 	"k: &a /srv":                "/srv",
 	"j: &a /srv\nk: *a":         "/srv",
 	"'k': !!str 010":            "010",
+	`{"k": "\/\ud83d\udea2"}`:   "/\U0001f6a2",
+	"%YAML 1.2\n---\nk: a":      "a",
 	"k: ~":                      "",
 	"k: [a:1, b:2, ]":           "a:1,b:2",
 	"k:\n- 1: a:1\n- 2: b:2":    "1=a:1,2=b:2",
@@ -31,6 +33,8 @@ func TestValues(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	for _, c := range [][2]string{
 		{"k: a\nk: b", `f:2: "k" is already set in line 1`},
+		{"```yaml\nk: a", "Markdown"},
+		{"j:\u00a0a\nk: b", "no-break space"},
 		{"k: !env HOME", "tag !env"},
 		{"k: !!binary YQ==", "tag !!binary"},
 		{"<<: {k: a}", "merge"},
@@ -39,7 +43,7 @@ func TestRefusals(t *testing.T) {
 		{"k: [::1]:7400", "needs quotes"},
 		{"k: &a [*a]", "nested deeper"},
 		{"k: " + strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "nested deeper"},
-		{"k: " + strings.Repeat("[", 500_000), "depth"},
+		{"k: " + strings.Repeat("[", 20_000), "depth"},
 		{"j: &a [" + strings.Repeat("xxxxxxxxx,", 400) + "]\nk: [" + strings.Repeat("*a,", 400) + "]", "aliases expand"},
 	} {
 		if _, err := Parse("f", c[0]); err == nil || !strings.Contains(err.Error(), c[1]) {

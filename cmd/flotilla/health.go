@@ -105,7 +105,7 @@ func newHealthProbe(s *settings) (*healthProbe, error) {
 	if host, port, _ := net.SplitHostPort(addr); host == "" || net.ParseIP(host).IsUnspecified() {
 		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
 	}
-	token, err := readToken("HTTP token", s.text("http-token-file"))
+	token, err := readHTTPToken(s.text("http-token-file"))
 	if err != nil {
 		return nil, err
 	}

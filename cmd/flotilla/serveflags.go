@@ -170,7 +170,11 @@ func (s *settings) refuseWildcard(c flotilla.Config) {
 
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func (s *settings) refuseExposedHTTP(h httpOptions) {
-	if h.addr == "" || isLoopback(h.addr) || h.tls || h.tokenFile != "" {
+	if h.addr == "" { // it would listen everywhere, on a random port
+		s.fault(s.find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.preset("http"))
+		return
+	}
+	if isLoopback(h.addr) || h.tls || h.tokenFile != "" {
 		return
 	}
 	s.fault(s.find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)

@@ -34,9 +34,6 @@ func (s *settings) items(x setting) []string {
 func (s *settings) address(name string) string {
 	x := s.find(name)
 	if x.value == "" {
-		if preset := s.preset(name); preset != "" { // to listen on "" is to listen everywhere, on a random port
-			s.fault(x, "the address is blank: give HOST:PORT, or leave the setting out for %s", preset)
-		}
 		return ""
 	}
 	if err := checkAddress(x.value); err != nil {

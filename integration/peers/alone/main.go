@@ -1,0 +1,9 @@
+// Command alone is peers without the rivals, which take minutes to compile.
+package main
+
+import (
+	"flotilla/integration/peers/bench"
+	"flotilla/integration/peers/system/ours"
+)
+
+func main() { bench.Main(ours.System) }

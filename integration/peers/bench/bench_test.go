@@ -1,0 +1,93 @@
+package bench
+
+import (
+	"context"
+	"encoding/xml"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/integration/peers/system"
+)
+
+func TestShapes(t *testing.T) {
+	shapes, err := parseShapes(allShapes)
+	if got := strings.Join(distinct(shapes, shape.String), ","); err != nil || got != allShapes {
+		t.Errorf("the default shapes read back as %q, %v", got, err)
+	}
+	for _, bad := range []string{"", "sing", "write/", "write/clients=0", "write/cats=1", "write/busy=2"} {
+		if _, err := parseShapes(bad); err == nil {
+			t.Errorf("%q was accepted", bad)
+		}
+	}
+}
+
+func TestSystemsAlternate(t *testing.T) {
+	o := options{shapes: "write,idle/groups=2", rounds: 2}
+	jobs, err := o.plan([]system.System{{Name: "a", ManyGroups: true}, {Name: "b"}})
+	var got []string
+	for _, j := range jobs {
+		got = append(got, j.System+" "+j.Shapes[0].Kind)
+	}
+	if want := []string{"a write", "b write", "a idle", "b write", "a write", "a idle"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("planned %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestMediansAndRatios(t *testing.T) {
+	r, write, follower := newReport(), shape{kindWrite, 1, 1, 1}, shape{kindFollower, 1, 1, 1}
+	for _, n := range []float64{9000, 100, 400} {
+		r.add("a", write, sample{rate: n})
+		r.add("a", follower, sample{rate: n / 2})
+		r.add("<b>", write, sample{rate: n / 4})
+	}
+	r.summarize()
+	got := []float64{r.find("a", write).Median[rate], r.find("<b>", write).Ratio, r.find("a", follower).OfBaseline}
+	if !slices.Equal(got, []float64{400, 4, 0.5}) || !strings.Contains(r.tables(), "100 to 9000") {
+		t.Errorf("median, ratio and share are %v in\n%s", got, r.tables())
+	}
+	var svg struct {
+		Rects []struct {
+			Width string `xml:"width,attr"`
+		} `xml:"rect"`
+	}
+	if err := xml.Unmarshal(r.chart(), &svg); err != nil || len(svg.Rects) != 3 || svg.Rects[1].Width != "200" || svg.Rects[2].Width != "50" {
+		t.Errorf("the chart has %v, %v; want a background and bars of 200 and 50", svg.Rects, err)
+	}
+}
+
+// slowTable is a cluster whose writes take 2 ms.
+type slowTable struct {
+	system.Table
+	forgets bool
+}
+
+func (*slowTable) Leaders() []int              { return []int{0} }
+func (*slowTable) Counters() map[string]uint64 { return nil }
+
+func (s *slowTable) Write(_ context.Context, _, _ int, command []byte) error {
+	time.Sleep(2 * time.Millisecond)
+	if !s.forgets {
+		s.Put(command)
+	}
+	return nil
+}
+
+func (s *slowTable) Read(_ context.Context, _, _ int, key []byte) ([]byte, error) {
+	return s.Get(key), nil
+}
+
+func TestLoadMeasuresAndVerifies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, s := job{settings: settings{Time: time.Second}, cluster: &slowTable{}}, shape{kindWrite, 1, 1, 4}
+		if got, err := j.measure(s); err != nil || got[rate] != 2000 || got[median] != 2 {
+			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)
+		}
+		j.cluster = &slowTable{forgets: true}
+		if _, err := j.measure(s); err == nil {
+			t.Error("a cluster that loses writes was measured")
+		}
+	})
+}

@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/integration/peers/system"
+)
+
+// steady is how long the leaders of a new cluster must stay before it is measured.
+const steady = 500 * time.Millisecond
+
+// settings are the flags that a job needs.
+type settings struct {
+	Time, Idle, Rest, Patience time.Duration
+	Dir, Profiles              string
+}
+
+// limit bounds a start, and each shape.
+func (s *settings) limit() time.Duration { return s.Patience + s.Rest + max(s.Idle, 2*s.Time) }
+
+// job is the life of one cluster.
+type job struct {
+	settings
+	System string
+	Shapes []shape // all with the same number of groups
+
+	cluster system.Cluster
+	leaders []int
+	birth   time.Duration // until every group had the leader that it kept
+	used    time.Time     // when the last load ended
+}
+
+func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
+
+// serveJob runs a job and prints a sample for each shape.
+func serveJob(encoded string, known []system.System) error {
+	var j job
+	if err := json.Unmarshal([]byte(encoded), &j); err != nil {
+		return err
+	}
+	chosen, err := choose(known, j.System)
+	if err != nil {
+		return err
+	}
+	if err := j.start(chosen[0]); err != nil {
+		return err
+	}
+	for _, s := range j.Shapes {
+		result, err := j.measure(s)
+		if err != nil {
+			return fmt.Errorf("%v: %w", s, err)
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *job) start(sys system.System) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
+	defer cancel()
+	began := time.Now()
+	if j.cluster, err = sys.Start(ctx, j.Dir, j.Shapes[0].Groups); err != nil {
+		return err
+	}
+	err = j.findLeaders(ctx)
+	j.birth, j.used = time.Since(began)-steady, time.Now()
+	return err
+}
+
+// findLeaders returns at once if j.leaders still lead. Otherwise it waits until the new leaders are steady.
+func (j *job) findLeaders(ctx context.Context) error {
+	var changed time.Time
+	return system.Await(ctx, "steady leaders", func() bool {
+		if now := j.cluster.Leaders(); now == nil || !slices.Equal(now, j.leaders) {
+			j.leaders, changed = now, time.Now()
+		}
+		return time.Since(changed) >= steady
+	})
+}
+
+func (j *job) measure(s shape) (sample, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
+	defer cancel()
+	if s.Kind == kindIdle || s.Kind == kindWake {
+		time.Sleep(j.Rest - time.Since(j.used))
+	}
+	if err := j.findLeaders(ctx); err != nil {
+		return nil, err
+	}
+	if j.Profiles != "" {
+		f, err := os.Create(filepath.Join(j.Profiles, j.System+"-"+strings.ReplaceAll(s.String(), "/", "-")+".pprof"))
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		if err := pprof.StartCPUProfile(f); err != nil {
+			return nil, err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	if s.Kind == kindIdle {
+		return j.idle(), nil
+	}
+	defer func() { j.used = time.Now() }()
+	if s.Kind == kindWake {
+		return j.wake(ctx, s)
+	}
+	return j.load(ctx, s)
+}

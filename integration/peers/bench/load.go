@@ -1,0 +1,199 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/integration/peers/system"
+	"flotilla/internal/pause"
+)
+
+// sample holds the figures of one run of one shape, by name.
+type sample map[string]float64
+
+// The names of the figures that are compared.
+const (
+	rate   = "ops/s"
+	median = "p50 ms"
+	tail   = "p99 ms"
+)
+
+// client owns one key and has one request under way at a time.
+type client struct {
+	cluster     system.Cluster
+	node, group int
+	key         uint64
+	last        []byte    // the last acknowledged command
+	took        []float64 // milliseconds
+	retries     int
+}
+
+func (j *job) client(s shape, n int) *client {
+	c := &client{cluster: j.cluster, key: uint64(n), group: n % s.Busy}
+	if c.node = j.leaders[c.group]; s.Kind == kindFollower {
+		c.node = (c.node + 1) % system.Nodes
+	}
+	return c
+}
+
+// write gives the key a new value.
+func (c *client) write(ctx context.Context) error {
+	command := make([]byte, system.CommandBytes)
+	binary.BigEndian.PutUint64(command, c.key)
+	binary.BigEndian.PutUint64(command[system.KeyBytes:], rand.Uint64())
+	c.last = command
+	return c.timed(ctx, func() error { return c.cluster.Write(ctx, c.node, c.group, command) })
+}
+
+// read fails unless the key has the value that was written last.
+func (c *client) read(ctx context.Context) error {
+	var value []byte
+	err := c.timed(ctx, func() (err error) {
+		value, err = c.cluster.Read(ctx, c.node, c.group, c.last[:system.KeyBytes])
+		return err
+	})
+	if err == nil && !bytes.Equal(value, c.last[system.KeyBytes:]) {
+		return fmt.Errorf("key %d lacks its last acknowledged value", c.key)
+	}
+	return err
+}
+
+// timed repeats request until it succeeds, and records how long that took in all.
+func (c *client) timed(ctx context.Context, request func() error) error {
+	began := time.Now()
+	for err := request(); err != nil; err = request() {
+		c.retries++
+		if pause.For(ctx, 10*time.Millisecond) != nil {
+			return err
+		}
+	}
+	c.took = append(c.took, 1000*time.Since(began).Seconds())
+	return nil
+}
+
+// drive has all clients repeat op for d, each at least once.
+func drive(ctx context.Context, clients []*client, d time.Duration, op func(*client, context.Context) error) error {
+	all, ctx := errgroup.WithContext(ctx)
+	began := time.Now()
+	for _, c := range clients {
+		c.took, c.retries = c.took[:0], 0
+		all.Go(func() error {
+			ctx, cancel := context.WithCancel(ctx) // clients that shared a context would contend for its locks
+			defer cancel()
+			for {
+				if err := op(c, ctx); err != nil || time.Since(began) >= d {
+					return err
+				}
+			}
+		})
+	}
+	return all.Wait()
+}
+
+// load warms up, measures, and checks that each client's last write can be read.
+func (j *job) load(ctx context.Context, s shape) (sample, error) {
+	var clients []*client
+	for n := range s.Clients {
+		clients = append(clients, j.client(s, n))
+	}
+	op := (*client).write
+	if s.Kind == kindRead {
+		if err := drive(ctx, clients, 0, op); err != nil {
+			return nil, err
+		}
+		op = (*client).read
+	}
+	if err := drive(ctx, clients, j.Time/5, op); err != nil {
+		return nil, err
+	}
+	var err error
+	costs, seconds := j.costs(func() { err = drive(ctx, clients, j.Time, op) })
+	if err != nil {
+		return nil, err
+	}
+	var took []float64
+	result := sample{}
+	for _, c := range clients {
+		took = append(took, c.took...)
+		result["retries"] += float64(c.retries)
+	}
+	ops := float64(len(took))
+	result[rate], result[median], result[tail] = ops/seconds, quantile(took, 0.5), quantile(took, 0.99)
+	for name, n := range costs {
+		result[name] = n / ops
+	}
+	return result, drive(ctx, clients, 0, (*client).read)
+}
+
+// wake compares the first write to a group with the second.
+func (j *job) wake(ctx context.Context, s shape) (sample, error) {
+	var first, second []float64
+	for n := range s.Busy {
+		c := j.client(s, n)
+		for range 2 {
+			if err := c.write(ctx); err != nil {
+				return nil, err
+			}
+		}
+		first, second = append(first, c.took[0]), append(second, c.took[1])
+	}
+	asleep, awake := quantile(first, 0.5), quantile(second, 0.5)
+	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
+}
+
+func (j *job) idle() sample {
+	debug.FreeOSMemory() // or the garbage of the start would be collected during the measurement
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })
+	result := sample{
+		"% of a core": costs["CPU µs"] / seconds / 1e4, "goroutines": float64(runtime.NumGoroutine()), "birth s": j.birth.Seconds(),
+		"heap MiB": float64(m.HeapAlloc) / (1 << 20), "held MiB": float64(m.Sys-m.HeapReleased) / (1 << 20),
+	}
+	for _, name := range []string{"sent B", "frames", "syncs"} {
+		if n, counted := costs[name]; counted {
+			result[name+"/s"] = n / seconds
+		}
+	}
+	return result
+}
+
+// costs returns what the process and the cluster used while f ran.
+func (j *job) costs(f func()) (costs sample, seconds float64) {
+	counted, before, began := j.cluster.Counters(), usage(), time.Now()
+	f()
+	seconds, costs = time.Since(began).Seconds(), usage()
+	for name, n := range before {
+		costs[name] -= n
+	}
+	for name, n := range j.cluster.Counters() {
+		costs[name] = float64(n - counted[name])
+	}
+	return costs, seconds
+}
+
+func usage() sample {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	var u syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for invalid arguments
+	return sample{"CPU µs": float64(u.Utime.Nano()+u.Stime.Nano()) / 1000, "allocs": float64(m.Mallocs), "alloc B": float64(m.TotalAlloc)}
+}
+
+// quantile sorts values and returns their q-quantile, interpolated between two neighbours.
+func quantile(values []float64, q float64) float64 {
+	slices.Sort(values)
+	at := q * float64(len(values)-1)
+	low := int(at)
+	return values[low] + (at-float64(low))*(values[min(low+1, len(values)-1)]-values[low])
+}

@@ -1,0 +1,179 @@
+// Package bench runs the same loads over several systems in turn and reports medians. Each cluster has a process of its own,
+// so that none inherits the heap of another.
+package bench
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla/integration/peers/system"
+)
+
+// jobVariable carries a job to the process that runs it.
+const jobVariable = "PEERS_JOB"
+
+// options are the flags.
+type options struct {
+	settings
+	shapes, systems, json, svg string
+	rounds                     int
+}
+
+// Main is the program. Ratios compare the first system with the others.
+func Main(systems ...system.System) {
+	var err error
+	if encoded := os.Getenv(jobVariable); encoded != "" {
+		err = serveJob(encoded, systems)
+	} else {
+		err = parseFlags().run(systems)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "peers:", err)
+		os.Exit(1)
+	}
+}
+
+func parseFlags() *options {
+	var o options
+	flag.StringVar(&o.shapes, "shapes", allShapes, fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N] with a KIND of %v", kinds))
+	flag.StringVar(&o.systems, "systems", "", "names of the systems to run, with commas between (default all)")
+	flag.IntVar(&o.rounds, "rounds", 5, "how often each system runs each shape")
+	flag.DurationVar(&o.Time, "time", 700*time.Millisecond, "how long a load is measured, after a fifth of that to warm up")
+	flag.DurationVar(&o.Idle, "idle", 2*time.Second, "how long an idle cluster is measured")
+	flag.DurationVar(&o.Rest, "rest", 2*time.Second, "how long a cluster is left alone before idle and wake")
+	flag.DurationVar(&o.Patience, "patience", time.Minute, "by how much a start or a shape may overrun")
+	flag.StringVar(&o.Dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	flag.StringVar(&o.Profiles, "cpuprofile", "", "`directory` for a CPU profile of each system and shape")
+	flag.StringVar(&o.json, "json", "", "`file` for all samples and their medians")
+	flag.StringVar(&o.svg, "svg", "", "`file` for the chart")
+	flag.Parse()
+	return &o
+}
+
+// run measures and reports. If a job fails, the others still run and are reported.
+func (o *options) run(systems []system.System) error {
+	if flag.NArg() > 0 || o.Time <= 0 || o.Idle <= 0 {
+		return errors.New("only flags are taken, and -time and -idle must be above 0: see -help")
+	}
+	jobs, err := o.plan(systems)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	r := newReport()
+	var failures []error
+	for n, j := range jobs {
+		began := time.Now()
+		if err := j.spawn(ctx, r); err != nil {
+			failures = append(failures, fmt.Errorf("%v: %w", &j, err))
+		}
+		fmt.Fprintf(os.Stderr, "%d of %d: %v took %.1f s\n", n+1, len(jobs), &j, time.Since(began).Seconds())
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	r.summarize()
+	fmt.Print(r.tables())
+	if o.json != "" {
+		encoded, err := json.MarshalIndent(r, "", " ")
+		failures = append(failures, err, os.WriteFile(o.json, encoded, 0o644))
+	}
+	if o.svg != "" {
+		failures = append(failures, os.WriteFile(o.svg, r.chart(), 0o644))
+	}
+	return errors.Join(failures...)
+}
+
+// plan returns the jobs of all rounds. Each round begins with another system.
+func (o *options) plan(known []system.System) (jobs []job, err error) {
+	shapes, err := parseShapes(o.shapes)
+	if err != nil {
+		return nil, err
+	}
+	systems, err := choose(known, o.systems)
+	if err != nil {
+		return nil, err
+	}
+	for round := range o.rounds {
+		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
+			for n := range systems {
+				sys := systems[(round+n)%len(systems)]
+				own := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool { return s.Groups != groups || !s.suits(sys) })
+				if len(own) > 0 {
+					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: own})
+				}
+			}
+		}
+	}
+	if len(jobs) == 0 {
+		return nil, errors.New("nothing to run: there is no round, or no shape suits these systems")
+	}
+	return jobs, nil
+}
+
+// choose returns the systems that list names, or all if it is empty.
+func choose(known []system.System, list string) (chosen []system.System, err error) {
+	if list == "" {
+		return known, nil
+	}
+	names := distinct(known, func(s system.System) string { return s.Name })
+	for name := range strings.SplitSeq(list, ",") {
+		at := slices.Index(names, name)
+		if at < 0 {
+			return nil, fmt.Errorf("system %q is none of %v", name, names)
+		}
+		chosen = append(chosen, known[at])
+	}
+	return chosen, nil
+}
+
+// distinct returns the keys of items in the order of their first use.
+func distinct[T any, K comparable](items []T, key func(T) K) (keys []K) {
+	for _, item := range items {
+		if k := key(item); !slices.Contains(keys, k) {
+			keys = append(keys, k)
+		}
+	}
+	return keys
+}
+
+// spawn runs j in a new process and a new directory. It adds the shapes that were completed to r.
+func (j job) spawn(ctx context.Context, r *report) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	if j.Dir, err = os.MkdirTemp(j.Dir, "peers-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(j.Dir)
+	encoded, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit()) // not every system heeds a context
+	defer cancel()
+	cmd := exec.CommandContext(ctx, self)
+	cmd.Env, cmd.Stderr = append(os.Environ(), jobVariable+"="+string(encoded)), os.Stderr
+	out, failure := cmd.Output()
+	for n, in := 0, json.NewDecoder(bytes.NewReader(out)); in.More(); n++ {
+		var s sample
+		if err := in.Decode(&s); err != nil {
+			return errors.Join(failure, err)
+		}
+		r.add(j.System, j.Shapes[n], s)
+	}
+	return failure
+}

@@ -1,0 +1,151 @@
+package bench
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"text/tabwriter"
+)
+
+// report is the outcome of all rounds, and the content of the JSON file.
+type report struct {
+	Machine string
+	Rows    []*row
+}
+
+// row is one system under one shape.
+type row struct {
+	System  string
+	Shape   shape
+	Samples []sample
+	Median  sample
+	// Ratio is the rate of the first system divided by this one's. OfBaseline is this rate divided by that of shape.baseline.
+	Ratio      float64 `json:",omitempty"`
+	OfBaseline float64 `json:",omitempty"`
+}
+
+func newReport() *report {
+	return &report{Machine: fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())}
+}
+
+func (r *report) find(system string, s shape) *row {
+	for _, row := range r.Rows {
+		if row.System == system && row.Shape == s {
+			return row
+		}
+	}
+	return nil
+}
+
+func (r *report) add(system string, s shape, figures sample) {
+	to := r.find(system, s)
+	if to == nil {
+		to = &row{System: system, Shape: s}
+		r.Rows = append(r.Rows, to)
+	}
+	to.Samples = append(to.Samples, figures)
+}
+
+// of returns the rows whose shapes are of these kinds.
+func (r *report) of(kinds ...string) []*row {
+	return slices.DeleteFunc(slices.Clone(r.Rows), func(r *row) bool { return !slices.Contains(kinds, r.Shape.Kind) })
+}
+
+func (r *report) loads() []*row { return r.of(kindWrite, kindFollower, kindRead) }
+
+// quantile returns the q-quantile of a figure over the rounds.
+func (r *row) quantile(name string, q float64) float64 {
+	var values []float64
+	for _, s := range r.Samples {
+		values = append(values, s[name])
+	}
+	return quantile(values, q)
+}
+
+// summarize puts the rows of a shape together, and fills in medians and ratios.
+func (r *report) summarize() {
+	shapes := distinct(r.Rows, func(r *row) shape { return r.Shape })
+	slices.SortStableFunc(r.Rows, func(a, b *row) int { return slices.Index(shapes, a.Shape) - slices.Index(shapes, b.Shape) })
+	for _, row := range r.Rows {
+		row.Median = sample{}
+		for name := range row.Samples[0] {
+			row.Median[name] = row.quantile(name, 0.5)
+		}
+	}
+	for _, row := range r.loads() {
+		if first := r.find(r.Rows[0].System, row.Shape); first != nil && first != row {
+			row.Ratio = first.Median[rate] / row.Median[rate]
+		}
+		if base := r.find(row.System, row.Shape.baseline()); base != nil && base != row {
+			row.OfBaseline = row.Median[rate] / base.Median[rate]
+		}
+	}
+}
+
+// tables returns the medians as Markdown.
+func (r *report) tables() string {
+	if len(r.Rows) == 0 {
+		return ""
+	}
+	head := []string{"runs", rate, "range", median, tail, "most retries", r.Rows[0].System + " ÷ this", "÷ baseline"}
+	speed := table("Speed on "+r.Machine, r.loads(), head, func(r *row) []string {
+		return []string{
+			fmt.Sprint(len(r.Samples)), number(r.Median[rate]), number(r.quantile(rate, 0)) + " to " + number(r.quantile(rate, 1)),
+			number(r.Median[median]), number(r.Median[tail]), number(r.quantile("retries", 1)),
+			numberIf(r.Ratio, r.Ratio > 0), numberIf(r.OfBaseline, r.OfBaseline > 0),
+		}
+	})
+	return speed + figures("Cost of one operation, all nodes and the client together", r.loads(), rate, median, tail, "retries") +
+		figures("At rest, all nodes together", r.of(kindIdle)) + figures("Writes to a group after a rest", r.of(kindWake))
+}
+
+// figures returns a table of all medians but those left out.
+func figures(title string, rows []*row, leftOut ...string) string {
+	all := sample{}
+	for _, r := range rows {
+		maps.Copy(all, r.Median)
+	}
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return slices.Contains(leftOut, name) })
+	return table(title, rows, names, func(r *row) (cells []string) {
+		for _, name := range names {
+			n, known := r.Median[name]
+			cells = append(cells, numberIf(n, known))
+		}
+		return cells
+	})
+}
+
+func table(title string, rows []*row, head []string, cells func(*row) []string) string {
+	if len(rows) == 0 {
+		return ""
+	}
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 1, ' ', 0)
+	line := func(shape, system string, rest []string) {
+		fmt.Fprintf(w, "| %s\t| %s\t| %s\t|\n", shape, system, strings.Join(rest, "\t| "))
+	}
+	line("shape", "system", head)
+	line("---", "---", slices.Repeat([]string{"--:"}, len(head)))
+	for _, r := range rows {
+		line(r.Shape.String(), r.System, cells(r))
+	}
+	_ = w.Flush() // a strings.Builder does not fail
+	return title + ":\n\n" + text.String() + "\n"
+}
+
+// number returns n with three significant digits, or as a whole number if that is longer.
+func number(n float64) string {
+	if n >= 100 {
+		return fmt.Sprintf("%.0f", n)
+	}
+	return fmt.Sprintf("%.3g", n)
+}
+
+func numberIf(n float64, known bool) string {
+	if !known {
+		return ""
+	}
+	return number(n)
+}

@@ -1,0 +1,91 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla/integration/peers/system"
+)
+
+// The kinds of shapes.
+const (
+	kindWrite    = "write"    // clients write at the leader
+	kindFollower = "follower" // clients write at another node
+	kindRead     = "read"     // clients read at the leader
+	kindIdle     = "idle"     // nobody asks anything
+	kindWake     = "wake"     // one client writes twice to each of the busy groups, after a rest
+)
+
+var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
+
+// allShapes is the default. Shapes with the same number of groups share a cluster, so idle ones come first.
+const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024,read,read/clients=256," +
+	"idle/groups=10,idle/groups=64,write/groups=64/clients=1024,write/groups=100/clients=1024," +
+	"idle/groups=1000,write/groups=1000/clients=1024," +
+	"idle/groups=10000,wake/groups=10000/busy=100,write/groups=10000/busy=100/clients=1024,write/groups=10000/clients=10000"
+
+// shape is one load. Client i uses group i modulo Busy.
+type shape struct {
+	Kind                  string
+	Groups, Busy, Clients int
+}
+
+// parseShapes reads a list such as "write,read/groups=64/busy=8/clients=256".
+func parseShapes(list string) (shapes []shape, err error) {
+	for text := range strings.SplitSeq(list, ",") {
+		parts := strings.Split(text, "/")
+		s := shape{Kind: parts[0], Groups: 1, Clients: 1}
+		if !slices.Contains(kinds, s.Kind) {
+			return nil, fmt.Errorf("shape %q: it must begin with one of %v", text, kinds)
+		}
+		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients}
+		for _, part := range parts[1:] {
+			name, value, _ := strings.Cut(part, "=")
+			n, err := strconv.Atoi(value)
+			if fields[name] == nil || err != nil || n < 1 {
+				return nil, fmt.Errorf("shape %q: %q is not groups=N, busy=N or clients=N with N above 0", text, part)
+			}
+			*fields[name] = n
+		}
+		if s.Busy = cmp.Or(s.Busy, s.Groups); s.Busy > s.Groups {
+			return nil, fmt.Errorf("shape %q: more busy groups than groups", text)
+		}
+		shapes = append(shapes, s)
+	}
+	return shapes, nil
+}
+
+// String returns the shortest text that parses to s.
+func (s shape) String() string {
+	text := s.Kind
+	if s.Groups > 1 {
+		text += fmt.Sprint("/groups=", s.Groups)
+	}
+	if s.Busy < s.Groups {
+		text += fmt.Sprint("/busy=", s.Busy)
+	}
+	if s.Clients > 1 {
+		text += fmt.Sprint("/clients=", s.Clients)
+	}
+	return text
+}
+
+func (s shape) suits(sys system.System) bool {
+	return (s.Groups == 1 || sys.ManyGroups) && (s.Kind != kindFollower || sys.Forwards)
+}
+
+// baseline returns the shape that s is held against, or s if there is none.
+func (s shape) baseline() shape {
+	switch {
+	case s.Kind == kindFollower:
+		s.Kind = kindWrite
+	case s.Busy < s.Groups:
+		s.Groups = s.Busy
+	default:
+		s.Groups, s.Busy = 1, 1
+	}
+	return s
+}

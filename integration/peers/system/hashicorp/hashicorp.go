@@ -1,0 +1,137 @@
+// Package hashicorp runs hashicorp/raft over plain TCP, with a cache in front of its log.
+package hashicorp
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	wal "github.com/hashicorp/raft-wal"
+
+	"flotilla/integration/peers/system"
+)
+
+// WAL and Bolt have the library's default settings. TunedWAL has the largest batches that it allows.
+var (
+	WAL      = system.System{Name: "raft-wal", Start: variant{open: openWAL}.start}
+	TunedWAL = system.System{Name: "raft-wal-tuned", Start: variant{open: openWAL, tuned: true}.start}
+	Bolt     = system.System{Name: "raft-boltdb", Start: variant{open: openBolt}.start}
+)
+
+// cachedEntries is more than all clients have under way, so that replication never reads the disk.
+const cachedEntries = 4096
+
+type store interface {
+	raft.LogStore
+	raft.StableStore
+}
+
+func openWAL(dir string) (store, error) { return wal.Open(dir) }
+
+func openBolt(dir string) (store, error) {
+	return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
+}
+
+type variant struct {
+	open  func(dir string) (store, error)
+	tuned bool
+}
+
+type node struct {
+	raft    *raft.Raft
+	machine machine
+	server  raft.Server
+}
+
+type cluster [system.Nodes]node
+
+func (v variant) start(_ context.Context, dir string, _ int) (system.Cluster, error) {
+	var c cluster
+	var members raft.Configuration
+	for i := range c {
+		id := strconv.Itoa(i)
+		if err := v.startNode(&c[i], raft.ServerID(id), filepath.Join(dir, id)); err != nil {
+			return nil, err
+		}
+		members.Servers = append(members.Servers, c[i].server)
+	}
+	return &c, c[0].raft.BootstrapCluster(members).Error()
+}
+
+func (v variant) startNode(n *node, id raft.ServerID, dir string) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	disk, diskErr := v.open(dir)
+	log, logErr := raft.NewLogCache(cachedEntries, disk)
+	snapshots, snapshotsErr := raft.NewFileSnapshotStore(dir, 2, io.Discard)
+	transport, err := raft.NewTCPTransport("127.0.0.1:0", nil, system.Nodes, 10*time.Second, io.Discard)
+	if err := errors.Join(diskErr, logErr, snapshotsErr, err); err != nil {
+		return err
+	}
+	cfg := raft.DefaultConfig()
+	cfg.LocalID, cfg.LogLevel = id, "off"
+	if v.tuned {
+		cfg.BatchApplyCh, cfg.MaxAppendEntries = true, 1024
+	}
+	n.server = raft.Server{ID: id, Address: transport.LocalAddr()}
+	n.raft, err = raft.NewRaft(cfg, &n.machine, log, disk, snapshots, transport)
+	return err
+}
+
+func (c *cluster) Leaders() []int {
+	for i := range c {
+		if c[i].raft.State() == raft.Leader {
+			return []int{i}
+		}
+	}
+	return nil
+}
+
+func (c *cluster) Write(_ context.Context, node, _ int, command []byte) error {
+	return c[node].raft.Apply(command, 0).Error()
+}
+
+// Read needs no barrier, because each client has had a write applied by this leader before it reads.
+func (c *cluster) Read(_ context.Context, node, _ int, key []byte) ([]byte, error) {
+	if err := c[node].raft.VerifyLeader().Error(); err != nil {
+		return nil, err
+	}
+	return c[node].machine.Get(key), nil
+}
+
+func (c *cluster) Counters() map[string]uint64 {
+	sums := map[string]uint64{}
+	for i := range c {
+		sums["entries"] += c[i].raft.LastIndex()
+	}
+	return sums
+}
+
+type machine struct{ system.Table }
+
+func (m *machine) Apply(entry *raft.Log) any {
+	m.Put(entry.Data)
+	return nil
+}
+
+func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return snapshot(m.Save()), nil }
+
+func (m *machine) Restore(state io.ReadCloser) error { return m.Load(state) }
+
+type snapshot []byte
+
+func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := sink.Write(s); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func (snapshot) Release() {}

@@ -121,13 +121,13 @@ const foundingReminder = 5 * time.Second
 
 // foundingGate keeps Raft messages from the engine while the node waits for listed nodes.
 type foundingGate struct {
-	quictransport.Handler
+	quictransport.ForwardStarter
 	host *Host
 }
 
 func (g foundingGate) HandleMessages(from NodeID, msgs []wire.Message) {
 	if !g.host.founding.Load() {
-		g.Handler.HandleMessages(from, msgs)
+		g.ForwardStarter.HandleMessages(from, msgs)
 	}
 }
 

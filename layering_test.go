@@ -23,6 +23,7 @@ var storeys = map[string]int{
 
 	"internal/assert":     0,
 	"internal/atomicfile": 0,
+	"internal/crowd":      0,
 	"internal/diskspace":  0,
 	"internal/eventlog":   0,
 	"internal/fanout":     0,

@@ -3,6 +3,7 @@ package quictransport
 import (
 	"context"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -120,6 +121,7 @@ func (c *conn) run() {
 	c.endForwards()
 	c.endStreams()
 	c.wg.Wait()
+	c.expireServed(math.MaxInt64, context.Canceled)
 }
 
 // fail asks for the end of the connection. It does not block; the first call decides.
@@ -179,6 +181,7 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonStaleEpoch, "frames of an epoch that is over, though told so")
 		return
 	}
+	c.expireServed(now, context.DeadlineExceeded)
 	limit := now - clock(stallTimeout)
 	stuck := c.forward.stall.stuck(limit)
 	for i := range c.appends.lanes {

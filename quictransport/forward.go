@@ -8,6 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/crowd"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -15,9 +16,10 @@ import (
 // forwardLane carries requests and replies, matched by an id that the requester chooses. All requests share one stream each way,
 // because opening a stream can block and a half-closed stream leaks credit.
 type forwardLane struct {
-	stream *quic.SendStream
-	wake   chan struct{}
-	stall  stallWatch
+	stream  *quic.SendStream
+	wake    chan struct{}
+	stall   stallWatch
+	callers crowd.Crowd
 
 	mu sync.Mutex // guards everything below
 	// bytes counts what waits and what is being written.
@@ -31,14 +33,14 @@ type forwardLane struct {
 	lastID    uint64
 	callBytes int
 	// serving are the peer's requests under way.
-	serving      map[uint64]context.CancelFunc
+	serving      map[uint64]*served
 	servingBytes int
 }
 
 func (l *forwardLane) init() {
 	l.wake = make(chan struct{}, 1)
 	l.calls = map[uint64]*call{}
-	l.serving = map[uint64]context.CancelFunc{}
+	l.serving = map[uint64]*served{}
 }
 
 // call is one request under way.
@@ -46,6 +48,9 @@ type call struct {
 	bytes int
 	done  chan result // holds one
 }
+
+// idleCalls holds calls whose result was read. An abandoned call is not reused, because its result may still come.
+var idleCalls = sync.Pool{New: func() any { return &call{done: make(chan result, 1)} }}
 
 type result struct {
 	reply []byte
@@ -73,7 +78,8 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 		return 0, nil, c.overloaded("forward lane")
 	}
 	l.lastID++
-	k := &call{bytes: len(body), done: make(chan result, 1)}
+	k := idleCalls.Get().(*call)
+	k.bytes = len(body)
 	l.calls[l.lastID] = k
 	l.callBytes += k.bytes
 	c.t.counters.forwardsOut.Add(1)
@@ -88,6 +94,13 @@ func (l *forwardLane) add(it framing.Item) {
 	l.box.AddItem(&it)
 	l.bytes += l.box.Len() - before
 	signal(l.wake)
+}
+
+// queued returns the bytes that wait for the writer.
+func (l *forwardLane) queued() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.box.Len()
 }
 
 // settle removes a pending call and reports whether it existed; the lane's mutex is held.
@@ -108,6 +121,7 @@ func (c *conn) complete(id uint64, r result) {
 	k, ok := c.settle(id)
 	c.forward.mu.Unlock()
 	if ok {
+		c.forward.callers.Expect(1)
 		k.done <- r
 	}
 }
@@ -123,19 +137,22 @@ func (c *conn) abandon(id uint64) {
 }
 
 // reply waits for the reply to a call.
-func (c *conn) reply(ctx context.Context, id uint64, k *call) ([]byte, error) {
+func (c *conn) reply(ctx, until context.Context, id uint64, k *call) ([]byte, error) {
 	select {
 	case r := <-k.done:
+		idleCalls.Put(k)
 		if r.err != nil {
 			return nil, r.err
 		}
 		return r.reply, nil
 	case <-ctx.Done():
-		c.abandon(id)
-		e := c.peerError(wire.CodeUnknownOutcome, "no reply in time")
-		e.Cause = context.Cause(ctx)
-		return nil, e
+	case <-until.Done():
+		ctx = until
 	}
+	c.abandon(id)
+	e := c.peerError(wire.CodeUnknownOutcome, "no reply in time")
+	e.Cause = context.Cause(ctx)
+	return nil, e
 }
 
 // endForwards fails all pending calls after the connection has ended, and refuses new ones.
@@ -157,6 +174,7 @@ func (c *conn) writeForwards() {
 	l := &c.forward
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(l.wake) {
+		l.callers.Gather(l.queued)
 		l.mu.Lock()
 		out, l.box = l.box, out
 		l.mu.Unlock()
@@ -200,6 +218,11 @@ func (c *conn) resend(seq uint64) {
 // CodeTooLarge, CodeTimeout and CodeStopped before anything was sent, CodeUnknownOutcome once the request may have left,
 // and whatever the peer's handler answered.
 func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+	return t.ForwardUntil(ctx, context.Background(), to, request)
+}
+
+// ForwardUntil is Forward, and also gives up the wait when until ends.
+func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeTimeout, Detail: "before the request was sent", Cause: context.Cause(ctx)}
 	}
@@ -214,7 +237,7 @@ func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 	if err != nil {
 		return nil, err
 	}
-	return c.reply(ctx, id, k)
+	return c.reply(ctx, until, id, k)
 }
 
 // errorOf converts a handler's error for the wire. An error without a code becomes CodeUnknownOutcome.

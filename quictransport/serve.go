@@ -2,8 +2,10 @@ package quictransport
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"flotilla/epoch"
@@ -46,49 +48,103 @@ func (c *conn) takeItem(it framing.Item, stamp epoch.Stamp) error {
 		c.complete(it.ID, result{err: it.Err})
 	case framing.ItemCancel:
 		c.forward.mu.Lock()
-		cancel := c.forward.serving[it.ID]
+		s := c.forward.serving[it.ID]
 		c.forward.mu.Unlock()
-		if cancel != nil {
-			cancel()
+		if s != nil {
+			s.leave(context.Canceled)
 		}
 	}
 	return nil
 }
 
+// ForwardStarter is a Handler that can serve some requests without a goroutine for each.
+type ForwardStarter interface {
+	Handler
+	// StartForward begins a request, which is valid during the call, and must not block. It calls done once, now or later, with
+	// what HandleForward would return. After leave, which may be called repeatedly, done must have run.
+	// If it returns nil, it has done nothing, and the request goes to HandleForward.
+	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (leave func(cause error))
+}
+
+// maxStarted bounds the life of a request in a ForwardStarter, so that a group without progress cannot use up Limits.Forwards.
+const maxStarted = 30 * time.Second
+
+// served is a request of the peer that is under way.
+type served struct {
+	c       *conn
+	id      uint64
+	bytes   int
+	leave   func(cause error) // set by the lane's reader, before expires
+	expires atomic.Int64      // on the transport's clock; 0 if a context ends the request
+}
+
 // serve starts the handler of one request, or answers that there are too many.
 func (c *conn) serve(it framing.Item) error {
 	l, lim := &c.forward, &c.t.limits
-	ctx, cancel := c.requestContext(it.Number)
+	s := &served{c: c, id: it.ID, bytes: len(it.Body)}
 	l.mu.Lock()
 	_, twice := l.serving[it.ID]
-	full := len(l.serving) >= lim.Forwards || l.servingBytes > 0 && l.servingBytes+len(it.Body) > lim.ForwardBytes
+	full := len(l.serving) >= lim.Forwards || l.servingBytes > 0 && l.servingBytes+s.bytes > lim.ForwardBytes
 	if !twice && !full {
-		l.serving[it.ID] = cancel
-		l.servingBytes += len(it.Body)
+		l.serving[it.ID] = s
+		l.servingBytes += s.bytes
 	}
 	l.mu.Unlock()
 	switch {
 	case twice:
-		cancel()
 		return fmt.Errorf("request %d while request %d is under way: %w", it.ID, it.ID, framing.ErrBadFrame)
 	case full:
-		cancel()
 		c.answer(it.ID, nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self)})
-		return nil
+	default:
+		c.t.counters.forwardsIn.Add(1)
+		s.start(it.Body, time.Duration(it.Number)*time.Millisecond)
 	}
-	c.t.counters.forwardsIn.Add(1)
-	body := bytes.Clone(it.Body)
-	c.wg.Go(func() {
-		reply, err := c.t.handler.HandleForward(ctx, c.peer, body)
-		cancel()
-		l.mu.Lock()
-		delete(l.serving, it.ID)
-		l.servingBytes -= len(body)
-		l.mu.Unlock()
-		c.t.counters.forwardsIn.Add(-1)
-		c.answer(it.ID, reply, err)
-	})
 	return nil
+}
+
+// start hands the request to the handler. A timeout of 0 is none.
+func (s *served) start(request []byte, timeout time.Duration) {
+	c := s.c
+	if h, ok := c.t.handler.(ForwardStarter); ok {
+		if s.leave = h.StartForward(c.peer, request, s.finish); s.leave != nil {
+			now := time.Since(c.t.born) // the coarse clock lags, which would end the request early
+			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
+			return
+		}
+	}
+	ctx, cancel := c.requestContext(timeout)
+	s.leave = func(error) { cancel() }
+	body := bytes.Clone(request)
+	c.wg.Go(func() {
+		defer cancel()
+		s.finish(c.t.handler.HandleForward(ctx, c.peer, body))
+	})
+}
+
+// finish frees the request's room and answers it.
+func (s *served) finish(reply []byte, err error) {
+	l := &s.c.forward
+	l.mu.Lock()
+	delete(l.serving, s.id)
+	l.servingBytes -= s.bytes
+	l.mu.Unlock()
+	s.c.t.counters.forwardsIn.Add(-1)
+	s.c.answer(s.id, reply, err)
+}
+
+// expireServed gives up the requests in a ForwardStarter whose time is over at now.
+func (c *conn) expireServed(now clock, cause error) {
+	var over []*served
+	c.forward.mu.Lock()
+	for _, s := range c.forward.serving {
+		if at := clock(s.expires.Load()); at != 0 && at <= now {
+			over = append(over, s)
+		}
+	}
+	c.forward.mu.Unlock()
+	for _, s := range over {
+		s.leave(cause)
+	}
 }
 
 // answer queues the reply to the peer's request id. If the reply does not fit, it sends CodeUnknownOutcome instead, because the
@@ -118,11 +174,10 @@ func (c *conn) answer(id uint64, reply []byte, err error) {
 	l.add(it)
 }
 
-// requestContext returns the context of a served request: it ends with the connection, and after timeout milliseconds if
-// that is not 0.
-func (c *conn) requestContext(timeout uint64) (context.Context, context.CancelFunc) {
+// requestContext returns the context of a served request: it ends with the connection, and after timeout if that is not 0.
+func (c *conn) requestContext(timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return context.WithCancel(c.ctx)
 	}
-	return context.WithTimeout(c.ctx, time.Duration(timeout)*time.Millisecond)
+	return context.WithTimeout(c.ctx, timeout)
 }

@@ -217,7 +217,7 @@ func (a *applier) flush(g *group) error {
 	}
 	g.freed()
 	g.applied.Store(uint64(last.index))
-	a.settle(results)
+	a.settle(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
 	g.w.inbox.applied(appliedMark{g: g, index: last.index, term: last.term})
 	a.clear()
@@ -245,9 +245,10 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 }
 
 // settle gives each waiting proposal its command's result: position n of an entry's proposals is command n.
-func (a *applier) settle(results [][]byte) {
+func (a *applier) settle(g *group, results [][]byte) {
 	at := 0
 	for _, s := range a.spans {
+		g.w.inbox.callers.Expect(len(s.waiting))
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {

@@ -55,6 +55,7 @@ func (p *applyPool) last(g *group, do func()) bool { return p.put(g, &applyJob{g
 // read queues r, unless it needs no applier; false after close.
 func (p *applyPool) read(r *read) bool {
 	if r.beside && uint64(r.index) <= r.g.applied.Load() {
+		r.g.w.inbox.callers.Expect(1)
 		r.finish(nil, nil)
 		return true
 	}

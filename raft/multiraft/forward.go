@@ -138,12 +138,24 @@ func (e *Engine) forward(ctx context.Context, to wire.NodeID, req forwardRequest
 		return Result{}, e.failed(err)
 	}
 	defer e.bytes.Add(-req.cost())
+	reply, err := e.carry(ctx, to, encoded)
+	return e.endForward(req.group, reply, err)
+}
+
+// untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than merging the two.
+type untilForwarder interface {
+	ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error)
+}
+
+// carry is Transport.Forward, which also ends with the engine.
+func (e *Engine) carry(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+	if t, ok := e.cfg.Transport.(untilForwarder); ok {
+		return t.ForwardUntil(ctx, e.life, to, request)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(e.life, func() { cancel(context.Cause(e.life)) })()
-
-	reply, err := e.cfg.Transport.Forward(ctx, to, encoded)
-	return e.endForward(req.group, reply, err)
+	return e.cfg.Transport.Forward(ctx, to, request)
 }
 
 // cost is the number of bytes that the request reserves while it is under way.

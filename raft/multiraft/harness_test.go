@@ -309,7 +309,7 @@ func (p *port) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]b
 	if e == nil {
 		return nil, &wire.Error{Code: wire.CodeUnreachable}
 	}
-	reply, err := e.HandleForward(ctx, p.self, request)
+	reply, err := serveForward(ctx, e, p.self, request)
 	var w *wire.Error
 	if errors.As(err, &w) { // what travels
 		w = wire.ReadError(wire.NewReader(wire.AppendError(nil, w)))

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"sync"
 
+	"flotilla/internal/crowd"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -64,11 +65,13 @@ type inbox struct {
 	wake chan struct{} // capacity 1
 	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
 	maxBytes int
+	callers  crowd.Crowd
 
 	mu struct {
 		sync.Mutex
 		closed bool
 		in     mail
+		held   bool // the last swap left the proposals
 	}
 }
 
@@ -96,9 +99,25 @@ func (b *inbox) put(f func(in *mail)) bool {
 	return open
 }
 
-// propose takes p in; false after close.
+// propose takes p in; false after close. While proposals are held it does not wake the worker: the log writer will.
 func (b *inbox) propose(p *proposal) bool {
-	return b.put(func(in *mail) { in.proposals = append(in.proposals, p) })
+	b.mu.Lock()
+	open, held := !b.mu.closed, b.mu.held
+	if open {
+		b.mu.in.proposals = append(b.mu.in.proposals, p)
+	}
+	b.mu.Unlock()
+	if !held {
+		ring(b.wake)
+	}
+	return open
+}
+
+// requests returns how many proposals and reads wait.
+func (b *inbox) requests() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
 // read takes r in; false after close.
@@ -149,20 +168,13 @@ func (b *inbox) applied(mark appliedMark) {
 	b.put(func(in *mail) { in.applied = append(in.applied, mark) })
 }
 
-// holding says whether a swap leaves proposals where they are.
-type holding uint8
-
-const (
-	takeAll holding = iota
-	holdProposals
-)
-
-// swap takes everything out into empty, which becomes the mail filled next.
-func (b *inbox) swap(empty *mail, h holding) {
+// swap takes everything out into empty, which becomes the mail filled next. Proposals stay, unless the mail reports at least
+// awaited log batches as durable.
+func (b *inbox) swap(empty *mail, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.in, *empty = *empty, b.mu.in
-	if h == holdProposals {
+	if b.mu.held = empty.batches < awaited; b.mu.held {
 		b.mu.in.proposals, empty.proposals = empty.proposals, b.mu.in.proposals
 	}
 }

@@ -9,32 +9,44 @@ import (
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // those with messages, in the order of their first one
+	clock   lingerClock
 }
 
 // peerBuffer holds what goes to one peer. One per peer ever written to: members of groups, 64 nodes at most.
 type peerBuffer struct {
-	id    wire.NodeID
-	lanes [wire.LaneAppend + 1][]wire.Message
-	busy  bool
+	id        wire.NodeID
+	lanes     [wire.LaneAppend + 1][]wire.Message
+	busy      bool
+	lingering lingering
 }
 
-// add queues m until flush.
+// add queues m until flush. An empty append may wait longer (linger.go).
 func (o *outbox) add(m wire.Message) {
 	b := o.peers[m.To]
 	if b == nil {
 		b = &peerBuffer{id: m.To}
 		o.peers[m.To] = b
 	}
+	o.overtake(b, &m)
+	if o.clock.admit(&m) {
+		b.lingering.add(&m)
+	} else {
+		o.queue(b, &m)
+	}
+}
+
+func (o *outbox) queue(b *peerBuffer, m *wire.Message) {
 	if !b.busy {
 		b.busy = true
 		o.touched = append(o.touched, b)
 	}
 	lane := m.Type.Lane()
-	b.lanes[lane] = append(b.lanes[lane], m)
+	b.lanes[lane] = append(b.lanes[lane], *m)
 }
 
 // flush sends the control messages for all peers, then the appends. An unreachable peer counts as one failure.
 func (o *outbox) flush(w *worker) {
+	o.endLingering(w)
 	for _, lane := range [...]wire.Lane{wire.LaneControl, wire.LaneAppend} {
 		for _, b := range o.touched {
 			o.send(w, b, lane)

@@ -258,7 +258,7 @@ func TestInboxIsBounded(t *testing.T) {
 		t.Errorf("%d dropped, want the append alone", got)
 	}
 	var m mail
-	b.swap(&m, takeAll)
+	b.swap(&m, 0)
 	if got := b.deliver([]letter{bulk}); got != 0 {
 		t.Errorf("dropped after the inbox was emptied")
 	}

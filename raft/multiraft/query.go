@@ -13,6 +13,7 @@ import (
 // serveReads answers the parked reads that the applied index has reached.
 func (a *applier) serveReads(g *group) {
 	if n := g.run.reached(wire.Index(g.applied.Load())); n > 0 {
+		g.w.inbox.callers.Expect(n)
 		a.serve(g, n)
 	}
 	if fault := g.fault.Load(); fault != nil {

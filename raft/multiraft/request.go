@@ -25,7 +25,7 @@ type request struct {
 	target   wire.NodeID     // for opTransfer
 	index    wire.Index      // for opWait
 	fromPeer bool            // another node forwarded it
-	tell     func(outcome)   // the Stepper's callback for the local answer; nil if wait is used
+	tell     func(outcome)   // the callback of a Call or a guest for the local answer; nil if wait is used
 
 	g        *group
 	local    *caller     // not nil while the request waits here

@@ -31,12 +31,12 @@ func (w *worker) turn() (again bool) {
 
 // takeIn empties the inbox. Proposals stay in it while the disk is behind: they will be packed together.
 func (w *worker) takeIn() {
-	h := takeAll
-	if w.outstanding >= maxOutstandingBatches && !w.fenced {
-		h = holdProposals
+	awaited := w.outstanding - maxOutstandingBatches + 1
+	if w.e.fenced.Load() { // no batch comes back
+		awaited = 0
 	}
 	w.mail.reset()
-	w.inbox.swap(&w.mail, h)
+	w.inbox.swap(&w.mail, awaited)
 	for _, do := range w.mail.orders {
 		do(w)
 	}

@@ -50,6 +50,8 @@ func newWorker(e *Engine, number int) *worker {
 
 // loop turns whenever there is something to do, until done is closed.
 func (w *worker) loop(done <-chan struct{}) {
+	w.out.clock.start(w)
+	defer w.out.clock.timer.Stop()
 	for {
 		select {
 		case <-done:
@@ -57,6 +59,7 @@ func (w *worker) loop(done <-chan struct{}) {
 		case <-w.inbox.wake:
 		}
 		for again := true; again; {
+			w.inbox.callers.Gather(w.inbox.requests)
 			again = w.turn()
 			select {
 			case <-done:

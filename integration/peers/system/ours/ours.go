@@ -69,9 +69,11 @@ func open(ctx context.Context, ca *pki.Authority, cfg flotilla.Config) (*flotill
 	return host, system.Await(ctx, "a node to serve", host.Serving)
 }
 
+// Leaders counts only preferred leaders, because placement would replace the others during the load.
 func (c *cluster) Leaders() (leaders []int) {
+	view := c.hosts[0].View()
 	for _, g := range c.hosts[0].Replicas() {
-		if g.ID != 0 && g.Leader != 0 {
+		if placed, _ := view.FindGroup(g.ID); g.ID != 0 && g.Leader != 0 && g.Leader == placed.Leader {
 			leaders = append(leaders, int(g.Leader-1))
 		}
 	}

@@ -1,0 +1,40 @@
+//go:build !race
+
+// Under the race detector a sync.Pool drops items at random, so allocations cannot be counted.
+
+package multiraft
+
+import (
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// The bounds are for all three nodes, from request to result, and include what the test's network and log allocate.
+func TestAllocationsPerBatch(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return sink{} }
+	h, n := newHand(c), c.nodes[1]
+	h.lead(n)
+	for _, tc := range []struct {
+		op             operation
+		requests, most int
+	}{{opPropose, 1, 0}, {opPropose, 256, 0}, {opQuery, 256, 0}} {
+		requests, data := make([]request, tc.requests), make([]byte, 128)
+		got := testing.AllocsPerRun(50, func() {
+			for i := range requests {
+				requests[i] = request{group: 1, op: tc.op, data: data}
+				requests[i].begin(n.engine, nil)
+			}
+			h.settle()
+			for i := range requests {
+				if _, err := requests[i].wait(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+		if int(got) > tc.most {
+			t.Errorf("%+v: %v allocations", tc, got)
+		}
+	}
+}

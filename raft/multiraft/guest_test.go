@@ -1,0 +1,51 @@
+package multiraft
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// serveForward serves a request as the QUIC transport does.
+func serveForward(ctx context.Context, e *Engine, from wire.NodeID, request []byte) (reply []byte, err error) {
+	done := make(chan struct{})
+	leave := e.StartForward(from, request, func(b []byte, failure error) { reply, err = b, failure; close(done) })
+	if leave == nil {
+		return e.HandleForward(ctx, from, request)
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+		leave(context.Cause(ctx))
+	}
+	return reply, err
+}
+
+// A forwarded proposal is answered once, whenever its caller leaves, and the answer tells whether it may be applied.
+func TestGuestLeaves(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	h, n := newHand(c), c.nodes[1]
+	h.lead(n)
+	for _, tc := range []struct {
+		command string
+		before  func()
+		want    wire.Code
+	}{{"early", func() {}, wire.CodeTimeout}, {"taken", func() { h.turn(n) }, wire.CodeUnknownOutcome}, {"done", h.settle, wire.CodeOf(nil)}} {
+		var got []wire.Code
+		encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte(tc.command)}).append(nil)
+		leave := n.engine.StartForward(2, encoded, func(_ []byte, err error) { got = append(got, wire.CodeOf(err)) })
+		clear(encoded) // the transport reuses it
+		tc.before()
+		leave(context.Canceled)
+		h.settle()
+		leave(context.Canceled)
+		if !slices.Equal(got, []wire.Code{tc.want}) {
+			t.Errorf("%s: answered %v, want %v", tc.command, got, tc.want)
+		}
+	}
+	if got := n.machines[1].commands(); len(got) != 2 || string(got[0].Data) != "taken" || n.engine.bytes.Load() != 0 {
+		t.Errorf("applied %+v, and %d bytes stay reserved", got, n.engine.bytes.Load())
+	}
+}

@@ -1,0 +1,97 @@
+package multiraft
+
+import (
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// After a commit, a leader sends each follower an empty append with the new commit index, and the follower replies. In a busy group
+// these are half of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
+// To the cores that is a network that delays or loses a message.
+const (
+	// lingerTime is how much later a follower may learn of a commit.
+	lingerTime = time.Millisecond
+	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
+	promptPerTick = 8
+)
+
+// lingering holds the empty appends for one peer, at most one per group.
+type lingering struct {
+	msgs []wire.Message       // those that were taken out are zero
+	at   map[wire.GroupID]int // in msgs
+}
+
+// lingerClock decides when empty appends linger. With the zero value none does, as in an engine without goroutines.
+type lingerClock struct {
+	timer      *time.Timer // sets due
+	armed, due bool
+	tick       int64 // Engine.ticks when seen was last reset
+	seen       int   // empty appends
+}
+
+// start allows lingering in w's outbox.
+func (c *lingerClock) start(w *worker) {
+	expire := func(*worker) { c.armed, c.due = false, true }
+	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.order(expire) })
+}
+
+// admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
+func (c *lingerClock) admit(m *wire.Message) bool {
+	if c.timer == nil || m.Type != wire.MsgAppend || len(m.Entries) > 0 || m.Group == wire.MetadataGroup {
+		return false
+	}
+	if c.seen++; c.seen <= promptPerTick {
+		return false
+	}
+	if !c.armed {
+		c.armed = true
+		c.timer.Reset(lingerTime)
+	}
+	return true
+}
+
+func (l *lingering) add(m *wire.Message) {
+	if l.at == nil {
+		l.at = map[wire.GroupID]int{}
+	}
+	l.at[m.Group] = len(l.msgs)
+	l.msgs = append(l.msgs, *m)
+}
+
+// overtake ends the wait of the empty append of next's group, if there is one. It is dropped if next says all that it says.
+// Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
+func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
+	at, lingers := b.lingering.at[next.Group]
+	if !lingers {
+		return
+	}
+	m := &b.lingering.msgs[at]
+	if next.Type != wire.MsgAppend || next.Term != m.Term || next.Index != m.Index || next.Context != m.Context {
+		o.queue(b, m)
+	}
+	*m = wire.Message{}
+	delete(b.lingering.at, next.Group)
+}
+
+// endLingering queues all that lingers if its time is up or the worker stops. A fenced worker is silent.
+func (o *outbox) endLingering(w *worker) {
+	c := &o.clock
+	if now := w.e.ticks.Load(); now != c.tick {
+		c.tick, c.seen = now, 0
+	}
+	if !c.due && !w.e.closing.Load() {
+		return
+	}
+	c.due = false
+	for _, b := range o.peers {
+		l := &b.lingering
+		for i := range l.msgs {
+			if l.msgs[i].To != wire.NoNode && !w.fenced {
+				o.queue(b, &l.msgs[i])
+			}
+		}
+		l.msgs = l.msgs[:0]
+		clear(l.at)
+	}
+}

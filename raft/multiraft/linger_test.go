@@ -1,0 +1,68 @@
+package multiraft
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// In a busy group a write costs one append per follower. The last commit still reaches them: at once for a read, else by the timer.
+func TestEmptyAppendsLinger(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.net.delay = 0
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		follower := c.other(leader).engine
+		write := func(n int) (last Result) {
+			for range n {
+				last = mustPropose(t, leader.engine, 1, "x")
+				synctest.Wait()
+			}
+			return last
+		}
+		write(promptPerTick)
+		var appends atomic.Int64
+		c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+			if m.Type == wire.MsgAppend {
+				appends.Add(1)
+			}
+			return false
+		})
+		last := write(50)
+		if appends.Load() != 100 {
+			t.Errorf("%d appends for 50 writes, want 100", appends.Load())
+		}
+		time.Sleep(lingerTime)
+		synctest.Wait()
+		if s, _ := follower.GroupStatus(1); s.Applied != last.Index {
+			t.Errorf("the follower has applied %d of %d", s.Applied, last.Index)
+		}
+		write(promptPerTick)
+		if _, err := follower.Query(within(lingerTime/2), 1, nil); err != nil {
+			t.Errorf("a read at the follower waited: %v", err)
+		}
+	})
+}
+
+// Proposals that were held back leave in the turn that hears of the commit, because nothing else wakes the worker for them.
+func TestHeldProposalsFollowTheCommit(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	h, n := newHand(c), c.nodes[1]
+	h.lead(n)
+	for range maxOutstandingBatches + 1 {
+		h.propose(n, 1, "x")
+		h.turn(n)
+	}
+	inbox := n.engine.workerOf(1).inbox
+	held := inbox.requests()
+	n.engine.log.commit()
+	h.turn(n)
+	if held != 1 || inbox.requests() != 0 {
+		t.Errorf("%d held before the commit and %d after, want 1 and 0", held, inbox.requests())
+	}
+}

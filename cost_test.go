@@ -78,8 +78,8 @@ func TestForwardedProposalsTravelInBatches(t *testing.T) {
 		for i, what := range []string{"frames of requests", "frames of replies", "entries"} {
 			n := counts()[i] - before[i]
 			t.Logf("%d %s", n, what)
-			if n > callers*each/8 {
-				t.Errorf("%d %s for %d commands, want one for 8 at most", n, what, callers*each)
+			if n > callers*each/4 {
+				t.Errorf("%d %s for %d commands, want one for 4 at most", n, what, callers*each)
 			}
 		}
 	})

@@ -20,6 +20,8 @@ type forwardLane struct {
 	wake    chan struct{}
 	stall   stallWatch
 	callers crowd.Crowd
+	// idle holds calls whose result was read. An abandoned call is not reused, because its result may still come.
+	idle sync.Pool
 
 	mu sync.Mutex // guards everything below
 	// bytes counts what waits and what is being written.
@@ -38,6 +40,7 @@ type forwardLane struct {
 }
 
 func (l *forwardLane) init() {
+	l.idle.New = func() any { return &call{done: make(chan result, 1)} }
 	l.wake = make(chan struct{}, 1)
 	l.calls = map[uint64]*call{}
 	l.serving = map[uint64]*served{}
@@ -48,9 +51,6 @@ type call struct {
 	bytes int
 	done  chan result // holds one
 }
-
-// idleCalls holds calls whose result was read. An abandoned call is not reused, because its result may still come.
-var idleCalls = sync.Pool{New: func() any { return &call{done: make(chan result, 1)} }}
 
 type result struct {
 	reply []byte
@@ -78,7 +78,7 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 		return 0, nil, c.overloaded("forward lane")
 	}
 	l.lastID++
-	k := idleCalls.Get().(*call)
+	k := l.idle.Get().(*call)
 	k.bytes = len(body)
 	l.calls[l.lastID] = k
 	l.callBytes += k.bytes
@@ -140,7 +140,7 @@ func (c *conn) abandon(id uint64) {
 func (c *conn) reply(ctx, until context.Context, id uint64, k *call) ([]byte, error) {
 	select {
 	case r := <-k.done:
-		idleCalls.Put(k)
+		c.forward.idle.Put(k)
 		if r.err != nil {
 			return nil, r.err
 		}

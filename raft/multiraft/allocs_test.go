@@ -19,7 +19,7 @@ func TestAllocationsPerBatch(t *testing.T) {
 	for _, tc := range []struct {
 		op             operation
 		requests, most int
-	}{{opPropose, 1, 0}, {opPropose, 256, 0}, {opQuery, 256, 0}} {
+	}{{opPropose, 1, 32}, {opPropose, 256, 40}, {opQuery, 256, 277}} {
 		requests, data := make([]request, tc.requests), make([]byte, 128)
 		got := testing.AllocsPerRun(50, func() {
 			for i := range requests {

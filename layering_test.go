@@ -45,6 +45,7 @@ var storeys = map[string]int{
 	"quictransport/framing":  1,
 	"quictransport/pki":      1,
 	"raft/logstore/boltfile": 0,
+	"raft/logstore/journal":  1,
 	"snapshotstream":         1,
 	"internal/testenv":       1,
 

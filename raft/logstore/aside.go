@@ -2,9 +2,8 @@ package logstore
 
 import (
 	"errors"
-	"maps"
+	"os"
 	"path/filepath"
-	"slices"
 )
 
 // A quarantined group no longer keeps its files alive. But it may have lost just one entry, and this may be its last replica (ADR
@@ -17,6 +16,9 @@ func (s *Store) setAside(gens []*generation) {
 	var errs []error
 	for _, g := range gens {
 		errs = append(errs, s.opts.files.link(g.path, g.path+badSuffix))
+		if err := s.opts.files.link(journalPath(g.path), journalPath(g.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
+			errs = append(errs, err)
+		}
 	}
 	if err := errors.Join(append(errs, s.opts.files.syncDir(s.opts.Dir))...); err != nil {
 		s.opts.Events(HousekeepingFailed{What: "set damaged files aside", Err: err})
@@ -25,8 +27,13 @@ func (s *Store) setAside(gens []*generation) {
 
 // clearAside removes the links if no group is quarantined.
 func (s *Store) clearAside() {
-	if !s.writer.aside || slices.ContainsFunc(slices.Collect(maps.Values(s.mu.groups)), func(g *group) bool { return g.fault() != nil }) {
+	if !s.writer.aside {
 		return
+	}
+	for _, g := range s.mu.groups {
+		if g.fault() != nil {
+			return
+		}
 	}
 	s.writer.aside = false
 	names, err := s.opts.files.list(s.opts.Dir)

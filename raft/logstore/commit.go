@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, in one transaction of two fdatasyncs, and then visible. It keeps the batch's slices, so
+// Commit makes batch durable atomically, with one write and one fdatasync, and then visible. It keeps the batch's slices, so
 // entry data and member lists must not change afterwards.
 //
 // After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After wire.ErrFenced, the outcome
@@ -35,10 +35,26 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	if err := s.check(batch); err != nil {
 		return err
 	}
-	if err := s.checkSpace(batch); err != nil {
-		return err
+	var size int64
+	for i := range batch {
+		size += int64(sizeOf(batch[i].Entries))
 	}
-	return s.commit(batch)
+	space, err := s.checkSpace(size)
+	if err == nil {
+		err = s.checkFeed(size)
+	}
+	if err == nil {
+		err = s.commit(batch)
+	}
+	switch w := &s.writer; {
+	case !w.low && errors.Is(err, wire.ErrNoSpace):
+		w.low = true
+		s.opts.Events(space)
+	case w.low && err == nil && size > 0:
+		w.low = false
+		s.opts.Events(SpaceBack{FreeBytes: space.FreeBytes})
+	}
+	return err
 }
 
 // Fenced returns nil, or an error with wire.ErrFenced and the reason.
@@ -58,7 +74,11 @@ func (s *Store) isClosed() bool {
 // check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index, so it reads without the lock.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
-	clear(w.shapes)
+	defer func() { // clear would cost as much as the largest batch ever had groups
+		for i := range batch {
+			delete(w.shapes, batch[i].Group)
+		}
+	}()
 	for i := range batch {
 		u := &batch[i]
 		shape, known := w.shapes[u.Group]
@@ -76,34 +96,36 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// checkSpace refuses what the disk may have no room for, before anything is attempted: an ENOSPC met
-// half way would fence the store for good.
-func (s *Store) checkSpace(batch []wire.LogUpdate) error {
+// checkSpace refuses a batch with size bytes of entries if it would cut into the reserve. It returns the figures in either case.
+func (s *Store) checkSpace(size int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
-		return nil
-	}
-	var size int64
-	for i := range batch {
-		size += int64(sizeOf(batch[i].Entries))
+		return SpaceLow{}, nil
 	}
 	need := s.opts.ReserveBytes + copiesPerBlob*size
 	if size == 0 { // a compaction or a drop is what makes room
 		need = s.opts.ReserveBytes / 4
 	}
 	free, err := diskspace.Check(s.opts.FreeBytes, s.opts.Dir, need)
-	var low *diskspace.LowError
-	if errors.As(err, &low) && !s.writer.low {
-		s.writer.low = true
-		s.opts.Events(SpaceLow{FreeBytes: free, NeedBytes: need})
+	if err != nil {
+		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
-	switch {
-	case err != nil:
-		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
-	case s.writer.low && size > 0:
-		s.writer.low = false
-		s.opts.Events(SpaceBack{FreeBytes: free})
+	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
+}
+
+// checkFeed fences the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
+// refused until another try succeeds. That keeps the rest of the journal for votes and compactions.
+func (s *Store) checkFeed(size int64) (err error) {
+	if s.writer.gen == nil {
+		return nil
 	}
-	return nil
+	a := s.writer.gen.source.active
+	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
+		err = a.feed(extras{})
+	}
+	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
+		return s.fenceOff(fmt.Errorf("write %s: %w", a.path, err))
+	}
+	return err
 }
 
 // commit writes and applies a checked batch.
@@ -118,26 +140,22 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	for i := range batch {
 		w.recs = append(w.recs, record{update: batch[i]})
 	}
-	gen := w.gen
 	if next != nil {
-		gen = next.gen
+		if err = s.write(next); err == nil {
+			s.switchTo(next)
+		} else {
+			s.house.spare, next = next, nil
+		}
 	}
-	w.buf = appendBlob(w.buf[:0], gen.num, w.next, w.recs)
-	if len(w.buf) > maxBlobBytes {
-		s.house.giveBack(next)
-		w.buf = nil
-		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
+	// Without space for a new file, the journal of the old one may still have room.
+	if next == nil && w.gen != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
+		err = s.write(w.gen)
 	}
-	if err := s.write(next, gen); err != nil {
-		s.mu.Lock()
-		s.mu.gens[gen.num] = gen // if gen is new, Close must still find it
-		s.mu.Unlock()
-		return s.fenceOff(fmt.Errorf("commit blob %d to %s: %w", w.next, gen.path, err))
+	if err != nil {
+		return err
 	}
-	if next != nil {
-		s.switchTo(next)
-	}
-	s.apply(gen)
+	s.apply(w.gen)
+	s.feedIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
 		s.clearAside()
 	}
@@ -155,74 +173,38 @@ func (s *Store) fenceOff(cause error) error {
 	return err
 }
 
-// write puts the blob, and for a new generation the state, into one transaction and commits it.
-func (s *Store) write(next *prepared, gen *generation) (err error) {
-	w := &s.writer
-	db := w.db
-	if next != nil {
-		db = next.db
+// write makes the writer's records durable as the next blob of gen.
+func (s *Store) write(gen *generation) (err error) {
+	w, a := &s.writer, gen.source.active
+	w.buf = appendBlob(w.buf[:0], gen.num, w.next, w.recs)
+	if len(w.buf) > maxBlobBytes {
+		w.buf = nil
+		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
-	var tx *bolt.Tx
-	defer onPanic(func(v any) {
-		err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), abandon(tx))
-	})()
-	if tx, err = db.Begin(true); err != nil {
-		return err
+	if gen == w.gen {
+		err = a.append(w.next, w.buf)
+	} else {
+		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, gen) })
 	}
-	if next != nil {
-		err = s.writeState(tx, gen)
+	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
+		return s.fenceOff(fmt.Errorf("commit blob %d to %s: %w", w.next, gen.path, err))
 	}
-	if next == nil {
-		w.size = tx.Size()
-		s.stats.activeBytes.Store(w.size)
-	}
-	if err == nil {
-		err = putBlob(tx, w.next, w.buf)
-	}
-	if err != nil {
-		return errors.Join(err, tx.Rollback())
-	}
-	if err := tx.Commit(); err != nil {
-		return err
-	}
-	st := tx.Stats()
-	s.stats.committed(len(w.buf), &st)
-	return nil
+	return err
 }
 
-// putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.
-func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
-	journal := tx.Bucket(bucketJournal)
-	journal.FillPercent = 1 // keys only rise: half empty pages would stay so
-	if len(blob) <= ownBucketBytes {
-		return journal.Put(sequenceKey(seq), blob)
+// feedIfDue starts a transaction in the background once the backlog takes its share of the journal.
+func (s *Store) feedIfDue() {
+	src := s.writer.gen.source
+	a := src.active
+	if b := a.backlog(); b.err != nil || b.room < s.opts.journalBytes()/feedsPerJournal || !a.queued.CompareAndSwap(false, true) {
+		return
 	}
-	own, err := journal.CreateBucket(sequenceKey(seq))
-	if err != nil {
-		return err
-	}
-	return own.Put(blobKey, blob)
-}
-
-// getBlob returns what putBlob put under seq, nil for nothing, valid as long as tx.
-func getBlob(tx *bolt.Tx, seq uint64) []byte {
-	journal := tx.Bucket(bucketJournal)
-	if journal == nil {
-		return nil
-	}
-	if own := journal.Bucket(sequenceKey(seq)); own != nil {
-		return own.Get(blobKey)
-	}
-	return journal.Get(sequenceKey(seq))
-}
-
-// abandon rolls tx back after a panic in it, so that the file can be closed.
-func abandon(tx *bolt.Tx) (err error) {
-	if tx == nil {
-		return nil
-	}
-	defer onPanic(func(v any) { err = fmt.Errorf("rollback panicked: %v", v) })()
-	return tx.Rollback()
+	src.acquire()
+	s.house.work.Go(func() {
+		defer src.release()
+		defer a.queued.Store(false)
+		_ = a.feed(extras{}) // checkFeed finds the error
+	})
 }
 
 // writeState writes the state of every group as it is before the blob.
@@ -230,8 +212,8 @@ func (s *Store) writeState(tx *bolt.Tx, gen *generation) error {
 	b := tx.Bucket(bucketState)
 	b.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
-	gen.base, gen.tx = s.writer.next, uint64(tx.ID())
-	m := marker{version: stateVersion, gen: gen.num, base: gen.base, tx: gen.tx, groups: ids}
+	gen.base = s.writer.next
+	m := marker{version: formatVersion, gen: gen.num, base: gen.base, tx: uint64(tx.ID()), groups: ids}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
 		if err := b.Put(groupKey(id), appendGroupRecord(gen.num, &rec)); err != nil {
@@ -267,6 +249,8 @@ func (s *Store) apply(gen *generation) {
 		s.applyRecord(&w.recs[i], gen, share)
 	}
 	gen.data += int64(len(w.buf))
+	s.stats.commits.Add(1)
+	s.stats.blobBytes.Add(uint64(len(w.buf)))
 	s.commits.Store(w.next)
 	w.next++
 }

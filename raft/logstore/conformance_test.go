@@ -36,6 +36,7 @@ func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 			},
 			Crash: func(t testing.TB, s logstoretest.Store) {
 				next := t.TempDir()
+				s.(*logstore.Store).Quiesce() // a copy is not atomic
 				copyDir(t, dir, next)
 				if err := s.Close(); err != nil {
 					t.Fatal(err)

@@ -3,17 +3,21 @@ package logstore_test
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/logstoretest"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -123,18 +127,22 @@ func checkKilled(t *testing.T, dir string, acked int) {
 	checkFiles(t, dir)
 }
 
-// TestPowerCut cuts the power at each commit, in three places: while its pages are written (any of their
-// sectors may be there), before its meta page, and after it was acknowledged; names of files that were
-// not synced are forgotten. bbolt's order is pages, fdatasync, meta page, fdatasync: so the images follow from
-// what the file was before and after. Files are so small that most commits copy what is alive forward and let a file go, which is
-// what other stores call to defragment.
+// TestPowerCut cuts the power during each sync of a journal and each transaction, when any of their sectors may be there, and after
+// each commit. Names of files that were not synced are forgotten. Files are so small that they are often rotated and drained.
 func TestPowerCut(t *testing.T) {
-	steps := 120
+	steps := 90
 	if testing.Short() {
-		steps = 30
+		steps = 50
 	}
 	dir := t.TempDir()
 	files := logstore.NewForgetfulFiles()
+	type cut struct {
+		before, after map[string][]byte
+		acked         int
+	}
+	var cuts []cut
+	var acked atomic.Int64
+	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, cut{before, after, int(acked.Load())}) }
 	drained := 0
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 32 << 10, Events: func(ev logstore.Event) {
 		if _, ok := ev.(logstore.Draining); ok {
@@ -146,29 +154,23 @@ func TestPowerCut(t *testing.T) {
 	}
 	rng := rand.New(rand.NewPCG(4, 4))
 	model := logstoretest.NewModel(3)
-	history := 0
 	for step := range steps {
-		s.Quiesce()
-		before := survivors(t, files, dir)
 		if err := s.Commit(model.Batch(5)); err != nil {
 			t.Fatal(err)
 		}
-		history++
-		acknowledged := survivors(t, files, dir)
+		acked.Add(1)
 		s.Quiesce()
-		for kind, image := range map[string]map[string][]byte{
-			"torn pages":   tear(rng, before, acknowledged),
-			"no meta":      tear(nil, before, acknowledged),
-			"acknowledged": acknowledged,
-		} {
-			least := history
-			if kind != "acknowledged" {
-				least--
-			}
-			if err := recovered(t, image, least, history); err != nil {
-				t.Fatalf("step %d, %s: %v", step, kind, err)
+		if err := recovered(t, survivors(t, files, dir), step+1, step+1); err != nil {
+			t.Fatalf("step %d, acknowledged: %v", step, err)
+		}
+		for _, c := range cuts {
+			for kind, chance := range map[string]*rand.Rand{"some sectors": rng, "all but the meta pages": nil} {
+				if err := recovered(t, tear(chance, c.before, c.after), c.acked, step+1); err != nil {
+					t.Fatalf("step %d, %s: %v", step, kind, err)
+				}
 			}
 		}
+		cuts = nil
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -199,7 +201,7 @@ func TestKillBeforePowerCut(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, meta := logstore.JournalRoot(t, path)
+	_, meta := logstore.BlobsRoot(t, path)
 	files.Unsynced(path, meta, before[meta:meta+4096])
 
 	s = opened(t, o)
@@ -215,6 +217,26 @@ func TestKillBeforePowerCut(t *testing.T) {
 	s = opened(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
 	if left, _ := s.State(1); left.Err != nil || left.Last != told.Last || left.HardState != told.HardState {
 		t.Errorf("the start told of %+v, the power cut leaves %+v", told, left)
+	}
+}
+
+// TestFailedSyncBeforePowerCut is the same for a record of the journal whose sync has failed.
+func TestFailedSyncBeforePowerCut(t *testing.T) {
+	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
+	o := logstore.Options{Dir: dir, RotateBytes: 1 << 20}.WithFiles(files)
+	s := opened(t, o)
+	do(t, s, model.Batch(5)...)
+	files.SyncErr = syscall.EIO
+	if err := s.Commit(model.Batch(5)); !errors.Is(err, wire.ErrFenced) || s.Commits() != 1 {
+		t.Fatalf("%v, with %d commits", err, s.Commits())
+	}
+	s.Close()
+	files.SyncErr = nil
+	if s = opened(t, o); s.Commits() != 2 {
+		t.Fatalf("the start finds %d commits", s.Commits())
+	}
+	if err := recovered(t, survivors(t, files, dir), 2, 2); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -235,7 +257,11 @@ func tear(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 	for name, old := range before {
 		torn := bytes.Clone(old)
 		now := after[name]
-		for at := metaPages; at+sector <= min(len(now), len(torn)); at += sector {
+		at := metaPages
+		if filepath.Ext(name) == ".journal" {
+			at, torn = 0, append(torn, make([]byte, max(0, len(now)-len(old)))...)
+		}
+		for ; at+sector <= min(len(now), len(torn)); at += sector {
 			if rng == nil || rng.IntN(2) == 0 {
 				copy(torn[at:at+sector], now[at:])
 			}
@@ -271,13 +297,12 @@ func recovered(t *testing.T, image map[string][]byte, least, most int) error {
 		return fmt.Errorf("a power cut is taken for damage: %w", damage)
 	}
 	m := logstoretest.NewModel(3)
-	for range least {
+	n := int(s.Commits())
+	if n < least || n > most {
+		return fmt.Errorf("%d commits, want %d to %d", n, least, most)
+	}
+	for range n {
 		m.Batch(5)
 	}
-	err = m.Diff(s, logstoretest.Strict)
-	for n := least; err != nil && n < most; n++ {
-		m.Batch(5)
-		err = m.Diff(s, logstoretest.Strict)
-	}
-	return err
+	return m.Diff(s, logstoretest.Strict)
 }

@@ -470,7 +470,7 @@ func TestLostEnd(t *testing.T) {
 	do(t, s, made(2))
 	s.Close()
 	name := generations(t, dir)[0]
-	root, meta := logstore.JournalRoot(t, name)
+	root, meta := logstore.BlobsRoot(t, name)
 	for what, at := range map[string]int64{"page count": root + 10, "meta page": meta + 40} {
 		hurt := t.TempDir()
 		copyDir(t, dir, hurt)
@@ -507,7 +507,7 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	do(t, s, grow(2, 1, 100))
 	s.Close()
 	name := generations(t, dir)[0]
-	root, _ := logstore.JournalRoot(t, name)
+	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)

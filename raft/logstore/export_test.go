@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"sync"
@@ -22,11 +23,20 @@ type ForgetfulFiles struct {
 	moved map[string]string
 	// unsynced are pages of files that the system has in its cache alone and does not write by itself, as a power cut finds them.
 	unsynced map[string]unsyncedPage
+	// journals holds each journal as it was last synced.
+	journals map[string][]byte
+	// Synced, if set, gets the survivors from before and after each sync of a journal and each transaction.
+	Synced func(before, after map[string][]byte)
+	// SyncErr, if set, fails the syncs of journals.
+	SyncErr error
 }
 
 // NewForgetfulFiles starts with what is in dir.
 func NewForgetfulFiles() *ForgetfulFiles {
-	return &ForgetfulFiles{durable: map[string]bool{}, removed: map[string][]byte{}, moved: map[string]string{}, unsynced: map[string]unsyncedPage{}}
+	return &ForgetfulFiles{
+		journals: map[string][]byte{},
+		durable:  map[string]bool{}, removed: map[string][]byte{}, moved: map[string]string{}, unsynced: map[string]unsyncedPage{},
+	}
 }
 
 type unsyncedPage struct {
@@ -41,13 +51,44 @@ func (f *ForgetfulFiles) Unsynced(path string, off int64, durable []byte) {
 	f.unsynced[filepath.Base(path)] = unsyncedPage{off, durable}
 }
 
-func (f *ForgetfulFiles) settle(path string, off int64) error {
+func (f *ForgetfulFiles) settle(path string, off, n int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if name := filepath.Base(path); f.unsynced[name].off == off {
 		delete(f.unsynced, name)
 	}
-	return f.osFiles.settle(path, off)
+	if durable, ok := f.journals[filepath.Base(path)]; ok {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		copy(durable[off:off+n], b[off:])
+	}
+	return f.osFiles.settle(path, off, n)
+}
+
+func (f *ForgetfulFiles) syncData(file *os.File) error {
+	return f.watch(file.Name(), func() (err error) {
+		if err = f.SyncErr; err == nil {
+			f.journals[filepath.Base(file.Name())], err = os.ReadFile(file.Name())
+		}
+		return err
+	})
+}
+
+func (f *ForgetfulFiles) commit(tx *bolt.Tx) error { return f.watch(tx.DB().Path(), tx.Commit) }
+
+func (f *ForgetfulFiles) watch(path string, sync func() error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.Synced == nil {
+		return sync()
+	}
+	before, errBefore := f.survivors(filepath.Dir(path))
+	err := sync()
+	after, errAfter := f.survivors(filepath.Dir(path))
+	f.Synced(before, after)
+	return errors.Join(errBefore, err, errAfter)
 }
 
 func (f *ForgetfulFiles) remove(path string) error {
@@ -92,8 +133,18 @@ func (f *ForgetfulFiles) syncDir(dir string) error {
 func (f *ForgetfulFiles) Survivors(dir string) (map[string][]byte, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.survivors(dir)
+}
+
+func (f *ForgetfulFiles) survivors(dir string) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	for name := range f.durable {
+		if filepath.Ext(name) == journalSuffix {
+			if _, gone := f.removed[name]; !gone || len(f.journals)%2 == 0 { // a removal may be durable without a sync
+				files[name] = f.journals[name]
+			}
+			continue
+		}
 		if b, ok := f.removed[name]; ok {
 			files[name] = b
 			continue
@@ -123,6 +174,18 @@ func (o Options) WithFiles(f *ForgetfulFiles) Options {
 // Quiesce waits for the work in the background.
 func (s *Store) Quiesce() { s.house.work.Wait() }
 
+// Feed waits for the work in the background, and moves the backlog to bbolt.
+func (s *Store) Feed(t testing.TB) {
+	t.Helper()
+	s.Quiesce()
+	if err := s.writer.gen.source.active.feed(extras{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// JournalPath is the journal that commits go to.
+func (s *Store) JournalPath() string { return journalPath(s.ActivePath()) }
+
 // ActivePath is the file that commits go to.
 func (s *Store) ActivePath() string {
 	if s.writer.gen == nil {
@@ -132,7 +195,7 @@ func (s *Store) ActivePath() string {
 }
 
 // ActiveDB is the bbolt file that commits go to.
-func ActiveDB(s *Store) *bolt.DB { return s.writer.db }
+func ActiveDB(s *Store) *bolt.DB { return s.writer.gen.source.active.db }
 
 // RewriteMarker gives the file at path a marker of another version.
 func RewriteMarker(t *testing.T, path string, version uint64) {
@@ -151,15 +214,15 @@ func RewriteMarker(t *testing.T, path string, version uint64) {
 	}
 }
 
-// JournalRoot is where in the file at path the journal's root page begins, and where its newest meta page.
-func JournalRoot(t *testing.T, path string) (root, meta int64) {
+// BlobsRoot is where in the file at path the root page of the blobs begins, and where its newest meta page.
+func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 	t.Helper()
 	p, err := openSealed(osFiles{}, path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	pg, ok, err := p.Bucket(bucketJournal)
+	pg, ok, err := p.Bucket(bucketBlobs)
 	if err != nil || !ok {
 		t.Fatalf("journal of %s: %v", path, err)
 	}

@@ -92,7 +92,7 @@ func TestFenceAfterFailedCommit(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, Events: func(e logstore.Event) { events = append(events, e) }})
 	do(t, s, made(1), grow(1, 1, 100))
-	repair := sabotage(t, s.ActivePath())
+	repair := sabotage(t, s.JournalPath())
 	err := s.Commit([]wire.LogUpdate{grow(1, 2, 100)})
 	repair()
 	if !errors.Is(err, wire.ErrFenced) || !errors.Is(err, syscall.ENOSPC) || errors.Is(err, wire.ErrNoSpace) {
@@ -252,7 +252,7 @@ func TestNewerFormat(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))
 	s.Close()
-	logstore.RewriteMarker(t, generations(t, dir)[0], 2)
+	logstore.RewriteMarker(t, generations(t, dir)[0], 3)
 	var format *logstore.FormatError
 	if _, err := logstore.Open(logstore.Options{Dir: dir}); !errors.As(err, &format) {
 		t.Errorf("got %v", err)
@@ -346,15 +346,19 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: two fdatasyncs for each commit, no more and no fewer.
+// TestSyncs counts what the kernel sees: one write and one fdatasync for each commit, while the journal has room.
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
-		s := opened(t, logstore.Options{Dir: dir})
+		s, err := logstore.Open(logstore.Options{Dir: dir}) // stays open, because Close feeds bbolt
+		if err != nil {
+			t.Fatal(err)
+		}
 		do(t, s, made(1))
-		s.Quiesce()
+		do(t, s, grow(1, 1, 300<<10)) // these two make the journal grow
+		do(t, s, grow(1, 2, 100<<10))
 		for i := range n {
-			do(t, s, grow(1, wire.Index(i+1), 128))
+			do(t, s, grow(1, wire.Index(i+3), 128))
 		}
 		return
 	}
@@ -362,10 +366,10 @@ func TestSyncs(t *testing.T) {
 	if err != nil {
 		t.Skip("needs strace")
 	}
-	counts := map[int]int{}
+	syncs, writes := map[int]int{}, map[int]int{}
 	for _, n := range []int{10, 60} {
 		trace := filepath.Join(t.TempDir(), "trace")
-		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestSyncs$")
+		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync,pwrite64", os.Args[0], "-test.run=^TestSyncs$")
 		cmd.Env = append(os.Environ(), "LOGSTORE_TEST_SYNC_DIR="+t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Skipf("strace: %v\n%s", err, out)
@@ -374,10 +378,10 @@ func TestSyncs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		counts[n] = bytes.Count(calls, []byte("sync("))
+		syncs[n], writes[n] = bytes.Count(calls, []byte("sync(")), bytes.Count(calls, []byte("pwrite64("))
 	}
-	if got := counts[60] - counts[10]; got != 100 {
-		t.Errorf("50 commits more made %d calls more, want 100", got)
+	if s, w := syncs[60]-syncs[10], writes[60]-writes[10]; s != 50 || w != 50 {
+		t.Errorf("50 commits more made %d syncs and %d writes more", s, w)
 	}
 }
 
@@ -390,7 +394,7 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 	repair := sabotage(t, generations(t, dir)[0])
 	err := s.Commit([]wire.LogUpdate{made(1)})
 	repair()
-	if !errors.Is(err, wire.ErrFenced) {
+	if !errors.Is(err, wire.ErrNoSpace) {
 		t.Fatalf("failed commit: %v", err)
 	}
 	if err := s.Close(); err != nil {
@@ -416,5 +420,23 @@ func TestCacheKeepsNoFrames(t *testing.T) {
 	runtime.GC()
 	if frame.Value() != nil {
 		t.Error("a cached entry of 100 bytes keeps its frame of 1 MiB")
+	}
+}
+
+// TestFailedWriteScansNothing: a write to bbolt fails while a page that it does not touch is unreadable. A scan for free pages would
+// meet that page in a goroutine of bbolt's, and end the process.
+func TestFailedWriteScansNothing(t *testing.T) {
+	dir := t.TempDir()
+	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
+	first := grow(1, 1, 40<<10)
+	do(t, s, made(1), first)
+	b, err := os.ReadFile(s.ActivePath())
+	if err != nil {
+		t.Fatal(err)
+	}
+	rot(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
+	defer sabotage(t, s.ActivePath())()
+	if err := s.Commit([]wire.LogUpdate{grow(1, 2, 200<<10)}); err == nil {
+		t.Error("a commit too large for the journal did not go to bbolt")
 	}
 }

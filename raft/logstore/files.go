@@ -10,8 +10,9 @@ import (
 	"syscall"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+
 	"flotilla/internal/atomicfile"
-	"flotilla/raft/logstore/boltfile"
 )
 
 // Names in the directory.
@@ -21,9 +22,14 @@ const (
 	genSuffix = ".db"
 	tmpSuffix = ".tmp"
 	badSuffix = ".bad"
+
+	journalSuffix = ".journal"
 )
 
 func genName(num uint32) string { return fmt.Sprintf("%s%06d%s", genPrefix, num, genSuffix) }
+
+// journalPath returns the path of the journal that belongs to the bbolt file at path.
+func journalPath(path string) string { return strings.TrimSuffix(path, genSuffix) + journalSuffix }
 
 // genNumber reads a name made by genName.
 func genNumber(name string) (uint32, bool) {
@@ -40,11 +46,14 @@ type fileSystem interface {
 	// link makes a hard link. It is no error if to exists.
 	link(from, to string) error
 	remove(path string) error
-	// settle rewrites the page at off unchanged and syncs the file, including the writes of earlier processes.
-	settle(path string, off int64) error
+	// settle rewrites n bytes at off unchanged and syncs the file, including the writes of earlier processes.
+	settle(path string, off, n int64) error
 	// syncDir makes the directory's entries durable: a rename without it may not survive a power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
+	// syncData makes a journal durable, and commit a transaction.
+	syncData(f *os.File) error
+	commit(tx *bolt.Tx) error
 }
 
 // osFiles is the real file system.
@@ -53,6 +62,8 @@ type osFiles struct{}
 func (osFiles) open(path string, flag int) (*os.File, error) { return os.OpenFile(path, flag, 0o600) }
 func (osFiles) rename(from, to string) error                 { return os.Rename(from, to) }
 func (osFiles) remove(path string) error                     { return os.Remove(path) }
+func (osFiles) syncData(f *os.File) error                    { return syncData(f) }
+func (osFiles) commit(tx *bolt.Tx) error                     { return tx.Commit() }
 
 func (osFiles) link(from, to string) error {
 	if err := os.Link(from, to); err != nil && !errors.Is(err, os.ErrExist) {
@@ -61,12 +72,12 @@ func (osFiles) link(from, to string) error {
 	return nil
 }
 
-func (osFiles) settle(path string, off int64) error {
+func (osFiles) settle(path string, off, n int64) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	page := make([]byte, boltfile.PageSize)
+	page := make([]byte, n)
 	if _, err = f.ReadAt(page, off); err == nil {
 		_, err = f.WriteAt(page, off)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"strconv"
 	"sync"
 	"time"
 
@@ -20,8 +21,8 @@ type generation struct {
 	path string
 	// bytes is what the file uses; set when it stops being the active one.
 	bytes int64
-	// base is the sequence of its first blob, tx the transaction that wrote it.
-	base, tx uint64
+	// base is the sequence of its first blob.
+	base uint64
 	// data is the total size of its blobs, live or not.
 	data   int64
 	source *source
@@ -30,7 +31,7 @@ type generation struct {
 // source is an open file to read records from: through bbolt while it is written, with preads (see boltfile) after. It
 // is closed when it has been retired and the last reader has let go.
 type source struct {
-	db     *bolt.DB
+	active *active
 	file   *sealed
 	closed chan struct{}
 
@@ -40,8 +41,8 @@ type source struct {
 	err     error
 }
 
-func newSource(db *bolt.DB, file *sealed) *source {
-	return &source{db: db, file: file, closed: make(chan struct{})}
+func newSource(a *active, file *sealed) *source {
+	return &source{active: a, file: file, closed: make(chan struct{})}
 }
 
 // acquire keeps the source open until release. Callers hold the store's lock, under which sources are
@@ -74,8 +75,8 @@ func (s *source) retire() {
 }
 
 func (s *source) close() {
-	if s.db != nil {
-		s.err = s.db.Close()
+	if s.active != nil {
+		s.err = s.active.close()
 	} else {
 		s.err = s.file.Close()
 	}
@@ -84,28 +85,10 @@ func (s *source) close() {
 
 // record returns the verified payload of the record at (seq, off), in memory of its own.
 func (s *source) record(g *generation, seq uint64, off uint32) ([]byte, error) {
-	if s.db != nil {
-		return activeRecord(s.db, g, seq, off)
+	if s.active != nil {
+		return s.active.record(g, seq, off)
 	}
 	return s.file.record(g, seq, off)
-}
-
-// activeRecord reads through bbolt's memory map. This process wrote the file, so only a faulty disk can have damaged it. A memory
-// fault becomes an error.
-func activeRecord(db *bolt.DB, g *generation, seq uint64, off uint32) (payload []byte, err error) {
-	defer onPanic(func(v any) {
-		err = &CorruptionError{File: g.path, Key: journalKey(seq), Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
-	})()
-	err = db.View(func(tx *bolt.Tx) error {
-		blob := getBlob(tx, seq)
-		if blob == nil {
-			return lostBlob(g, seq)
-		}
-		p, err := verifiedRecord(g, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
-		payload = append([]byte(nil), p...)
-		return err
-	})
-	return payload, err
 }
 
 // onPanic turns memory faults of the calling goroutine into panics. Defer its result, which recovers and calls report.
@@ -119,16 +102,16 @@ func onPanic(report func(any)) func() {
 	}
 }
 
-func lostBlob(g *generation, seq uint64) error {
-	return &CorruptionError{File: g.path, Key: journalKey(seq), Detail: "blob is missing"}
+func lostBlob(path string, seq uint64) error {
+	return &CorruptionError{File: path, Key: blobName(seq), Detail: "blob is missing"}
 }
 
-func journalKey(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
+func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
 func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
 	at := int64(off)
-	damage := &CorruptionError{File: g.path, Key: fmt.Sprintf("%s at byte %d", journalKey(seq), off), Detail: "record out of bounds"}
+	damage := &CorruptionError{File: g.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: "record out of bounds"}
 	if at+recHeaderBytes > blobLen {
 		return nil, damage
 	}
@@ -152,21 +135,24 @@ func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get fu
 }
 
 // boltOptions returns the options of every log file. The map is large from the start, because growing it waits for all readers.
-// NoSync is never set. The freelist is not written: no file is reopened for writing, and a flipped bit in a stored freelist could
-// make bbolt overwrite live pages.
+// NoSync is never set. Nor is NoFreelistSync: after a failed write bbolt would then scan the file in a goroutine of its own, where
+// a memory fault ends the process.
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
+	mapped := max(minMmapBytes, 4*rotateBytes)
+	if strconv.IntSize == 32 { // address space is scarce
+		mapped = 0
+	}
 	return &bolt.Options{
 		Timeout:         lockTimeout,
 		FreelistType:    bolt.FreelistMapType,
-		NoFreelistSync:  true,
-		InitialMmapSize: int(max(minMmapBytes, 4*rotateBytes)),
+		InitialMmapSize: int(mapped),
 		PageSize:        boltfile.PageSize,
 		NoStatistics:    true,
 		OpenFile:        func(path string, flag int, _ os.FileMode) (*os.File, error) { return fs.open(path, flag) },
 	}
 }
 
-// createGeneration makes a durable file with two empty buckets. The state records are written with its first blob.
+// createGeneration makes a durable file with empty buckets. The state records are written with its first blob.
 func createGeneration(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
 	if err := absent(fs, tmp); err != nil {
@@ -186,8 +172,9 @@ func createGeneration(fs fileSystem, dir, path string, opts *bolt.Options) (*bol
 func publish(fs fileSystem, db *bolt.DB, dir, tmp, path string) error {
 	err := db.Update(func(tx *bolt.Tx) error {
 		_, errS := tx.CreateBucket(bucketState)
-		_, errJ := tx.CreateBucket(bucketJournal)
-		return errors.Join(errS, errJ)
+		_, errJ := tx.CreateBucket(bucketBlobs)
+		_, errE := tx.CreateBucket(bucketEnding)
+		return errors.Join(errS, errJ, errE)
 	})
 	if err != nil {
 		return fmt.Errorf("create buckets of %s: %w", tmp, err)

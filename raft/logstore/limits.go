@@ -34,9 +34,15 @@ const (
 	copiesPerBlob = 2
 
 	// ownBucketBytes: blobs larger than this get a bucket, and so pages, of their own. bbolt keeps up to four large
-	// values in one leaf and writes that leaf anew with each commit: measured, a blob of 1 MiB costs 4.5 MiB of
-	// writes as a plain value and 1.01 MiB in a bucket. Up to a quarter page bbolt would inline the bucket.
-	ownBucketBytes = boltfile.PageSize / 4
+	// values in its last leaf and writes that leaf anew with each transaction.
+	ownBucketBytes = 8 * boltfile.PageSize
+
+	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it, so it is part of the format.
+	maxJournalBytes = 8 << 20
+	// minJournalBytes lets even the smallest generation put several commits into a transaction.
+	minJournalBytes = 64 << 10
+	// feedsPerJournal: bbolt is fed when a quarter of the journal is taken. The rest takes the commits that come meanwhile.
+	feedsPerJournal = 4
 
 	// moveBytesPerCommit bounds what one commit copies forward out of an old generation.
 	moveBytesPerCommit = 1 << 20

@@ -142,7 +142,7 @@ func (l *located) read(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, use
 	if err != nil || rec.update.Group != id || len(entries) == 0 ||
 		entries[0].Index > l.first || entries[len(entries)-1].Index+1 < l.end() {
 		return dst, used, false, &CorruptionError{
-			File: l.gen.path, Key: journalKey(l.seq), Groups: []wire.GroupID{id}, Detail: "record is of something else",
+			File: l.gen.path, Key: blobName(l.seq), Groups: []wire.GroupID{id}, Detail: "record is of something else",
 		}
 	}
 	base := entries[0].Index

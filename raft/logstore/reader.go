@@ -35,16 +35,10 @@ func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 
 func (r *Reader) load(found func(Corrupted)) error {
 	s := &r.store
-	nums, _, err := scanDir(s.opts.files, s.opts.Dir)
-	if err != nil {
-		return err
-	}
 	replayed := newReplay(s.opts.files, found)
-	for _, num := range nums {
-		if err := replayed.file(num, filepath.Join(s.opts.Dir, genName(num))); err != nil {
-			replayed.close()
-			return err
-		}
+	if _, err := replayed.directory(s.opts.Dir); err != nil {
+		replayed.close()
+		return err
 	}
 	replayed.finish()
 	s.commits.Store(max(replayed.next, 1) - 1)
@@ -52,6 +46,9 @@ func (r *Reader) load(found func(Corrupted)) error {
 	for _, g := range replayed.gens {
 		s.mu.gens[g.num] = g
 		if info, err := os.Stat(g.path); err == nil {
+			r.written = info.ModTime()
+		}
+		if info, err := os.Stat(journalPath(g.path)); err == nil && info.ModTime().After(r.written) {
 			r.written = info.ModTime()
 		}
 	}

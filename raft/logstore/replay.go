@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"flotilla/raft/logstore/boltfile"
@@ -33,11 +34,11 @@ type replay struct {
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
-	// empty lists the files that were prepared but never used. broken is set if the latest file so far is unreadable.
-	empty  []string
-	broken *CorruptionError
-	newly  bool // this replay has quarantined a group
-	found  func(Corrupted)
+	// leftovers lists the files that hold nothing of use. broken is set if the latest file so far is unreadable.
+	leftovers []string
+	broken    *CorruptionError
+	newly     bool // this replay has quarantined a group
+	found     func(Corrupted)
 	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
 	pace func(n int) error
 }
@@ -62,7 +63,7 @@ func (r *replay) file(num uint32, path string) error {
 		return err
 	}
 	if p.LastTx() <= preparedTx && !p.LostMeta() {
-		r.empty = append(r.empty, path)
+		r.leftovers = append(r.leftovers, path)
 		return p.Close()
 	}
 	gen := &generation{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
@@ -82,36 +83,43 @@ func (r *replay) content(gen *generation, p *sealed) (placed bool, err error) {
 	if m == nil || err != nil {
 		return false, err
 	}
-	return true, r.journal(gen, p, m)
+	return true, r.blobsIn(gen, p, m)
 }
 
-func (r *replay) journal(gen *generation, p *sealed, m *marker) error {
-	p.expect(m.base, m.tx)
-	root, ok, err := p.Bucket(bucketJournal)
+// blobsIn replays the blobs of gen: those in bbolt, then those in the journal.
+func (r *replay) blobsIn(gen *generation, p *sealed, m *marker) error {
+	p.base = m.base
+	end, unknown := p.ending(gen, m)
+	if unknown != nil {
+		end.next = math.MaxUint64
+	}
+	root, ok, err := p.Bucket(bucketBlobs)
 	if err = r.absorb(err); err != nil {
 		return err
 	}
-	want := m.base + p.LastTx() - m.tx + 1
 	if ok {
 		w := boltfile.Walker{Own: blobKey, Bad: r.lost, Use: func(k, v []byte, at boltfile.Place) error {
 			p.note(k, at)
-			return r.blob(gen, want, k, v)
+			return r.blob(gen, end.next, k, v)
 		}}
 		if err := w.Walk(root); err != nil {
 			return err
 		}
 	}
-	r.end(gen, want)
 	if p.LostMeta() {
 		r.suspectAll(p.damage("meta", "one meta page is invalid, the last commit may be missing"))
 	}
-	return nil
+	if unknown != nil {
+		return r.absorb(unknown)
+	}
+	r.end(gen, end.next)
+	return r.journal(gen, p, end)
 }
 
 // end checks that the last blob replayed from gen was want-1.
 func (r *replay) end(gen *generation, want uint64) {
 	if r.next != want {
-		r.suspectAll(&CorruptionError{File: gen.path, Key: journalKey(r.next), Detail: fmt.Sprintf("journal should go up to %d", want-1)})
+		r.suspectAll(&CorruptionError{File: gen.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
 		r.next = want
 	}
 }
@@ -173,12 +181,12 @@ func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]
 		r.suspectAll(&CorruptionError{File: gen.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
 		r.broken = r.allSuspect
 		return nil, nil
-	case m.version != stateVersion:
-		return nil, &FormatError{File: gen.path, Detail: fmt.Sprintf("format %d; this version reads %d", m.version, stateVersion)}
+	case !m.known():
+		return nil, &FormatError{File: gen.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
 	}
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records settle both.
-		r.allSuspect = &CorruptionError{File: gen.path, Key: journalKey(r.next), Detail: fmt.Sprintf("journal goes on at %d", m.base)}
+		r.allSuspect = &CorruptionError{File: gen.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
 	r.align(gen, &m, records)
@@ -276,7 +284,7 @@ func (g *group) cutForeign(next *group, counts spanCounts) {
 	}
 }
 
-// blob replays one key of the journal. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
+// blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
 // blobs are still read, because they may hold the only trace of a group.
 func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 	if r.pace != nil {
@@ -290,7 +298,7 @@ func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 	}
 	if seq != r.next {
 		r.suspectAll(&CorruptionError{
-			File: gen.path, Key: journalKey(r.next),
+			File: gen.path, Key: blobName(r.next),
 			Detail: fmt.Sprintf("blob is missing, %d follows", seq),
 		})
 		if seq < r.next || seq >= end {
@@ -304,7 +312,7 @@ func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 		if d.version != 0 {
 			return &FormatError{File: gen.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
-		damage := &CorruptionError{File: gen.path, Key: journalKey(seq), Want: d.want, Got: d.got, Detail: d.what}
+		damage := &CorruptionError{File: gen.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
 		switch {
 		case d.harmless:
 			r.found(Corrupted{Err: damage, Harmless: true})
@@ -334,7 +342,7 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 	if g == nil && !u.Create {
 		g = newGroup(u.Group, wire.Membership{})
 		r.groups[u.Group] = g
-		r.suspect(u.Group, &CorruptionError{File: gen.path, Key: journalKey(seq), Detail: "record of a group never created"})
+		r.suspect(u.Group, &CorruptionError{File: gen.path, Key: blobName(seq), Detail: "record of a group never created"})
 	}
 	if u.Drop {
 		g.drop(r.counts)
@@ -348,7 +356,7 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 	}
 	if err := shape.Apply(u); err != nil {
 		if g == nil || r.trusted(u.Group) && g.err == nil {
-			r.suspect(u.Group, &CorruptionError{File: gen.path, Key: journalKey(seq), Detail: err.Error()})
+			r.suspect(u.Group, &CorruptionError{File: gen.path, Key: blobName(seq), Detail: err.Error()})
 		}
 		return
 	}

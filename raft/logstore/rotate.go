@@ -7,22 +7,15 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 
-	bolt "go.etcd.io/bbolt"
-
+	"flotilla/internal/diskspace"
+	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
 )
 
-// prepared is an empty generation, durable under its name, that waits to be begun.
-type prepared struct {
-	gen *generation
-	db  *bolt.DB
-}
-
 // outcome is the result of prepareGeneration.
 type outcome struct {
-	next *prepared
+	next *generation
 	err  error
 }
 
@@ -32,7 +25,7 @@ type housekeeper struct {
 	work    sync.WaitGroup
 	ready   chan outcome
 	pending bool
-	spare   *prepared
+	spare   *generation
 	// renew requests a rotation before the active file is full.
 	renew bool
 }
@@ -48,26 +41,32 @@ func (h *housekeeper) prepare(s *Store) {
 	s.writer.last++
 	num := s.writer.last
 	h.work.Go(func() {
-		next, err := prepareGeneration(&s.opts, num)
+		next, err := prepareGeneration(&s.opts, &s.stats, num)
 		h.ready <- outcome{next, err}
 	})
 }
 
-// prepareGeneration makes an empty file. On failure it removes the file; a later commit retries with the next number.
-func prepareGeneration(o *Options, num uint32) (*prepared, error) {
+// prepareGeneration makes the empty files of a generation. On failure it removes them; a later commit retries with the next number.
+func prepareGeneration(o *Options, stats *counters, num uint32) (_ *generation, err error) {
 	path := filepath.Join(o.Dir, genName(num))
-	db, err := createGeneration(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
+	a := &active{num: num, path: path, files: o.files, stats: stats, feeding: make(chan struct{}, 1)}
+	if a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL); err != nil {
+		return nil, err
+	}
+	if a.ring, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
+		// This syncs the directory, and so the journal's name too.
+		a.db, err = createGeneration(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
+	}
 	if err == nil {
-		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync inside a
-		// commit.
+		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
 		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err != nil {
-			err = errors.Join(fmt.Errorf("size %s: %w", path, err), db.Close())
+			err = errors.Join(fmt.Errorf("size %s: %w", path, err), a.db.Close())
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, absent(o.files, path), absent(o.files, path+tmpSuffix))
+		return nil, errors.Join(err, a.file.Close(), absent(o.files, path), absent(o.files, path+tmpSuffix), absent(o.files, journalPath(path)))
 	}
-	return &prepared{gen: &generation{num: num, path: path, source: newSource(db, nil)}, db: db}, nil
+	return &generation{num: num, path: path, source: newSource(a, nil)}, nil
 }
 
 // resize sets the length of the file and makes it durable.
@@ -110,18 +109,18 @@ const (
 )
 
 // takeOver returns the new file if the coming commit should rotate, and otherwise nil.
-func (h *housekeeper) takeOver(s *Store) (*prepared, error) {
+func (h *housekeeper) takeOver(s *Store) (*generation, error) {
 	w := &s.writer
-	if w.db == nil {
+	if w.gen == nil {
 		return h.first(s)
 	}
-	rotate := s.opts.RotateBytes
-	due := w.size >= rotate || h.renew
-	if !due && w.size < rotate/2 {
+	rotate, size := s.opts.RotateBytes, w.gen.source.active.size()
+	due := size >= rotate || h.renew
+	if !due && size < rotate/2 {
 		return nil, nil
 	}
 	wait := justLook
-	if w.size >= 2*rotate { // the disk is slow to prepare a file: do not outgrow the map
+	if size >= 2*rotate { // the disk is slow to prepare a file: do not outgrow the map
 		wait = waitForIt
 	}
 	if due {
@@ -131,21 +130,20 @@ func (h *housekeeper) takeOver(s *Store) (*prepared, error) {
 	if !due || h.spare == nil {
 		return nil, nil
 	}
-	h.renew = false
 	next := h.spare
 	h.spare = nil
 	return next, nil
 }
 
 // first returns the file for the first commit after Open. A full disk does not fence the store, because nothing was written yet.
-func (h *housekeeper) first(s *Store) (*prepared, error) {
+func (h *housekeeper) first(s *Store) (*generation, error) {
 	err := h.collect(s, waitForIt)
 	if err != nil || h.spare == nil {
 		h.prepare(s)
 		err = h.collect(s, waitForIt)
 	}
 	switch {
-	case errors.Is(err, syscall.ENOSPC):
+	case diskspace.Exhausted(err):
 		return nil, fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	case err != nil:
 		return nil, s.fenceOff(err)
@@ -155,13 +153,6 @@ func (h *housekeeper) first(s *Store) (*prepared, error) {
 	return next, nil
 }
 
-// giveBack takes back a file that was not begun after all.
-func (h *housekeeper) giveBack(next *prepared) {
-	if next != nil {
-		h.spare = next
-	}
-}
-
 // stop waits for background work and removes the unused spare file.
 func (h *housekeeper) stop(s *Store) error {
 	_ = h.collect(s, waitForIt)
@@ -169,34 +160,50 @@ func (h *housekeeper) stop(s *Store) error {
 	if h.spare == nil {
 		return nil
 	}
-	err := errors.Join(h.spare.db.Close(), s.opts.files.remove(h.spare.gen.path))
+	err := h.spare.source.active.close()
+	if s.Fenced() == nil { // otherwise it may hold the commit that failed
+		err = errors.Join(err, absent(s.opts.files, h.spare.path), absent(s.opts.files, journalPath(h.spare.path)))
+	}
 	h.spare = nil
 	return err
 }
 
 // switchTo makes next the active generation, after its first commit, and has the last one sealed.
-func (s *Store) switchTo(next *prepared) {
+func (s *Store) switchTo(next *generation) {
 	w := &s.writer
 	last := w.gen
 	s.mu.Lock()
 	if last != nil {
-		last.bytes = w.size
+		last.bytes = last.source.active.size()
 	}
-	s.mu.gens[next.gen.num] = next.gen
+	s.mu.gens[next.num] = next
 	s.mu.Unlock()
-	w.order = append(w.order, next.gen)
-	w.gen, w.db, w.size = next.gen, next.db, 0
-	s.opts.Events(Rotated{Generation: next.gen.num})
+	w.order = append(w.order, next)
+	w.gen = next
+	s.house.renew = false
+	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
-		s.house.work.Go(func() { s.seal(last) })
+		src := last.source
+		src.acquire()
+		s.house.work.Go(func() {
+			defer src.release()
+			s.seal(last, src.active)
+		})
 	}
 }
 
-// seal switches the reads of a finished generation from bbolt to preads.
-func (s *Store) seal(gen *generation) {
-	p, err := openSealed(s.opts.files, gen.path)
+// seal finishes a generation, and switches its reads from bbolt to preads.
+func (s *Store) seal(gen *generation, a *active) {
+	var p *sealed
+	err := a.finish()
 	if err == nil {
-		if err = p.locate(gen.base, gen.tx); err != nil {
+		p, err = openSealed(s.opts.files, gen.path)
+	}
+	if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
+		return
+	}
+	if err == nil {
+		if err = p.locate(gen.base); err != nil {
 			err = errors.Join(err, p.Close())
 		}
 	}
@@ -214,14 +221,14 @@ func (s *Store) seal(gen *generation) {
 	}
 	s.mu.Unlock()
 	old.retire()
-	if err := cutToLength(gen.path, p); err != nil {
+	if err := cutToLength(gen.path, p.Bytes()); err != nil {
 		s.opts.Events(HousekeepingFailed{What: "cut " + gen.path, Err: err})
 	}
 }
 
 // cutToLength truncates the unused end of a sealed file.
-func cutToLength(path string, p *sealed) error {
-	if err := os.Truncate(path, p.Bytes()); err != nil && !errors.Is(err, os.ErrNotExist) {
+func cutToLength(path string, size int64) error {
+	if err := os.Truncate(path, size); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -259,6 +266,11 @@ func (s *Store) unlink(gone []*generation, sources []*source) {
 		s.opts.Events(Unlinked{Generation: g.num, Bytes: g.bytes})
 	}
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
+	for _, g := range gone { // journals go last: a file without its journal would count as damaged
+		if errors.Join(errs...) == nil {
+			errs = append(errs, absent(s.opts.files, journalPath(g.path)))
+		}
+	}
 	if err := errors.Join(errs...); err != nil { // the next start removes them
 		s.opts.Events(HousekeepingFailed{What: "remove old generations", Err: err})
 	}

@@ -105,8 +105,8 @@ func (s *Store) freeze() (*frozen, error) {
 	}
 	f := &frozen{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
 	for _, g := range s.mu.gens {
-		if g.source.db != nil && g.base >= f.next {
-			continue // its first commit is failing right now
+		if g.base >= f.next {
+			continue // its first commit is not visible yet
 		}
 		g.source.acquire()
 		f.gens = append(f.gens, *g)
@@ -128,10 +128,10 @@ func (f *frozen) release() {
 func (f *frozen) replay(r *replay, i int) error {
 	g := &f.gens[i]
 	gen := &generation{num: g.num, path: g.path, bytes: g.bytes}
-	if g.source.db == nil {
+	if g.source.active == nil {
 		err := r.file(g.num, g.path)        // opened anew: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
-			_, err = r.content(gen, &sealed{File: g.source.file.File}) // a separate table of blobs, because readers use the source's
+			_, err = r.content(gen, &sealed{File: g.source.file.File, journal: g.source.file.journal}) // a separate table of blobs, because readers use the source's
 		}
 		return err
 	}
@@ -139,14 +139,16 @@ func (f *frozen) replay(r *replay, i int) error {
 	if i+1 < len(f.gens) { // an older file that is not sealed
 		end = f.gens[i+1].base
 	}
-	return f.active(r, gen, g.source.db, g.base, end)
+	return f.active(r, gen, g.source.active, g.base, end)
 }
 
 // active replays a generation through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
-func (f *frozen) active(r *replay, gen *generation, db *bolt.DB, base, end uint64) error {
+func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64) error {
+	// Feeding bbolt from memory supersedes whatever has rotted in the journal. The next commit reports a failure.
+	_ = a.feed(extras{})
 	records := map[wire.GroupID][]byte{}
 	var mark []byte
-	_ = r.absorb(viewed(db, gen, "s", func(tx *bolt.Tx) error {
+	_ = r.absorb(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(func(k, v []byte) error {
 			if string(k) == string(markerKey) {
 				mark = slices.Clone(v)
@@ -162,8 +164,8 @@ func (f *frozen) active(r *replay, gen *generation, db *bolt.DB, base, end uint6
 	}
 	for seq := base; seq < end; seq++ {
 		var blob []byte
-		err := viewed(db, gen, journalKey(seq), func(tx *bolt.Tx) error {
-			blob = append(blob[:0], getBlob(tx, seq)...)
+		err := a.withBlob(seq, func(b []byte) error {
+			blob = slices.Clone(b)
 			return nil
 		})
 		if len(blob) == 0 || err != nil {
@@ -174,18 +176,10 @@ func (f *frozen) active(r *replay, gen *generation, db *bolt.DB, base, end uint6
 		}
 	}
 	r.end(gen, end)
-	return nil
-}
-
-// viewed runs look in a read transaction. Any error, panic or memory fault becomes a *CorruptionError.
-func viewed(db *bolt.DB, gen *generation, key string, look func(*bolt.Tx) error) (err error) {
-	defer onPanic(func(v any) {
-		err = &CorruptionError{File: gen.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
-	})()
-	if err = db.View(look); err != nil {
-		err = &CorruptionError{File: gen.path, Key: key, Detail: err.Error()}
-	}
-	return err
+	return r.absorb(a.view("e", func(tx *bolt.Tx) error {
+		_, err := decodeEnding(tx.Bucket(bucketEnding).Get(endingKey), gen, uint64(tx.ID()))
+		return err
+	}))
 }
 
 // verdict aligns the replay with the frozen state, as if a new file began here, and returns the groups that then have holes.
@@ -193,7 +187,7 @@ func viewed(db *bolt.DB, gen *generation, key string, look func(*bolt.Tx) error)
 func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	renew = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &generation{num: math.MaxUint32}
-	m := marker{version: stateVersion, gen: virtual.num, base: f.next}
+	m := marker{version: formatVersion, gen: virtual.num, base: f.next}
 	records := map[wire.GroupID][]byte{}
 	for id, rec := range f.records {
 		m.groups = append(m.groups, id)

@@ -26,7 +26,7 @@ func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 // entries, and returns for each where its log begins and ends.
 func lived(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
 	t.Helper()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10, CacheBytes: 1, ReserveBytes: -1})
+	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, CacheBytes: 1, ReserveBytes: -1})
 	bounds := map[wire.GroupID][2]wire.Index{}
 	for g := wire.GroupID(1); g <= scrubGroups; g++ {
 		do(t, s, made(g))
@@ -48,7 +48,7 @@ func lived(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.
 			bounds[g] = b
 		}
 		do(t, s, batch...)
-		s.Quiesce()
+		s.Feed(t)
 	}
 	return s, bounds
 }
@@ -222,6 +222,7 @@ func TestSpaceReturnsAfterRot(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
 	do(t, s, made(1), made(2), made(3), grow(2, 1, 1000), grow(3, 1, 500))
+	s.Feed(t)
 	rot(t, dir, grow(2, 1, 1000).Entries[0].Data)
 	next := wire.Index(1)
 	work := func(commits int) {
@@ -284,9 +285,9 @@ func TestScrubRenews(t *testing.T) {
 	do(t, s, made(1))
 	do(t, s, grow(1, 1, 100))
 	do(t, s, wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}})
-	s.Quiesce()
+	s.Feed(t)
 	name := s.ActivePath()
-	root, _ := logstore.JournalRoot(t, name)
+	root, _ := logstore.BlobsRoot(t, name)
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -4,12 +4,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"flotilla/raft/logstore/boltfile"
+	"flotilla/raft/logstore/journal"
 )
 
-// preparedTx is the last transaction of a file that holds the two empty buckets and nothing else: bbolt counts
+// preparedTx is the last transaction of a file that holds the empty buckets and nothing else: bbolt counts
 // from 1, and the first blob is written by the next one.
 const preparedTx = 2
 
@@ -20,19 +22,38 @@ type sealed struct {
 	// whose pointers have no checksum. It is set before the file is shared.
 	base  uint64
 	blobs []boltfile.Place
+	// journal is nil unless a crash left one. journalled are its blobs that bbolt lacks.
+	journal    *os.File
+	journalled []journal.Record
 }
 
-// openSealed opens path for reading. Damage comes as a *CorruptionError.
+// openSealed opens path and its journal for reading. Damage comes as a *CorruptionError.
 func openSealed(fs fileSystem, path string) (*sealed, error) {
+	// The journal is opened first and removed last, so a concurrent removal never looks like a lost journal.
+	j, err := fs.open(journalPath(path), os.O_RDONLY)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("open journal: %w", err)
+	}
+	s := &sealed{journal: j}
 	f, err := fs.open(path, os.O_RDONLY)
 	if err != nil {
-		return nil, fmt.Errorf("open log file: %w", err)
+		return nil, errors.Join(fmt.Errorf("open log file: %w", err), s.Close())
 	}
-	file, err := boltfile.Open(f, path)
-	if err != nil {
-		return nil, errors.Join(corruption(err), f.Close())
+	if s.File, err = boltfile.Open(f, path); err != nil {
+		return nil, errors.Join(corruption(err), f.Close(), s.Close())
 	}
-	return &sealed{File: file}, nil
+	return s, nil
+}
+
+// Close closes the files that are open.
+func (s *sealed) Close() (err error) {
+	if s.File != nil {
+		err = s.File.Close()
+	}
+	if s.journal != nil {
+		err = errors.Join(err, s.journal.Close())
+	}
+	return err
 }
 
 // corruption converts a *boltfile.Damage to a *CorruptionError, and returns other errors unchanged.
@@ -48,30 +69,24 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// expect makes room for the blobs from base on, written by the transactions from tx on.
-func (s *sealed) expect(base, tx uint64) {
-	s.base = base
-	n := s.LastTx() + 1 - tx
-	if tx <= s.LastTx() && n <= uint64(s.Bytes())/blobHeaderBytes { // no blob is smaller
-		s.blobs = make([]boltfile.Place, n)
-	}
-}
-
 // note remembers where the blob under key is.
 func (s *sealed) note(key []byte, at boltfile.Place) {
 	if len(key) != 8 {
 		return
 	}
 	seq := binary.BigEndian.Uint64(key)
-	if i := seq - s.base; seq >= s.base && i < uint64(len(s.blobs)) {
+	if i := seq - s.base; seq >= s.base && i < uint64(s.Bytes())/blobHeaderBytes { // no blob is smaller
+		for uint64(len(s.blobs)) <= i {
+			s.blobs = append(s.blobs, boltfile.Place{})
+		}
 		s.blobs[i] = at
 	}
 }
 
 // locate finds the blobs from base on without reading them.
-func (s *sealed) locate(base, tx uint64) error {
-	s.expect(base, tx)
-	root, ok, err := s.Bucket(bucketJournal)
+func (s *sealed) locate(base uint64) error {
+	s.base = base
+	root, ok, err := s.Bucket(bucketBlobs)
 	if err != nil || !ok {
 		return corruption(err)
 	}
@@ -81,12 +96,22 @@ func (s *sealed) locate(base, tx uint64) error {
 
 // record returns the verified payload of the record at (seq, off).
 func (s *sealed) record(g *generation, seq uint64, off uint32) ([]byte, error) {
+	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
+		rec, part := j[seq-j[0].Seq], &generation{num: g.num, path: s.journal.Name()}
+		return verifiedRecord(part, seq, off, int64(rec.Len), func(o, n int64) ([]byte, error) {
+			b, err := rec.Read(s.journal, o, n)
+			if errors.Is(err, io.EOF) {
+				err = lostBlob(part.path, seq)
+			}
+			return b, err
+		})
+	}
 	var at boltfile.Place
 	if i := seq - s.base; seq >= s.base && i < uint64(len(s.blobs)) {
 		at = s.blobs[i]
 	}
 	if at.N == 0 {
-		return nil, lostBlob(g, seq)
+		return nil, lostBlob(g.path, seq)
 	}
 	return verifiedRecord(g, seq, off, at.N, func(o, n int64) ([]byte, error) {
 		b, err := s.Read(at.Off+o, n)

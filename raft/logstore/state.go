@@ -15,12 +15,18 @@ import (
 // blob, so they are there together or not at all. A value is {CRC32C u32, payload}; the scope of the checksum
 // begins with generation and key. docs/format.md has the fields.
 
-const stateVersion = 1
+const (
+	// formatVersion stands in the marker. A program that knows no journal refuses it, and so cannot overlook one.
+	formatVersion        = 2
+	formatWithoutJournal = 1
+	// stateVersion stands in each group's record.
+	stateVersion = 1
+)
 
 var (
-	bucketState   = []byte("s")
-	bucketJournal = []byte("j")
-	markerKey     = []byte("marker")
+	bucketState = []byte("s")
+	bucketBlobs = []byte("j")
+	markerKey   = []byte("marker")
 	// blobKey is the only key of a blob's own bucket.
 	blobKey = []byte("b")
 )
@@ -35,12 +41,13 @@ type termRun struct {
 type marker struct {
 	version uint64
 	gen     uint32
-	// base is the sequence of the generation's first blob, tx the transaction that wrote it: bbolt's meta page has a
-	// checksum and the last transaction's number, so base+lastTx-tx is the sequence of the last blob.
+	// base is the sequence of the generation's first blob, tx the transaction that wrote it.
 	base   uint64
 	tx     uint64
 	groups []wire.GroupID
 }
+
+func (m *marker) known() bool { return m.version == formatVersion || m.version == formatWithoutJournal }
 
 // groupRecord is one group's state at the beginning of a generation.
 type groupRecord struct {
@@ -107,7 +114,7 @@ func decodeMarker(value []byte, gen uint32) (marker, *blobDamage) {
 	}
 	r := wire.NewReader(payload)
 	m := marker{version: r.Uint()}
-	if r.Err() == nil && m.version != stateVersion {
+	if r.Err() == nil && !m.known() {
 		return m, nil // the caller looks at the version first
 	}
 	m.gen = uint32(r.UintMax(1<<32 - 1))

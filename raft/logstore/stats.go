@@ -10,14 +10,16 @@ import (
 
 // Stats counts since Open.
 type Stats struct {
-	// Commits that succeeded. Each is one bbolt transaction.
-	Commits uint64
-	// Fdatasyncs is two per commit, for the pages and the meta page. It is computed, not measured; TestSyncs checks it with
-	// strace.
+	// Commits that succeeded. Journalled of them went to the journal, the others straight to bbolt.
+	Commits    uint64
+	Journalled uint64
+	// Transactions of bbolt that succeeded.
+	Transactions uint64
+	// Fdatasyncs is one for each journalled commit, one each time a journal grows, and two for each transaction.
 	Fdatasyncs uint64
 	// BlobBytes is what the blobs of those commits hold.
 	BlobBytes uint64
-	// PageWrites is the number of writes to the file, PageBytes what they wrote, meta pages included.
+	// PageWrites is the number of bbolt's writes, PageBytes what they wrote, meta pages included.
 	PageWrites uint64
 	PageBytes  uint64
 	// Generations is the number of files in use now, FileBytes what they occupy.
@@ -25,18 +27,17 @@ type Stats struct {
 	FileBytes   int64
 }
 
-// counters are the rising part of Stats, written by the committing goroutine.
+// counters are the rising part of Stats.
 type counters struct {
-	commits, blobBytes, pageWrites, pageBytes atomic.Uint64
-	// activeBytes is what the active file had before the last commit.
-	activeBytes atomic.Int64
+	commits, blobBytes, journalled, journalSyncs atomic.Uint64
+	transactions, pageWrites, pageBytes          atomic.Uint64
 }
 
-const syncsPerCommit = 2
+// syncsPerTransaction: bbolt syncs the pages, then the meta page.
+const syncsPerTransaction = 2
 
-func (c *counters) committed(blobBytes int, tx *bolt.TxStats) {
-	c.commits.Add(1)
-	c.blobBytes.Add(uint64(blobBytes))
+func (c *counters) transacted(tx *bolt.TxStats) {
+	c.transactions.Add(1)
 	c.pageWrites.Add(uint64(tx.GetWrite()))
 	c.pageBytes.Add(uint64(tx.GetPageAlloc()) + boltfile.PageSize)
 }
@@ -46,14 +47,18 @@ func (s *Store) Stats() Stats {
 	st := Stats{
 		Commits: s.stats.commits.Load(), BlobBytes: s.stats.blobBytes.Load(),
 		PageWrites: s.stats.pageWrites.Load(), PageBytes: s.stats.pageBytes.Load(),
+		Journalled: s.stats.journalled.Load(), Transactions: s.stats.transactions.Load(),
 	}
-	st.FileBytes = s.stats.activeBytes.Load()
-	st.Fdatasyncs = syncsPerCommit * st.Commits
+	st.Fdatasyncs = s.stats.journalSyncs.Load() + syncsPerTransaction*st.Transactions
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	st.Generations = len(s.mu.gens)
 	for _, g := range s.mu.gens {
-		st.FileBytes += g.bytes
+		if a := g.source.active; a != nil {
+			st.FileBytes += a.size()
+		} else {
+			st.FileBytes += g.bytes
+		}
 	}
 	return st
 }

@@ -4,19 +4,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	bolt "go.etcd.io/bbolt"
-
 	"flotilla/internal/abspath"
 	"flotilla/internal/diskspace"
+	"flotilla/raft/logstore/boltfile"
+	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
 )
 
@@ -74,6 +72,11 @@ func (o Options) populate() Options {
 	return o
 }
 
+// journalBytes is the size to which a journal grows.
+func (o *Options) journalBytes() int64 {
+	return max(minJournalBytes, min(o.RotateBytes/8, maxJournalBytes))
+}
+
 // Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for
 // concurrent use.
 type Store struct {
@@ -102,9 +105,7 @@ type Store struct {
 
 // writer is what only the committing goroutine touches.
 type writer struct {
-	db   *bolt.DB // active file; nil before the first commit
-	gen  *generation
-	size int64 // bytes used of it
+	gen  *generation // the active one; nil before the first commit
 	next uint64
 	last uint32 // highest generation number given out
 	// counts are the spans in each generation; order has the generations from oldest to active.
@@ -148,16 +149,8 @@ func Open(o Options) (*Store, error) {
 
 // load replays the directory, removes leftovers and has the next file prepared.
 func (s *Store) load() error {
-	nums, leftovers, err := scanDir(s.opts.files, s.opts.Dir)
-	if err != nil {
-		return err
-	}
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
-	for _, num := range nums {
-		if err = r.file(num, filepath.Join(s.opts.Dir, genName(num))); err != nil {
-			break
-		}
-	}
+	last, err := r.directory(s.opts.Dir)
 	s.mu.groups = r.groups
 	s.mu.gens = map[uint32]*generation{}
 	for _, g := range r.gens {
@@ -175,21 +168,18 @@ func (s *Store) load() error {
 		return err
 	}
 	r.finish()
-	if err := s.removeAll(append(leftovers, r.empty...)); err != nil {
+	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
 	for _, g := range r.gens { // the last active one may be longer than it need be
-		if err := cutToLength(g.path, g.source.file); err != nil {
+		if err := cutToLength(g.path, g.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
 	s.writer = writer{
-		next: max(r.next, 1), counts: r.counts, order: r.gens, shapes: map[wire.GroupID]Shape{},
+		next: max(r.next, 1), last: last, counts: r.counts, order: r.gens, shapes: map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
-	if len(nums) > 0 {
-		s.writer.last = nums[len(nums)-1]
-	}
 	if s.writer.aside = true; r.newly {
 		s.setAside(r.gens)
 	}
@@ -200,16 +190,21 @@ func (s *Store) load() error {
 	return nil
 }
 
-// settle makes the last commit durable before Open exposes it. A killed process may have left that commit's meta page only in the
-// page cache. After a failed sync Linux even marks the page clean, so it is rewritten as well as synced. The commit's other pages
-// were synced before the meta page was written.
-func (s *Store) settle(gens []*generation) error {
-	if len(gens) == 0 {
-		return nil
-	}
-	g := gens[len(gens)-1]
-	if err := s.opts.files.settle(g.path, g.source.file.MetaAt()); err != nil {
-		return fmt.Errorf("sync what the last process wrote: %w", err)
+// settle makes the last writes durable before Open exposes them. A killed process may have left a meta page, or the last record of
+// a journal, only in the page cache. After a failed sync Linux even marks the pages clean, so they are rewritten as well as synced.
+func (s *Store) settle(gens []*generation) (err error) {
+	for i, g := range gens {
+		p, newest := g.source.file, i == len(gens)-1
+		if newest || p.journal != nil {
+			err = s.opts.files.settle(g.path, p.MetaAt(), boltfile.PageSize)
+		}
+		if n := len(p.journalled); err == nil && newest && n > 0 {
+			last := p.journalled[n-1]
+			err = s.opts.files.settle(journalPath(g.path), last.Off, journal.Room(last.Len))
+		}
+		if err != nil {
+			return fmt.Errorf("sync what the last process wrote: %w", err)
+		}
 	}
 	return nil
 }
@@ -240,26 +235,6 @@ func (s *Store) opened(r *replay) {
 	s.opts.Events(e)
 }
 
-// scanDir lists the generations in dir, ascending, and the files left over from a preparation that was cut short.
-func scanDir(fs fileSystem, dir string) (nums []uint32, leftovers []string, err error) {
-	names, err := fs.list(dir)
-	if err != nil {
-		return nil, nil, fmt.Errorf("list log directory: %w", err)
-	}
-	for _, name := range names {
-		if num, ok := genNumber(name); ok {
-			nums = append(nums, num)
-		} else if filepath.Ext(name) == tmpSuffix {
-			leftovers = append(leftovers, filepath.Join(dir, name))
-		}
-	}
-	slices.Sort(nums)
-	if len(nums) > 0 && nums[len(nums)-1] == math.MaxUint32 {
-		return nil, nil, &FormatError{File: genName(math.MaxUint32), Detail: "generation numbers are used up"}
-	}
-	return nums, leftovers, nil
-}
-
 // Commits returns how many commits are durable, counted since the log was made. It falls only if files are put back or removed.
 func (s *Store) Commits() uint64 { return s.commits.Load() }
 
@@ -286,19 +261,22 @@ func (s *Store) Close() error {
 	if was {
 		return nil
 	}
-	return errors.Join(s.house.stop(s), s.closeSources(), s.cutActive(), s.lock.Close())
+	return errors.Join(s.house.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())
 }
 
-// cutActive truncates the unused end of the active file.
-func (s *Store) cutActive() error {
+// finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full disk the journal stays.
+func (s *Store) finishActive() error {
 	if s.writer.gen == nil || s.Fenced() != nil {
 		return nil
 	}
-	p, err := openSealed(s.opts.files, s.writer.gen.path)
-	if err != nil {
-		return err
+	a := s.writer.gen.source.active
+	switch err := a.finish(); {
+	case errors.Is(err, wire.ErrNoSpace):
+		return nil
+	case err != nil:
+		return fmt.Errorf("finish %s: %w", a.path, err)
 	}
-	return errors.Join(cutToLength(p.Path(), p), p.Close())
+	return cutToLength(a.path, a.size())
 }
 
 // closeSources retires every file and waits until the last reader has let go.

@@ -1,0 +1,276 @@
+package logstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	bolt "go.etcd.io/bbolt"
+
+	"flotilla/internal/diskspace"
+	"flotilla/raft/logstore/journal"
+	"flotilla/raft/wire"
+)
+
+// active is a generation that this process writes. A blob goes to its journal, and waits in memory until it is fed to bbolt.
+// The journal keeps each waiting blob, so its size bounds that memory.
+type active struct {
+	num   uint32
+	path  string
+	files fileSystem
+	stats *counters
+	db    *bolt.DB
+	file  *os.File        // the journal's
+	ring  *journal.Writer // belongs to the committing goroutine
+
+	// feeding holds a token during a transaction. queued is set while one runs in the background or is about to.
+	feeding chan struct{}
+	queued  atomic.Bool
+
+	mu struct {
+		sync.Mutex
+		backlog
+	}
+}
+
+// backlog says how far bbolt is behind the journal.
+type backlog struct {
+	// blobs are not in bbolt yet. The first has sequence next.
+	blobs [][]byte
+	next  uint64
+	// bytes is their size, and room what they take of the journal.
+	bytes, room int64
+	cursor      journal.Cursor
+	// fileBytes is what bbolt uses of its file.
+	fileBytes int64
+	// err is the outcome of the last transaction. Unless it is wire.ErrNoSpace, there will be no other.
+	err error
+}
+
+// broken reports whether bbolt has failed for good.
+func (b backlog) broken() bool { return b.err != nil && !errors.Is(b.err, wire.ErrNoSpace) }
+
+func (a *active) backlog() backlog {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.backlog
+}
+
+// size is about what bbolt will use of its file once it is fed.
+func (a *active) size() int64 {
+	b := a.backlog()
+	return b.fileBytes + b.bytes
+}
+
+func (a *active) close() error { return errors.Join(a.db.Close(), a.file.Close()) }
+
+// journalFile is the file under a journal.Writer.
+type journalFile struct {
+	*os.File
+	files fileSystem
+	stats *counters
+}
+
+// Sync implements journal.File.
+func (f journalFile) Sync() error {
+	f.stats.journalSyncs.Add(1)
+	return f.files.syncData(f.File)
+}
+
+// begin writes the generation's state records and its first blob, straight to bbolt.
+func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
+	a.mu.Lock()
+	a.mu.next = seq
+	a.mu.Unlock()
+	return a.feed(extras{state: state, blob: blob})
+}
+
+// append makes blob durable. If the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
+func (a *active) append(seq uint64, blob []byte) error {
+	err := a.toJournal(seq, blob)
+	if errors.Is(err, journal.ErrFull) {
+		a.feeding <- struct{}{} // a transaction under way makes room
+		err = a.toJournal(seq, blob)
+		<-a.feeding
+	}
+	if errors.Is(err, journal.ErrFull) {
+		return a.feed(extras{blob: blob})
+	}
+	return err
+}
+
+func (a *active) toJournal(seq uint64, blob []byte) error {
+	a.ring.Release(a.backlog().next)
+	cursor, err := a.ring.Append(seq, blob)
+	if err != nil {
+		return err
+	}
+	a.stats.journalled.Add(1)
+	blob = bytes.Clone(blob)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.blobs, a.mu.cursor = append(a.mu.blobs, blob), cursor
+	a.mu.bytes += int64(len(blob))
+	a.mu.room += journal.Room(len(blob))
+	return nil
+}
+
+// extras is what a transaction writes besides the backlog.
+type extras struct {
+	state func(*bolt.Tx) error
+	// blob follows the backlog and is not in the journal. Only the committing goroutine may set it.
+	blob []byte
+	// final says that no blob will follow.
+	final bool
+}
+
+// feed writes the backlog and x to bbolt in one transaction.
+func (a *active) feed(x extras) error {
+	a.feeding <- struct{}{}
+	defer func() { <-a.feeding }()
+	b := a.backlog()
+	blobs := b.blobs
+	if x.blob != nil {
+		blobs = append(slices.Clip(blobs), x.blob)
+	}
+	switch {
+	case b.broken():
+		return b.err
+	case len(blobs) == 0 && !x.final:
+		return nil
+	}
+	end := ending{next: b.next + uint64(len(blobs)), cursor: b.cursor, final: x.final}
+	size, err := a.transact(func(tx *bolt.Tx) error {
+		if x.state != nil {
+			if err := x.state(tx); err != nil {
+				return err
+			}
+		}
+		for i, blob := range blobs {
+			if err := putBlob(tx, b.next+uint64(i), blob); err != nil {
+				return err
+			}
+		}
+		return tx.Bucket(bucketEnding).Put(endingKey, appendEnding(a.num, uint64(tx.ID()), end))
+	})
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.err = err; err != nil {
+		return err
+	}
+	a.mu.blobs, a.mu.next = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...), end.next
+	a.mu.bytes -= b.bytes
+	a.mu.room -= b.room
+	a.mu.fileBytes = size
+	return nil
+}
+
+// transact commits what fill writes, and returns how much of the file is then in use.
+//
+// A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then untouched, and another try is safe.
+func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
+	var tx *bolt.Tx
+	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), abandon(tx)) })()
+	if tx, err = a.db.Begin(true); err != nil {
+		return 0, err
+	}
+	if err := fill(tx); err != nil {
+		return 0, errors.Join(err, tx.Rollback())
+	}
+	id, untouched := tx.ID(), false
+	err = errors.Join(a.files.commit(tx), a.db.View(func(now *bolt.Tx) error {
+		size, untouched = now.Size(), now.ID() < id
+		return nil
+	}))
+	switch {
+	case err == nil:
+		st := tx.Stats()
+		a.stats.transacted(&st)
+	case untouched && diskspace.Exhausted(err):
+		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
+	}
+	return size, err
+}
+
+// finish moves everything to bbolt and removes the journal. On failure the journal stays, as after a crash.
+func (a *active) finish() error {
+	if err := a.feed(extras{final: true}); err != nil {
+		return err
+	}
+	return absent(a.files, journalPath(a.path))
+}
+
+// withBlob calls use with the blob under seq, which is valid during the call.
+func (a *active) withBlob(seq uint64, use func(blob []byte) error) error {
+	if b := a.backlog(); seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
+		return use(b.blobs[seq-b.next])
+	}
+	return a.view(blobName(seq), func(tx *bolt.Tx) error {
+		blob := getBlob(tx, seq)
+		if blob == nil {
+			return lostBlob(a.path, seq)
+		}
+		return use(blob)
+	})
+}
+
+// view runs look in a read transaction. Any error, panic or memory fault becomes a *CorruptionError.
+func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
+	defer onPanic(func(v any) {
+		err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
+	})()
+	err = a.db.View(look)
+	if _, typed := errors.AsType[*CorruptionError](err); err != nil && !typed {
+		err = &CorruptionError{File: a.path, Key: key, Detail: err.Error()}
+	}
+	return err
+}
+
+// record returns the verified payload of the record at (seq, off), in memory of its own.
+func (a *active) record(g *generation, seq uint64, off uint32) (payload []byte, err error) {
+	err = a.withBlob(seq, func(blob []byte) error {
+		p, err := verifiedRecord(g, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
+		payload = bytes.Clone(p)
+		return err
+	})
+	return payload, err
+}
+
+// putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.
+func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
+	blobs := tx.Bucket(bucketBlobs)
+	blobs.FillPercent = 1 // keys only rise: half empty pages would stay so
+	if len(blob) <= ownBucketBytes {
+		return blobs.Put(sequenceKey(seq), blob)
+	}
+	own, err := blobs.CreateBucket(sequenceKey(seq))
+	if err != nil {
+		return err
+	}
+	return own.Put(blobKey, blob)
+}
+
+// getBlob returns what putBlob put under seq, nil for nothing, valid as long as tx.
+func getBlob(tx *bolt.Tx, seq uint64) []byte {
+	blobs := tx.Bucket(bucketBlobs)
+	if blobs == nil {
+		return nil
+	}
+	if own := blobs.Bucket(sequenceKey(seq)); own != nil {
+		return own.Get(blobKey)
+	}
+	return blobs.Get(sequenceKey(seq))
+}
+
+// abandon rolls tx back after a panic in it, so that the file can be closed.
+func abandon(tx *bolt.Tx) (err error) {
+	if tx == nil {
+		return nil
+	}
+	defer onPanic(func(v any) { err = fmt.Errorf("rollback panicked: %v", v) })()
+	return tx.Rollback()
+}

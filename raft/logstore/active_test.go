@@ -1,0 +1,153 @@
+package logstore
+
+import (
+	"bytes"
+	"errors"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	bolt "go.etcd.io/bbolt"
+
+	"flotilla/raft/logstore/journal"
+	"flotilla/raft/wire"
+)
+
+// hookedFiles lets a test stand in for bbolt's commit.
+type hookedFiles struct {
+	osFiles
+	hook func(*bolt.Tx) error
+}
+
+func (f *hookedFiles) commit(tx *bolt.Tx) error { return f.hook(tx) }
+
+// hooked opens a store with group 1 and a journal of 32 blocks. Later transactions go through hook.
+func hooked(t *testing.T, hook func(*bolt.Tx) error) (*Store, *hookedFiles) {
+	files := &hookedFiles{hook: (*bolt.Tx).Commit}
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, CacheBytes: 1, files: files})
+	commit(t, s, create(1))
+	files.hook = hook
+	return s, files
+}
+
+func appendOne(s *Store) error {
+	_, last := s.Bounds(1)
+	return s.Commit([]wire.LogUpdate{appendUpdate(1, 1, entriesOf(last+1, 1, 1, 1000))})
+}
+
+// appendUpTo appends n entries or stops at an error. It lets the background finish after each.
+func appendUpTo(s *Store, n int) (done int, err error) {
+	for ; done < n; done++ {
+		if err = appendOne(s); err != nil {
+			break
+		}
+		s.Quiesce()
+	}
+	return done, err
+}
+
+// wantEntries checks that group 1 holds just the first n entries of appendOne.
+func wantEntries(t *testing.T, s *Store, n int) {
+	t.Helper()
+	_, last := s.Bounds(1)
+	entries, err := s.Entries(1, nil, 1, last+1, 1<<30)
+	if err != nil || len(entries) != n {
+		t.Fatalf("%d entries, want %d: %v", len(entries), n, err)
+	}
+	for _, e := range entries {
+		if !bytes.Equal(e.Data, fillData(e.Index, 1, 1000)) {
+			t.Fatalf("entry %d differs", e.Index)
+		}
+	}
+}
+
+func reopen(t *testing.T, s *Store) *Store {
+	t.Helper()
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return open(t, Options{Dir: s.opts.Dir})
+}
+
+// TestSyncsInTheLongRun: once the journal has its size, a commit costs one sync, and each quarter of the journal one transaction.
+func TestSyncsInTheLongRun(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	_, warm := appendUpTo(s, 40)
+	a := s.Stats()
+	if _, err := appendUpTo(s, 80); err != nil || warm != nil {
+		t.Fatal(warm, err)
+	}
+	if b := s.Stats(); b.Journalled-a.Journalled != 80 || b.Transactions-a.Transactions != 10 || b.Fdatasyncs-a.Fdatasyncs != 80+2*10 {
+		t.Errorf("80 commits led from %+v to %+v", a, b)
+	}
+}
+
+// TestSlowBbolt: while a transaction hangs, commits go on until the journal is full, and then wait. Reads go on throughout.
+func TestSlowBbolt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		s, _ := hooked(t, func(tx *bolt.Tx) error {
+			<-resume
+			return tx.Commit()
+		})
+		go func() {
+			for range 100 {
+				if err := appendOne(s); err != nil {
+					t.Error(err)
+				}
+			}
+		}()
+		synctest.Wait()
+		wantEntries(t, s, int(s.opts.journalBytes()/journal.BlockBytes)-1)
+		close(resume)
+		synctest.Wait()
+		wantEntries(t, reopen(t, s), 100)
+	})
+}
+
+// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are taken, and nothing is lost.
+func TestQuota(t *testing.T) {
+	for _, errno := range []error{syscall.EDQUOT, syscall.ENOSPC} {
+		for _, heals := range []bool{true, false} {
+			s, files := hooked(t, func(tx *bolt.Tx) error { return errors.Join(errno, tx.Rollback()) })
+			n, err := appendUpTo(s, 100)
+			if !errors.Is(err, wire.ErrNoSpace) || s.Fenced() != nil {
+				t.Fatalf("%v: %v", errno, err)
+			}
+			s.renew() // a rotation that fails must not hold up the vote
+			s.Quiesce()
+			vote := wire.HardState{Term: 1, Vote: 2}
+			commit(t, s, create(2), wire.LogUpdate{Group: 2, SetHardState: true, HardState: vote})
+			if heals {
+				files.hook = (*bolt.Tx).Commit
+				if _, err := appendUpTo(s, 50); err != nil {
+					t.Fatal(err)
+				}
+				n += 50
+			}
+			s = reopen(t, s)
+			wantEntries(t, s, n)
+			if st, _ := s.State(2); st.HardState != vote {
+				t.Errorf("the vote is lost: %+v", st)
+			}
+		}
+	}
+}
+
+// TestFailedFeedFences: a transaction fails in the background. The next commit is refused, and a start finds all earlier ones.
+func TestFailedFeedFences(t *testing.T) {
+	for name, hook := range map[string]func(*bolt.Tx) error{
+		"write fails":               func(tx *bolt.Tx) error { return errors.Join(syscall.EIO, tx.Rollback()) },
+		"no space at the last sync": func(tx *bolt.Tx) error { return errors.Join(syscall.ENOSPC, tx.Commit()) },
+		"panic":                     func(*bolt.Tx) error { panic("page already freed") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _ := hooked(t, hook)
+			if n, err := appendUpTo(s, 100); n != 8 || !errors.Is(err, wire.ErrFenced) || errors.Is(err, wire.ErrNoSpace) {
+				t.Fatalf("after %d commits: %v", n, err)
+			}
+			wantEntries(t, s, 8)
+			wantEntries(t, reopen(t, s), 8)
+		})
+	}
+}

@@ -1,0 +1,66 @@
+package journal
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+)
+
+const (
+	// SectorBytes is the unit that a disk may lose or reorder at a power cut.
+	SectorBytes = 512
+	// BlockBytes is the alignment of records. No two share a page, so no write touches an acknowledged record.
+	BlockBytes = 4096
+
+	stampBytes = 16
+	dataBytes  = SectorBytes - stampBytes
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Room returns how much of the file a record of n bytes takes.
+func Room(n int) int64 {
+	const perBlock = BlockBytes / SectorBytes * dataBytes
+	return max(1, (int64(n)+perBlock-1)/perBlock) * BlockBytes
+}
+
+// stamp names the record that a sector belongs to. Sequence 0 marks a sector that was never used.
+type stamp struct {
+	seq    uint64
+	length uint32
+}
+
+// stampSum binds the fields of a stamp to its file and sector.
+func stampSum(id uint32, off int64, fields []byte) uint32 {
+	return crc32.Update(id, castagnoli, fields) ^ uint32(off/SectorBytes)
+}
+
+// encode fills dst, which will be written at off, with the sectors of a record.
+func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
+	length := uint32(len(data))
+	for ; len(dst) > 0; dst, off = dst[SectorBytes:], off+SectorBytes {
+		n := copy(dst[:dataBytes], data)
+		clear(dst[n:dataBytes])
+		data = data[n:]
+		b := dst[dataBytes:]
+		binary.BigEndian.PutUint64(b, seq)
+		binary.BigEndian.PutUint32(b[8:], length)
+		binary.BigEndian.PutUint32(b[12:], stampSum(id, off, b[:12]))
+	}
+}
+
+// Image is the content of a journal's file.
+type Image struct {
+	// ID is the one given to Create.
+	ID    uint32
+	Bytes []byte
+}
+
+// stamp returns the stamp of the sector at off, and whether it is there and intact.
+func (m Image) stamp(off int64) (stamp, bool) {
+	if off < 0 || off > int64(len(m.Bytes))-SectorBytes {
+		return stamp{}, false
+	}
+	b := m.Bytes[off+dataBytes:]
+	s := stamp{binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:])}
+	return s, binary.BigEndian.Uint32(b[12:]) == stampSum(m.ID, off, b[:12])
+}

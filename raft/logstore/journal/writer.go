@@ -1,0 +1,136 @@
+package journal
+
+import (
+	"errors"
+	"io"
+	"slices"
+
+	"flotilla/internal/diskspace"
+)
+
+const (
+	// firstBytes is the size of a new file. It is small, so that opening a store is cheap.
+	firstBytes = 4 * BlockBytes
+	// maxStepBytes bounds how much more a file grows than a record needs, because that record waits meanwhile.
+	maxStepBytes = 1 << 20
+)
+
+// File is what a Writer needs of a disk.
+type File interface {
+	io.WriterAt
+	// Sync makes the data and the length durable.
+	Sync() error
+}
+
+// ErrFull says that a record was not written for lack of room: the file is at its limit, or the disk is full.
+var ErrFull = errors.New("journal is full")
+
+// Cursor is the position after a record. The zero value is the start of a new file.
+type Cursor struct {
+	Seq uint64
+	End int64
+}
+
+// Writer appends to a journal. It is not safe for concurrent use.
+type Writer struct {
+	file File
+	id   uint32
+	// size is how much of the file is stamped and durable. Its last block stays unused, so that Scan finds stamps after any record.
+	size, limit int64
+	cursor      Cursor
+	live        []Record // not released, oldest first
+	buf         []byte
+	err         error
+}
+
+// Create begins a journal in the empty file f, which will grow up to limit bytes. id tells it from other journals.
+func Create(f File, id uint32, limit int64) (*Writer, error) {
+	w := &Writer{file: f, id: id, limit: max(firstBytes, limit/BlockBytes*BlockBytes)}
+	if err := w.grow(firstBytes); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip only numbers that Scan will not be asked for.
+//
+// After ErrFull the Writer remains usable. After any other error the record's fate is unknown, and every later Append fails.
+func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
+	if w.err != nil {
+		return Cursor{}, w.err
+	}
+	n := Room(len(data))
+	off, err := w.place(n)
+	if err != nil {
+		return Cursor{}, err
+	}
+	if w.err = w.write(off, seq, data); w.err == nil {
+		w.err = w.file.Sync()
+	}
+	if w.err != nil {
+		return Cursor{}, w.err
+	}
+	w.live = append(w.live, Record{Seq: seq, Off: off, Len: len(data)})
+	w.cursor = Cursor{Seq: seq, End: off + n}
+	return w.cursor, nil
+}
+
+// Release allows the records before sequence next to be overwritten.
+func (w *Writer) Release(next uint64) {
+	n := 0
+	for n < len(w.live) && w.live[n].Seq < next {
+		n++
+	}
+	w.live = slices.Delete(w.live, 0, n)
+}
+
+// place finds room for n bytes: after the last record, or else at the start of the file.
+func (w *Writer) place(n int64) (int64, error) {
+	head, oldest := w.cursor.End, w.size-BlockBytes
+	if len(w.live) > 0 {
+		if oldest = w.live[0].Off; oldest >= head {
+			if head+n > oldest {
+				return 0, ErrFull
+			}
+			return head, nil
+		}
+	}
+	need := head + n + BlockBytes
+	if need > w.size && need <= w.limit {
+		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !diskspace.Exhausted(err) {
+			w.err = err
+			return 0, err
+		}
+	}
+	switch {
+	case need <= w.size:
+		return head, nil
+	case n <= oldest:
+		return 0, nil
+	}
+	return 0, ErrFull
+}
+
+// grow writes unused sectors up to size. A record then overwrites allocated blocks, and its sync has no metadata to write.
+//
+// It writes block by block. After one large write Linux would cache the range in large folios, which make each small sync dearer.
+func (w *Writer) grow(size int64) error {
+	for off := w.size; off < size; off += BlockBytes {
+		if err := w.write(off, 0, nil); err != nil {
+			return err
+		}
+	}
+	if err := w.file.Sync(); err != nil {
+		return err
+	}
+	w.size = size
+	return nil
+}
+
+func (w *Writer) write(off int64, seq uint64, data []byte) error {
+	n := int(Room(len(data)))
+	w.buf = slices.Grow(w.buf[:0], n)[:n]
+	encode(w.buf, w.id, off, seq, data)
+	_, err := w.file.WriteAt(w.buf, off)
+	return err
+}

@@ -1,0 +1,115 @@
+package logstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"flotilla/raft/logstore/journal"
+)
+
+// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its generation and is removed with it.
+// So a start needs no free space, and offline tools read the log just as a start does.
+
+// directory replays all generations in dir, and returns the highest number in use.
+func (r *replay) directory(dir string) (last uint32, err error) {
+	names, err := r.fs.list(dir)
+	if err != nil {
+		return 0, fmt.Errorf("list log directory: %w", err)
+	}
+	var nums, journals []uint32
+	for _, name := range names {
+		stem, isJournal := strings.CutSuffix(name, journalSuffix)
+		if num, ok := genNumber(name); ok {
+			nums, last = append(nums, num), max(last, num)
+		} else if num, ok := genNumber(stem + genSuffix); ok && isJournal {
+			journals = append(journals, num)
+		} else if filepath.Ext(name) == tmpSuffix {
+			r.leftovers = append(r.leftovers, filepath.Join(dir, name))
+		}
+	}
+	if last == math.MaxUint32 {
+		return 0, &FormatError{File: genName(last), Detail: "generation numbers are used up"}
+	}
+	slices.Sort(nums)
+	for _, num := range nums {
+		if err := r.file(num, filepath.Join(dir, genName(num))); err != nil {
+			return 0, err
+		}
+	}
+	for _, num := range journals {
+		if path := filepath.Join(dir, genName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
+			if err := r.orphan(num, path); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return last, nil
+}
+
+// orphan judges a journal whose bbolt file, at path, is missing or empty. That is damage if the journal has the newest records.
+// Otherwise a preparation or a removal was cut short.
+func (r *replay) orphan(num uint32, path string) error {
+	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	image, err := readJournal(f, num)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if image.Newest() < max(r.next, 1) {
+		r.leftovers = append(r.leftovers, f.Name())
+	} else {
+		r.suspectAll(&CorruptionError{File: path, Key: "meta", Detail: "the file is missing or empty, and its journal has records"})
+	}
+	return nil
+}
+
+func readJournal(f *os.File, num uint32) (journal.Image, error) {
+	b, err := io.ReadAll(io.NewSectionReader(f, 0, maxJournalBytes))
+	return journal.Image{ID: num, Bytes: b}, err
+}
+
+// journal replays the blobs of gen that follow end, which bbolt never got.
+func (r *replay) journal(gen *generation, p *sealed, end ending) error {
+	path := journalPath(gen.path)
+	switch {
+	case end.final && p.journal != nil:
+		r.leftovers = append(r.leftovers, path)
+		return nil
+	case end.final:
+		return nil
+	case p.journal == nil:
+		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: "the file is missing"})
+		return nil
+	}
+	image, err := readJournal(p.journal, gen.num)
+	if err != nil {
+		return err
+	}
+	var damage error
+	p.journalled, damage = image.Scan(end.cursor, end.next)
+	part, content := &generation{num: gen.num, path: path}, bytes.NewReader(image.Bytes)
+	for _, rec := range p.journalled {
+		blob, err := rec.Read(content, 0, int64(rec.Len))
+		if err == nil {
+			err = r.blob(part, rec.Seq+1, sequenceKey(rec.Seq), blob)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	gen.data += part.data
+	gen.bytes += int64(len(image.Bytes))
+	if damage != nil {
+		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: damage.Error()})
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+package logstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+const firstFile, firstJournal = "g-000001.db", "g-000001.journal"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func copyOf(t *testing.T, dir string) string {
+	to := t.TempDir()
+	must(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// killedAfter appends n more entries, and returns the directory that a kill would then leave.
+func killedAfter(t *testing.T, s *Store, n int) string {
+	_, err := appendUpTo(s, n)
+	must(t, err)
+	s.Quiesce()
+	return copyOf(t, s.opts.Dir)
+}
+
+// rotEntry damages the journal's copy of the entry that begins with text.
+func rotEntry(t *testing.T, dir, text string) {
+	path := filepath.Join(dir, firstJournal)
+	b, err := os.ReadFile(path)
+	must(t, err)
+	b[bytes.Index(b, []byte(text))] ^= 1
+	must(t, os.WriteFile(path, b, 0o600))
+}
+
+func findings(t *testing.T, dir string) (n int) {
+	must(t, Verify(dir, func(Finding) { n++ }))
+	return n
+}
+
+func noPace(context.Context, int) error { return nil }
+
+// TestOneFilePutBack replaces one file of a killed store by an older copy, or removes it.
+func TestOneFilePutBack(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20})
+	unused := killedAfter(t, s, 0)
+	commit(t, s, create(1))
+	at10, at45, at49, at52 := killedAfter(t, s, 10), killedAfter(t, s, 35), killedAfter(t, s, 4), killedAfter(t, s, 3)
+	const refused = -1
+	for name, tc := range map[string]struct {
+		file, from string
+		entries    int
+	}{
+		"journal missing":                {firstJournal, "", refused},
+		"journal unused":                 {firstJournal, unused, refused},
+		"journal older than bbolt":       {firstJournal, at45, refused},
+		"journal older, the count falls": {firstJournal, at49, 49},
+		"bbolt missing":                  {firstFile, "", refused},
+		"bbolt unused":                   {firstFile, unused, refused},
+		"bbolt older than the journal":   {firstFile, at10, refused},
+		"bbolt older, the journal helps": {firstFile, at45, 52},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := copyOf(t, at52)
+			must(t, os.Remove(filepath.Join(dir, tc.file)))
+			if tc.from != "" {
+				must(t, os.Rename(filepath.Join(copyOf(t, tc.from), tc.file), filepath.Join(dir, tc.file)))
+			}
+			if tc.entries == refused {
+				_, err := Open(Options{Dir: dir})
+				if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
+					t.Fatalf("opened with %v", err)
+				}
+				return
+			}
+			s := open(t, Options{Dir: dir})
+			if wantEntries(t, s, tc.entries); s.Commits() != uint64(tc.entries)+1 {
+				t.Errorf("%d commits", s.Commits())
+			}
+		})
+	}
+}
+
+// TestRotInTheJournal: the last acknowledged record rots. That is no torn tail, and it concerns only its group.
+func TestRotInTheJournal(t *testing.T) {
+	live, _ := hooked(t, (*bolt.Tx).Commit)
+	commit(t, live, create(2))
+	killed := killedAfter(t, live, 3)
+	t.Run("offline", func(t *testing.T) {
+		dir := copyOf(t, killed)
+		r, err := OpenReader(dir, func(c Corrupted) { t.Error(c.Err) })
+		must(t, err)
+		wantEntries(t, &r.store, 3)
+		must(t, r.Close())
+		if rotEntry(t, dir, "3@1 "); findings(t, dir) == 0 {
+			t.Error("Verify finds nothing")
+		}
+	})
+	t.Run("start", func(t *testing.T) {
+		dir := copyOf(t, killed)
+		rotEntry(t, dir, "3@1 ")
+		if groups := open(t, Options{Dir: dir}).Groups(); groups[0].Err == nil || groups[1].Err != nil {
+			t.Errorf("%+v", groups)
+		}
+		_, err := os.Stat(filepath.Join(dir, firstJournal+badSuffix))
+		must(t, err)
+	})
+	t.Run("read and scrub", func(t *testing.T) {
+		s := open(t, Options{Dir: copyOf(t, killed)})
+		rotEntry(t, s.opts.Dir, "3@1 ")
+		if _, err := s.Entries(1, nil, 3, 4, 1); err == nil {
+			t.Error("the entry is served")
+		}
+		if res, err := s.Scrub(t.Context(), noPace); err != nil || len(res.Damaged) != 1 || res.Damaged[1] == nil {
+			t.Errorf("%+v, %v", res, err)
+		}
+	})
+	t.Run("scrub repairs the active one", func(t *testing.T) {
+		rotEntry(t, live.opts.Dir, "3@1 ")
+		_, err := live.Scrub(t.Context(), noPace)
+		must(t, err)
+		wantEntries(t, open(t, Options{Dir: killedAfter(t, live, 1)}), 4)
+	})
+}
+
+// TestJournalsGo: the journals of killed processes go with their generations, and Close leaves none.
+func TestJournalsGo(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	for range 4 {
+		s = open(t, Options{Dir: killedAfter(t, s, 3), RotateBytes: 1 << 20})
+	}
+	must(t, appendOne(s))
+	wantEntries(t, s, 13)
+	must(t, s.Close())
+	if names, err := filepath.Glob(filepath.Join(s.opts.Dir, "*"+journalSuffix)); len(names) != 0 || err != nil {
+		t.Error(names, err)
+	}
+}
+
+// TestFormat1 opens a directory that 9afe1c3 wrote, with 12 entries of appendOne, and goes on in it.
+func TestFormat1(t *testing.T) {
+	s := open(t, Options{Dir: copyOf(t, "testdata/format1"), RotateBytes: 1 << 20})
+	if wantEntries(t, s, 12); s.Commits() != 13 {
+		t.Errorf("%d commits", s.Commits())
+	}
+	wantEntries(t, open(t, Options{Dir: killedAfter(t, s, 3)}), 15)
+}

@@ -14,9 +14,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
-	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
+
+// defaultHTTP is where serve listens for HTTP and where health asks.
+const defaultHTTP = "127.0.0.1:7480"
 
 // serveFlags are the flags of serve; config print shows the same.
 func serveFlags() []cli.Flag {
@@ -25,7 +27,7 @@ func serveFlags() []cli.Flag {
 		text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
 		text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
-		text("http", "127.0.0.1:7480", "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
+		text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
 		toggle("http-tls", "serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
 		text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
 		text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
@@ -102,10 +104,10 @@ func (s *settings) birthOnly(c *flotilla.Config) {
 	if s.given("cluster") {
 		c.Cluster = s.text("cluster")
 	}
-	if n := s.number("groups", 1, 10_000); s.given("groups") {
+	if n := s.number("groups", 1, 10_000); s.given("groups") && s.text("groups") != "" {
 		c.Groups = int(n)
 	}
-	if n := s.number("replication", 1, 9); s.given("replication") {
+	if n := s.number("replication", 1, 9); s.given("replication") && s.text("replication") != "" {
 		c.Replication = int(n)
 	}
 	c.Join = s.addresses("join")
@@ -116,14 +118,11 @@ func (s *settings) birthOnly(c *flotilla.Config) {
 		s.fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
 	}
 	if x := s.find("join-token-file"); x.value != "" {
-		token, err := readToken("join token", x.value)
-		if err == nil {
-			_, err = pki.ParseJoinToken(string(token))
-		}
+		token, err := readJoinToken(x.value)
 		if err != nil {
 			s.fault(x, "%v", err)
 		}
-		c.JoinToken = string(token)
+		c.JoinToken = token
 	}
 }
 
@@ -140,8 +139,8 @@ func (s *settings) initialCluster() map[flotilla.NodeID]string {
 		return nil
 	}
 	list := map[flotilla.NodeID]string{}
-	for part := range strings.SplitSeq(x.value, ",") {
-		id, addr, ok := strings.Cut(strings.TrimSpace(part), "=")
+	for _, part := range s.items(x) {
+		id, addr, ok := strings.Cut(part, "=")
 		n, err := strconv.ParseUint(id, 10, 64)
 		if !ok || err != nil || n == 0 || n > math.MaxInt64 {
 			s.fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
@@ -171,7 +170,11 @@ func (s *settings) refuseWildcard(c flotilla.Config) {
 
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func (s *settings) refuseExposedHTTP(h httpOptions) {
-	if h.addr == "" || isLoopback(h.addr) || h.tls || h.tokenFile != "" {
+	if h.addr == "" { // it would listen everywhere, on a random port
+		s.fault(s.find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.preset("http"))
+		return
+	}
+	if isLoopback(h.addr) || h.tls || h.tokenFile != "" {
 		return
 	}
 	s.fault(s.find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)

@@ -60,10 +60,11 @@ var storeys = map[string]int{
 	"snapshotstream/courier":      3,
 	"snapshotstream/snapshottest": 2,
 
-	"internal/scrub":             3,
-	"raft":                       3,
-	"raft/logstore/logstoretest": 3,
-	"quictransport/quictest":     3,
+	"internal/scrub":                    3,
+	"raft":                              3,
+	"raft/logstore/journal/journaltest": 2,
+	"raft/logstore/logstoretest":        3,
+	"quictransport/quictest":            3,
 
 	"raft/multiraft":             4,
 	"raft/multiraft/machinetest": 5,

@@ -65,4 +65,103 @@ var logstoreFaults = []Mutant{
 			"if FAULT { return err }; s.fence.Store(&err)",
 		}},
 	},
+	{
+		Name: "journal-unsynced", Breaks: "acknowledges a record without a sync",
+		Killer: "raft/rafttest/hostsim TestSmoke",
+		Edits: []Edit{{
+			"raft/logstore/journal/writer.go",
+			"w.err = w.file.Sync()",
+			"if !FAULT { w.err = w.file.Sync() }",
+		}},
+	},
+	{
+		Name: "journal-overrun", Breaks: "overwrites records that bbolt lacks",
+		Killer: "raft/rafttest/hostsim TestSmoke",
+		Edits: []Edit{{
+			"raft/logstore/journal/writer.go",
+			"if head+n > oldest {",
+			"if head+n > oldest && !FAULT {",
+		}},
+	},
+	{
+		Name: "journal-takes-torn", Breaks: "takes a torn record for a whole one",
+		Killer: "raft/rafttest/hostsim TestSmoke",
+		Edits: []Edit{{
+			"raft/logstore/journal/scan.go",
+			"ok && s != want {",
+			"ok && s != want && !FAULT {",
+		}},
+	},
+	{
+		Name: "journal-takes-recycled", Breaks: "takes a record of the last round for the next one",
+		Killer: "raft/rafttest/hostsim TestSmoke",
+		Edits: []Edit{{
+			"raft/logstore/journal/scan.go",
+			"if ok && s.seq == seq {",
+			"if ok && (s.seq == seq || FAULT && off > 0 && s.seq > 0) {",
+		}},
+	},
+	{
+		Name: "journal-rot-as-torn", Breaks: "takes an unreadable last record for a torn one",
+		Killer: "raft/logstore/journal TestRotIsNoTornTail",
+		Edits: []Edit{{
+			"raft/logstore/journal/scan.go",
+			"if !readable {",
+			"if !readable && !FAULT {",
+		}},
+	},
+	{
+		Name: "journal-stops-early", Breaks: "overlooks records after a lost one",
+		Killer: "raft/logstore/journal TestLostWrite",
+		Edits: []Edit{{
+			"raft/logstore/journal/scan.go",
+			"case newest > next:",
+			"case newest > next && !FAULT:",
+		}},
+	},
+	{
+		Name: "journal-early-release", Breaks: "frees the journal before bbolt has the blobs",
+		Killer: "raft/logstore TestSlowBbolt",
+		Edits: []Edit{{
+			"raft/logstore/active.go",
+			"a.ring.Release(a.backlog().next)",
+			"if FAULT { a.ring.Release(seq) }; a.ring.Release(a.backlog().next)",
+		}},
+	},
+	{
+		Name: "journal-unsettled", Breaks: "serves a record that only the page cache has",
+		Killer: "raft/logstore TestFailedSyncBeforePowerCut",
+		Edits: []Edit{{
+			"raft/logstore/store.go",
+			"newest && n > 0 {",
+			"newest && n > 0 && !FAULT {",
+		}},
+	},
+	{
+		Name: "journal-orphan", Breaks: "removes the newest journal if its bbolt file is lost",
+		Killer: "raft/logstore TestOneFilePutBack",
+		Edits: []Edit{{
+			"raft/logstore/recover.go",
+			"if image.Newest() < max(r.next, 1) {",
+			"if FAULT || image.Newest() < max(r.next, 1) {",
+		}},
+	},
+	{
+		Name: "retry-after-meta", Breaks: "retries a transaction whose meta page was written",
+		Killer: "raft/logstore TestFailedFeedFences",
+		Edits: []Edit{{
+			"raft/logstore/active.go",
+			"case untouched &&",
+			"case (untouched || FAULT) &&",
+		}},
+	},
+	{
+		Name: "scan-for-free-pages", Breaks: "lets bbolt scan its file after a failed write",
+		Killer: "raft/logstore TestFailedWriteScansNothing",
+		Edits: []Edit{{
+			"raft/logstore/generation.go",
+			"bolt.FreelistMapType,",
+			"bolt.FreelistMapType, NoFreelistSync: FAULT,",
+		}},
+	},
 }

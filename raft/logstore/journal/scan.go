@@ -88,7 +88,7 @@ func (m Image) check(off int64, want stamp) (_ Record, whole bool, err error) {
 	}
 	r := Record{Seq: want.seq, Off: off, Len: int(want.length)}
 	for end := off + Room(r.Len); off < end; off += SectorBytes {
-		if off+SectorBytes > size {
+		if off < 0 || off+SectorBytes > size {
 			return Record{}, false, errCut
 		}
 		if s, ok := m.stamp(off); ok && s != want {

@@ -11,6 +11,7 @@ import (
 var errIO = errors.New("input/output error")
 
 // disk is a host's log store: an in-memory store with atomic commits and injected faults. A successful commit is durable.
+// Each commit also goes through the real journal, which must agree with the store after a crash.
 type disk struct {
 	*logstoretest.Memory
 	h *host
@@ -22,12 +23,19 @@ type disk struct {
 	commits uint64
 	// starts is the record of starts as it was last saved.
 	starts []byte
+	// journal is nil before the first commit of a process.
+	journal *journalled
+	// fate is that of the injected failure.
+	fate logstoretest.Fate
 }
 
 func newDisk(h *host, m *logstoretest.Memory) *disk { return &disk{Memory: m, h: h} }
 
 // crash returns the disk as the next process finds it.
 func (d *disk) crash() *disk {
+	if d.journal != nil {
+		d.h.s.broken("journal", d.journal.powerCut())
+	}
 	return &disk{Memory: d.Crash(), h: d.h, commits: d.commits, starts: d.starts}
 }
 
@@ -45,12 +53,35 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 			d.h.s.broken("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
 		}
 	}
-	if err := d.Memory.Commit(batch); err != nil {
+	if err := d.write(batch); err != nil {
 		return err
 	}
 	d.commits++
 	d.h.s.stored(d.h, batch)
 	return nil
+}
+
+// FailNext is as in logstoretest.Memory, and fails the journal's sync too.
+func (d *disk) FailNext(err error, fate logstoretest.Fate) {
+	d.fate = fate
+	d.Memory.FailNext(err, fate)
+}
+
+// write commits batch to the store and the journal.
+func (d *disk) write(batch []wire.LogUpdate) (err error) {
+	if d.journal == nil {
+		if d.journal, err = newJournalled(d.h.s.plan.Seed, d.commits); err != nil {
+			return err
+		}
+	}
+	d.journal.file.Full = d.full
+	switch err = d.Memory.Commit(batch); {
+	case err == nil:
+		d.h.s.broken("journal", d.journal.commit(batch))
+	case errors.Is(err, errIO):
+		d.journal.interrupt(d.journal.encode(batch), d.fate == logstoretest.Kept)
+	}
+	return err
 }
 
 // termBefore returns the term of the entry that u's entries follow, after the earlier updates of its batch.

@@ -1,0 +1,117 @@
+package hostsim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+
+	"flotilla/raft/logstore/journal"
+	"flotilla/raft/logstore/journal/journaltest"
+	"flotilla/raft/wire"
+)
+
+// journalBytes is small, so that the ring wraps and fills up often.
+const journalBytes = 8 * journal.BlockBytes
+
+// journalled runs the real journal of one process on a simulated file. The in-memory store stands for bbolt and the index.
+type journalled struct {
+	file   journaltest.File
+	writer *journal.Writer
+	// rng is separate from the run's, so that a change of the journal reshuffles no run.
+	rng *rand.Rand
+	// backlog holds the records from sequence next on, which only the journal has. They follow the cursor fed.
+	backlog []journalRecord
+	next    uint64
+	fed     journal.Cursor
+	spare   [][]byte // buffers of released records
+	// doubtful is the record whose sync failed, and kept says that all of it reached the disk.
+	doubtful []byte
+	kept     bool
+}
+
+type journalRecord struct {
+	data  []byte
+	after journal.Cursor
+}
+
+func newJournalled(seed, commits uint64) (j *journalled, err error) {
+	j = &journalled{rng: rand.New(rand.NewPCG(seed, commits)), next: commits + 1}
+	j.writer, err = journal.Create(&j.file, 1, journalBytes)
+	return j, err
+}
+
+func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
+	if n := len(j.spare) - 1; n >= 0 {
+		data, j.spare = j.spare[n][:0], j.spare[:n]
+	}
+	for i := range batch {
+		u := &batch[i]
+		data = wire.AppendHardState(wire.AppendUint(data, uint64(u.Group)), u.HardState)
+		for k := range u.Entries {
+			data = wire.AppendEntry(data, &u.Entries[k])
+		}
+	}
+	return data
+}
+
+// commit journals batch. As in the real store, bbolt takes the backlog now and then, and takes the batch too if the journal is full.
+func (j *journalled) commit(batch []wire.LogUpdate) error {
+	if j.rng.IntN(3) == 0 {
+		j.feed(j.rng.IntN(len(j.backlog) + 1))
+	}
+	data := j.encode(batch)
+	after, err := j.writer.Append(j.next+uint64(len(j.backlog)), data)
+	if errors.Is(err, journal.ErrFull) {
+		j.feed(len(j.backlog))
+		j.next++
+		return nil
+	}
+	j.backlog = append(j.backlog, journalRecord{data, after})
+	return err
+}
+
+func (j *journalled) feed(n int) {
+	for _, r := range j.backlog[:n] {
+		j.fed, j.spare = r.after, append(j.spare, r.data)
+	}
+	j.backlog, j.next = append(j.backlog[:0], j.backlog[n:]...), j.next+uint64(n)
+	j.writer.Release(j.next)
+}
+
+// interrupt writes a record whose sync never succeeds. Only the first call counts.
+func (j *journalled) interrupt(data []byte, kept bool) {
+	if j.file.SyncErr == nil {
+		j.file.SyncErr, j.doubtful, j.kept = errIO, data, kept
+		_, _ = j.writer.Append(j.next+uint64(len(j.backlog)), data) // fails as planned
+	}
+}
+
+// powerCut tears a write under way. The journal must then yield every acknowledged record, and nothing that is torn.
+func (j *journalled) powerCut() error {
+	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
+	torn := j.rng.IntN(max(1, j.file.Unsynced()))
+	image := j.file.Cut(func(sector int) int {
+		if j.kept || sector != torn && j.rng.IntN(4) > 0 {
+			return journal.SectorBytes
+		}
+		return j.rng.IntN(2) * j.rng.IntN(journal.SectorBytes/2)
+	})
+	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.fed, j.next)
+	if err != nil {
+		return fmt.Errorf("a power cut is taken for damage: %w", err)
+	}
+	want := j.backlog
+	if j.kept && len(records) > len(want) {
+		want = append(want, journalRecord{data: j.doubtful})
+	}
+	if len(records) != len(want) {
+		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.next, len(want))
+	}
+	for i, r := range records {
+		if data, err := r.Read(bytes.NewReader(image), 0, int64(r.Len)); err != nil || !bytes.Equal(data, want[i].data) {
+			return errors.Join(fmt.Errorf("record %d differs from what was written", r.Seq), err)
+		}
+	}
+	return nil
+}

@@ -45,7 +45,7 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 	if through <= s.Applied {
 		return next, results, nil
 	}
-	last := wire.Index(0)
+	last, d := wire.Index(0), draft{View: &next}
 	for i, cmd := range cmds {
 		assert.That(last <= cmd.Index && cmd.Index <= through, "catalog: command at %d after %d, through %d", cmd.Index, last, through)
 		last = cmd.Index
@@ -56,14 +56,14 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 		if err != nil {
 			return *s, nil, &CommandError{Index: cmd.Index, Cause: err}
 		}
-		results[i] = change.apply(&next, cmd.Term).Append(nil)
+		results[i] = change.apply(&d, cmd.Term).Append(nil)
 	}
 	next.Applied = through
 	return next, results, nil
 }
 
 // apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term is refused.
-func (c EpochBump) apply(s *View, term wire.Term) Result {
+func (c EpochBump) apply(s *draft, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}
 	}

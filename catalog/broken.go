@@ -24,7 +24,7 @@ func (c ReplicaBroken) Append(dst []byte) []byte {
 	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Since))
 }
 
-func (c ReplicaBroken) apply(s *View, _ wire.Term) Result {
+func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
 	i, found := s.searchGroup(c.ID)
 	switch {
@@ -53,7 +53,7 @@ type ReplaceNode struct{ AdmitNode }
 // Append implements Change.
 func (c ReplaceNode) Append(dst []byte) []byte { return c.appendAs(dst, kindReplaceNode) }
 
-func (c ReplaceNode) apply(s *View, term wire.Term) Result {
+func (c ReplaceNode) apply(s *draft, term wire.Term) Result {
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
 		for g := range s.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {

@@ -3,6 +3,7 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -39,9 +40,9 @@ type Catalog struct {
 
 	mu struct { // serialises changes; reads go by view
 		sync.Mutex
-		db      *bbolt.DB // nil after Close
-		records records   // what is on disk
-		fenced  error     // set by the first commit that failed
+		db     *bbolt.DB // nil after Close
+		stored stored
+		fenced error // set by the first commit that failed
 	}
 }
 
@@ -69,7 +70,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", named(err, path)), db.Close())
 	}
 	c := &Catalog{path: path, opts: opts}
-	c.mu.db, c.mu.records = db, onDisk
+	c.mu.db, c.mu.stored = db, onDisk
 	c.view.Store(s)
 	return c, nil
 }
@@ -101,17 +102,18 @@ func named(err error, path string) error {
 }
 
 // readFile returns the records of db and the state that they hold.
-func readFile(db *bbolt.DB) (r records, s *View, err error) {
+func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
+	var r records
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			r, err = loadRecords(tx)
+			onDisk, r, err = load(tx)
 			return err
 		})
 	})
 	if err == nil {
 		s, err = parseState(r)
 	}
-	return r, s, err
+	return onDisk, s, err
 }
 
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
@@ -138,7 +140,6 @@ func (c *Catalog) begin(what string, s View) error {
 		if was.Born {
 			return was, ErrBorn
 		}
-		s.Format = was.Format
 		return s, nil
 	})
 }
@@ -209,7 +210,8 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) (*View, error) {
 		return nil, err
 	}
 	assertRises(was, &now)
-	if err := c.write(stateRecords(&now)); err != nil {
+	now.Format = currentFormat
+	if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {
 		return nil, err
 	}
 	c.view.Store(&now)
@@ -226,27 +228,24 @@ func assertRises(was, now *View) {
 	assert.That(!was.Born || now.Identity == was.Identity, "catalog: node %d changes its identity", was.Identity.NodeID)
 }
 
-// checkSpace returns wire.ErrNoSpace if the disk may be too full to write r.
-func (c *Catalog) checkSpace(r records) error {
-	need := int64(reserveBytes)
-	for _, body := range r {
-		need += copiesPerCommit * int64(len(body))
-	}
+// checkSpace returns wire.ErrNoSpace if the disk may be too full to write u.
+func (c *Catalog) checkSpace(u update) error {
+	need := reserveBytes + copiesPerCommit*u.size(os.Getpagesize())
 	if _, err := diskspace.Check(c.opts.FreeBytes, filepath.Dir(c.path), need); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return nil
 }
 
-// write makes r durable in one transaction. wire.ErrNoSpace says that nothing was attempted; after any other error the
+// write makes u durable in one transaction. wire.ErrNoSpace says that nothing was attempted; after any other error the
 // outcome is unknown, so the catalog is fenced.
-func (c *Catalog) write(r records) error {
-	if err := c.checkSpace(r); err != nil {
+func (c *Catalog) write(u update) error {
+	if err := c.checkSpace(u); err != nil {
 		return err
 	}
 	err := guard(func() error {
 		return c.mu.db.Update(func(tx *bbolt.Tx) error {
-			if err := r.store(tx, c.mu.records); err != nil {
+			if err := u.store(tx, c.mu.stored.records); err != nil {
 				return err
 			}
 			if c.opts.beforeCommit != nil {
@@ -259,6 +258,6 @@ func (c *Catalog) write(r records) error {
 		c.mu.fenced = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
 		return c.mu.fenced
 	}
-	c.mu.records = r
+	c.mu.stored = u.stored
 	return nil
 }

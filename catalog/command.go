@@ -45,7 +45,7 @@ type Change interface {
 	Append(dst []byte) []byte
 	// apply changes s, replacing slices rather than writing to them. It is deterministic, and decides by s
 	// and the entry's term alone.
-	apply(s *View, term wire.Term) Result
+	apply(s *draft, term wire.Term) Result
 }
 
 // EpochBump counts one acquisition of leadership of group 0. The new leader proposes it with its

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"slices"
+	"sort"
 
 	"flotilla/raft/wire"
 )
@@ -73,7 +74,7 @@ func (c ReportMembers) Append(dst []byte) []byte {
 	return wire.AppendMembership(wire.AppendUint(header(dst, 2, kindReportMembers), uint64(c.ID)), &c.Members)
 }
 
-func (c ReplicaEnded) apply(s *View, _ wire.Term) Result {
+func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
 	i, found := s.searchGroup(c.ID)
 	switch {
@@ -88,7 +89,7 @@ func (c ReplicaEnded) apply(s *View, _ wire.Term) Result {
 	return Result{Done, uint64(c.Index)}
 }
 
-func (c CreateGroup) apply(s *View, _ wire.Term) Result {
+func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 	id := c.ID
 	if id == wire.MetadataGroup {
 		id = s.freeGroup()
@@ -107,14 +108,14 @@ func (c CreateGroup) apply(s *View, _ wire.Term) Result {
 	if _, reserved := s.FindImport(id); reserved {
 		return Result{RefusedInvalid, uint64(id)}
 	}
-	if len(s.Groups)+len(s.Imports) >= maxGroups {
+	if s.RoomForGroups() <= 0 {
 		return Result{RefusedInvalid, maxGroups}
 	}
 	s.putGroup(g)
 	return Result{Done, uint64(id)}
 }
 
-func (c DeleteGroup) apply(s *View, _ wire.Term) Result {
+func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
 	if i, found := s.FindImport(c.ID); found {
 		s.endImport(i, false)
 		return Result{Done, s.Topology.Version}
@@ -132,7 +133,7 @@ func (c DeleteGroup) apply(s *View, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c PlaceGroup) apply(s *View, _ wire.Term) Result {
+func (c PlaceGroup) apply(s *draft, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Topology.Version {
 		return Result{RefusedVersion, s.Topology.Version}
 	}
@@ -153,7 +154,7 @@ func (c PlaceGroup) apply(s *View, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c ReportMembers) apply(s *View, _ wire.Term) Result {
+func (c ReportMembers) apply(s *draft, _ wire.Term) Result {
 	i, found := s.searchGroup(c.ID)
 	switch {
 	case !found:
@@ -190,29 +191,12 @@ func (s *View) placeable(g *Group) (Result, bool) {
 
 // freeGroup returns the lowest id that no group, tombstone or import has.
 func (s *View) freeGroup() wire.GroupID {
-	id := wire.MetadataGroup
-	imports := s.Imports
-	for i := 0; ; id++ {
-		switch {
-		case i < len(s.Groups) && s.Groups[i].ID == id:
-			i++
-		case len(imports) > 0 && imports[0].ID == id:
-			imports = imports[1:]
-		default:
-			return id
-		}
-	}
-}
-
-// putGroup adds g or replaces it, in a new slice, and raises the topology's version.
-func (s *View) putGroup(g Group) {
-	s.Groups = slices.Clone(s.Groups)
-	if i, found := s.searchGroup(g.ID); found {
-		s.Groups[i] = g
-	} else {
-		s.Groups = slices.Insert(s.Groups, i, g)
-	}
-	s.Topology.Version++
+	// Ids are distinct, so all up to n are taken exactly if n+1 of them are below n+1.
+	return wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
+		groups, _ := s.searchGroup(wire.GroupID(n + 1))
+		imports, _ := s.searchImport(wire.GroupID(n + 1))
+		return groups+imports <= n
+	}))
 }
 
 // Claim gives the shards [From, To) to Group.
@@ -254,7 +238,7 @@ func readClaims(r *wire.Reader) []Claim {
 	return claims
 }
 
-func (c AssignShards) apply(s *View, _ wire.Term) Result {
+func (c AssignShards) apply(s *draft, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
 		return Result{RefusedVersion, s.Routing.Version}
 	}

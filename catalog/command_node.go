@@ -17,7 +17,7 @@ func (c ListNode) Append(dst []byte) []byte {
 	return wire.AppendString(wire.AppendUint(header(dst, 2, kindListNode), uint64(c.ID)), c.Addr)
 }
 
-func (c ListNode) apply(s *View, _ wire.Term) Result {
+func (c ListNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.ID == wire.NoNode || !validText(c.Addr):
@@ -49,7 +49,7 @@ func (c RegisterNode) Append(dst []byte) []byte {
 	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
 }
 
-func (c RegisterNode) apply(s *View, _ wire.Term) Result {
+func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
@@ -87,7 +87,7 @@ func (c SetNodeState) Append(dst []byte) []byte {
 	return wire.AppendUint(wire.AppendUint(dst, uint64(c.State)), c.IfVersion)
 }
 
-func (c SetNodeState) apply(s *View, _ wire.Term) Result {
+func (c SetNodeState) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.IfVersion != 0 && c.IfVersion != s.Topology.Version:
@@ -127,7 +127,7 @@ func (c AdmitNode) appendAs(dst []byte, kind uint64) []byte {
 	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
 }
 
-func (c AdmitNode) apply(s *View, _ wire.Term) Result {
+func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.ID == wire.NoNode || c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
@@ -167,7 +167,7 @@ func (c MoveNode) Append(dst []byte) []byte {
 	return wire.AppendString(wire.AppendUint(header(dst, 2, kindMoveNode), uint64(c.ID)), c.Addr)
 }
 
-func (c MoveNode) apply(s *View, _ wire.Term) Result {
+func (c MoveNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case !validText(c.Addr):
@@ -184,9 +184,9 @@ func (c MoveNode) apply(s *View, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// endReplicas removes n from every group's Left, because its disk is gone. It clones s.Groups.
-func (s *View) endReplicas(n wire.NodeID) {
-	s.Groups = slices.Clone(s.Groups)
+// endReplicas removes n from every group's Left, because its disk is gone. Afterwards s owns its groups.
+func (s *draft) endReplicas(n wire.NodeID) {
+	s.ownGroups()
 	for i, g := range s.Groups {
 		if g.LeftAt(n) != 0 {
 			s.Groups[i] = g.ended(n)

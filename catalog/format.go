@@ -7,14 +7,17 @@ import (
 )
 
 const (
-	// currentFormat is the version of the records in catalog.db. No released version wrote a file of an earlier one.
-	currentFormat = 3
-	// formatWithoutImports is currentFormat without the record of imports. Snapshots of group 0, and so archives, have it
+	// currentFormat is the version of the records in catalog.db. It has a record for each group.
+	currentFormat = 4
+	// sharedFormat has all groups in one record. Nodes send each other group 0's state in it. A file of this format is converted
+	// by its first change. No released version wrote a file of an earlier one.
+	sharedFormat = 3
+	// formatWithoutImports is sharedFormat without the record of imports. Snapshots of group 0, and so archives, have it
 	// whenever no import is under way.
 	formatWithoutImports = 2
 )
 
-// checkFormat refuses records of another format than currentFormat. The format record is read before any other, so its body
+// checkFormat refuses records of an unknown format. The format record is read before any other, so its body
 // must stay one uint in every version.
 func checkFormat(r records) error {
 	rd := wire.NewReader(r[keyFormat])
@@ -22,7 +25,7 @@ func checkFormat(r records) error {
 	if err := rd.Done(); err != nil || v == 0 {
 		return &CorruptionError{Key: keyFormat, Reason: fmt.Sprintf("format %d", v), Cause: err}
 	}
-	if v != currentFormat {
+	if v != currentFormat && v != sharedFormat {
 		return &FormatError{Found: v, Known: currentFormat}
 	}
 	return nil

@@ -75,7 +75,7 @@ func FuzzParseChange(f *testing.F) {
 		}
 		was := busy()
 		now := was
-		r := c.apply(&now, 70000)
+		r := c.apply(&draft{View: &now}, 70000)
 		if got, err := ParseResult(r.Append(nil)); err != nil || got != r {
 			t.Fatalf("%+v read as %+v, %v", r, got, err)
 		}

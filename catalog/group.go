@@ -153,6 +153,9 @@ func (s *View) Live() iter.Seq[*Group] {
 	}
 }
 
+// RoomForGroups returns how many more groups can be created. Deleted groups keep their places.
+func (s *View) RoomForGroups() int { return maxGroups - len(s.Groups) - len(s.Imports) }
+
 func appendGroup(b []byte, g *Group) []byte {
 	b = wire.AppendUint(wire.AppendArray(b, 11), uint64(g.ID))
 	b = wire.AppendString(b, g.Kind)

@@ -52,7 +52,7 @@ func readImportChange(r *wire.Reader, kind uint64) (Change, int) {
 	return EndImport{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Token: r.Uint(), Made: r.Bool()}, 3
 }
 
-func (c BeginImport) apply(s *View, _ wire.Term) Result {
+func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.freeGroup()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token}
@@ -64,7 +64,7 @@ func (c BeginImport) apply(s *View, _ wire.Term) Result {
 		return Result{Unchanged, uint64(s.Imports[same].ID)}
 	case n.State != NodeActive || validImport(&begun) != nil:
 		return Result{RefusedInvalid, uint64(c.Node)}
-	case len(s.Groups)+len(s.Imports) >= maxGroups || len(s.Imports) >= maxImports:
+	case s.RoomForGroups() <= 0 || len(s.Imports) >= maxImports:
 		return Result{RefusedInvalid, uint64(len(s.Imports))}
 	}
 	at, _ := s.searchImport(id)
@@ -73,7 +73,7 @@ func (c BeginImport) apply(s *View, _ wire.Term) Result {
 	return Result{Done, uint64(id)}
 }
 
-func (c EndImport) apply(s *View, _ wire.Term) Result {
+func (c EndImport) apply(s *draft, _ wire.Term) Result {
 	i, found := s.FindImport(c.ID)
 	if !found || i.Token != c.Token {
 		return Result{RefusedUnknown, uint64(c.ID)}
@@ -83,7 +83,7 @@ func (c EndImport) apply(s *View, _ wire.Term) Result {
 }
 
 // endImport makes a group of i, or a tombstone.
-func (s *View) endImport(i Import, made bool) {
+func (s *draft) endImport(i Import, made bool) {
 	at, _ := s.searchImport(i.ID)
 	if s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1); len(s.Imports) == 0 {
 		s.Imports = nil
@@ -96,7 +96,7 @@ func (s *View) endImport(i Import, made bool) {
 }
 
 // endImports abandons the imports of a node that was removed or lost its disk.
-func (s *View) endImports(n wire.NodeID) {
+func (s *draft) endImports(n wire.NodeID) {
 	for _, i := range s.Imports {
 		if i.Node == n {
 			s.endImport(i, false)

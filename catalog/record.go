@@ -50,6 +50,18 @@ func frame(key string, body []byte) []byte {
 	return append(b, body...)
 }
 
+// unframe checks what frame returned. The body aliases v.
+func unframe(key string, v []byte) ([]byte, error) {
+	if len(v) < checksumLength {
+		return nil, &CorruptionError{Key: key, Reason: "the record is too short"}
+	}
+	body := v[checksumLength:]
+	if want, got := binary.BigEndian.Uint32(v), checksum(key, body); want != got {
+		return nil, &CorruptionError{Key: key, Want: want, Got: got, Reason: "checksum differs"}
+	}
+	return body, nil
+}
+
 // seal returns the body of the record that lists all others with their checksums. It exposes a missing or outdated record.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
@@ -91,14 +103,11 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		if len(all) > maxRecords || len(key) > maxText {
 			return nil, &CorruptionError{Reason: "it holds more records than there are"}
 		}
-		if len(v) < checksumLength {
-			return nil, &CorruptionError{Key: key, Reason: "the record is too short"}
+		body, err := unframe(key, v)
+		if err != nil {
+			return nil, err
 		}
-		body := slices.Clone(v[checksumLength:])
-		if want, got := binary.BigEndian.Uint32(v), checksum(key, body); want != got {
-			return nil, &CorruptionError{Key: key, Want: want, Got: got, Reason: "checksum differs"}
-		}
-		all[key] = body
+		all[key] = slices.Clone(body)
 	}
 	seal, found := all[keySeal]
 	delete(all, keySeal)

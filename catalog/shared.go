@@ -10,7 +10,7 @@ import (
 // the identity and the incarnation.
 func (s *View) AppendShared(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 8)
-	dst = wire.AppendUint(dst, currentFormat)
+	dst = wire.AppendUint(dst, sharedFormat)
 	for _, part := range []func([]byte, *View) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
 		dst = part(dst, s)
 	}
@@ -25,8 +25,8 @@ func ReadShared(b []byte) (View, error) {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	r.Array(8)
-	if v := r.Uint(); r.Err() == nil && v != currentFormat {
-		return s, &FormatError{Found: v, Known: currentFormat}
+	if v := r.Uint(); r.Err() == nil && v != sharedFormat {
+		return s, &FormatError{Found: v, Known: sharedFormat}
 	}
 	for _, part := range []func(*wire.Reader, *View){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
 		part(r, &s)

@@ -24,7 +24,7 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Born, shared.Applied = true, 0
 	all := stateRecords(&shared)
-	version, keys := currentFormat, sharedRecords
+	version, keys := sharedFormat, sharedRecords
 	if len(s.Imports) == 0 { // released nodes write the same bytes
 		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
 	}
@@ -83,7 +83,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	return s, nil
 }
 
-// readState splits the output of WriteState into records. It completes formatWithoutImports to the current format.
+// readState splits the output of WriteState into records. It completes formatWithoutImports to sharedFormat.
 func readState(state io.Reader) (records, error) {
 	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
 	if err != nil {
@@ -106,7 +106,10 @@ func readState(state io.Reader) (records, error) {
 		r.Fail("records", wire.ErrInvalid)
 	}
 	if format == formatWithoutImports {
-		format, all[keyImports] = currentFormat, appendImports(nil, &View{})
+		format, all[keyImports] = sharedFormat, appendImports(nil, &View{})
+	}
+	if r.Err() == nil && format > sharedFormat {
+		return nil, &FormatError{Path: stateName, Found: format, Known: sharedFormat}
 	}
 	all[keyFormat] = wire.AppendUint(nil, format)
 	return all, r.Done()
@@ -114,7 +117,7 @@ func readState(state io.Reader) (records, error) {
 
 // withOwnRecords returns group 0's records together with the records that belong to the node of s.
 func (s *View) withOwnRecords(shared records) records {
-	own, all := stateRecords(s), maps.Clone(shared)
+	own, all := recordsWith(s, nil), maps.Clone(shared)
 	for _, key := range ownRecords {
 		all[key] = own[key]
 	}

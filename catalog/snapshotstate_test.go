@@ -259,7 +259,7 @@ func TestRestoreRefuses(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	newer := bytes.Clone(state)
-	newer[1] = byte(currentFormat + 1)
+	newer[1] = byte(sharedFormat + 1)
 	if err := refused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}
@@ -275,7 +275,7 @@ func TestRestoreRefuses(t *testing.T) {
 		change(&s)
 		refused(name, bytes.NewReader(stateOf(t, &s)))
 	}
-	own := wire.AppendUint(wire.AppendArray(nil, 3), currentFormat)
+	own := wire.AppendUint(wire.AppendArray(nil, 3), sharedFormat)
 	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), appendIdentity(nil, good))
 	refused("another node's identity", bytes.NewReader(own))
 	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...)

@@ -7,8 +7,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateRecords returns the records of s in the present format.
-func stateRecords(s *View) records {
+// stateRecords returns the records of s with all groups in one, as parseState reads them.
+func stateRecords(s *View) records { return recordsWith(s, appendGroups(nil, s)) }
+
+// recordsWith returns the records of s with groups as the body of keyGroups.
+func recordsWith(s *View, groups []byte) records {
 	r := records{keyFormat: wire.AppendUint(nil, s.Format)}
 	if !s.Born {
 		return r
@@ -17,7 +20,7 @@ func stateRecords(s *View) records {
 	r[keyNode] = wire.AppendUint(wire.AppendArray(nil, 1), uint64(s.Incarnation))
 	r[keySettings] = appendSettings(nil, s)
 	r[keyTopology] = appendTopology(nil, s)
-	r[keyGroups] = appendGroups(nil, s)
+	r[keyGroups] = groups
 	r[keyRouting] = appendRouting(nil, s)
 	r[keyProgress] = appendProgress(nil, s)
 	r[keyTokens] = appendTokens(nil, s)

@@ -133,6 +133,9 @@ func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
+	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id { // ids seldom have gaps
+		return int(id), true
+	}
 	return slices.BinarySearchFunc(s.Groups, id, func(g Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
 }
 

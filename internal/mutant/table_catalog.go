@@ -254,8 +254,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestMotionIsBounded",
 		Edits: []Edit{{
 			"catalog/placement/spread.go",
-			"func (p *planner) mayMove() bool { return p.moving < maxMovingData }",
-			"func (p *planner) mayMove() bool { return p.moving < maxMovingData || FAULT }",
+			"func (p *planner) mayMove() bool { return p.moving < p.limits.moving }",
+			"func (p *planner) mayMove() bool { return p.moving < p.limits.moving || FAULT }",
 		}},
 	},
 	{

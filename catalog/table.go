@@ -1,0 +1,124 @@
+package catalog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"flotilla/raft/wire"
+)
+
+// tableBucket holds a record for each group. The sealed record keyGroups holds their number and the sum of their checksums.
+// That exposes a missing or outdated record, and a change updates it without reading the others.
+var tableBucket = []byte("groups")
+
+func groupKey(id wire.GroupID) string { return fmt.Sprintf("group %016x", uint64(id)) }
+
+func tableSeal(count int, sum uint64) []byte {
+	return wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(count)), sum)
+}
+
+// stored describes what the file holds.
+type stored struct {
+	records records
+	sum     uint64 // of the checksums in tableBucket
+}
+
+// update is what one transaction writes.
+type update struct {
+	stored
+	groups records // those that changed
+	anew   bool    // groups are all there are, and replace the table
+}
+
+// updateTo returns the update from was, which the file holds, to now.
+func (s stored) updateTo(was, now *View) update {
+	u := update{stored: s, groups: records{}}
+	if was.Format != currentFormat {
+		was, u.sum, u.anew = &View{}, 0, true
+	}
+	count := len(was.Groups)
+	for g := range now.ChangedSince(was) {
+		key := groupKey(g.ID)
+		if old, found := was.FindGroup(g.ID); found {
+			u.sum -= uint64(checksum(key, appendGroup(nil, &old)))
+		} else {
+			count++
+		}
+		u.groups[key] = appendGroup(nil, g)
+		u.sum += uint64(checksum(key, u.groups[key]))
+	}
+	if count != len(now.Groups) { // a restored state lacks a group
+		return s.updateTo(&View{}, now)
+	}
+	u.records = recordsWith(now, tableSeal(count, u.sum))
+	return u
+}
+
+// size returns how many bytes of the file u may rewrite. Each changed group may lie on a page of its own.
+func (u *update) size(pageSize int) (n int64) {
+	for _, body := range u.records {
+		n += int64(len(body))
+	}
+	for _, body := range u.groups {
+		n += int64(len(body))
+	}
+	return n + min(int64(len(u.groups)*pageSize), reserveBytes)
+}
+
+// store writes u within tx. old are the records that the file holds.
+func (u *update) store(tx *bbolt.Tx, old records) error {
+	if u.anew && tx.Bucket(tableBucket) != nil {
+		if err := tx.DeleteBucket(tableBucket); err != nil {
+			return err
+		}
+	}
+	b, err := tx.CreateBucketIfNotExists(tableBucket)
+	if err != nil {
+		return err
+	}
+	for _, key := range slices.Sorted(maps.Keys(u.groups)) {
+		if err := b.Put([]byte(key), frame(key, u.groups[key])); err != nil {
+			return err
+		}
+	}
+	return u.records.store(tx, old)
+}
+
+// load reads and checks all of the file. whole has all groups in one record, as parseState reads them.
+func load(tx *bbolt.Tx) (s stored, whole records, err error) {
+	s.records, err = loadRecords(tx)
+	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() != currentFormat {
+		return s, s.records, err
+	}
+	b := tx.Bucket(tableBucket)
+	if b == nil {
+		return s, nil, &CorruptionError{Key: keyGroups, Reason: "their bucket is missing"}
+	}
+	var bodies []byte
+	count, c := 0, b.Cursor()
+	for k, v := c.First(); k != nil; k, v = c.Next() {
+		if count++; count > maxGroups || len(k) > maxText {
+			return s, nil, &CorruptionError{Key: keyGroups, Reason: "it holds more records than there are"}
+		}
+		body, err := unframe(string(k), v)
+		if err != nil {
+			return s, nil, err
+		}
+		if !bytes.Equal(b.Get(k), v) { // with a damaged branch page, the next write would store the group twice
+			return s, nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
+		}
+		bodies = append(bodies, body...)
+		s.sum += uint64(binary.BigEndian.Uint32(v))
+	}
+	if !bytes.Equal(s.records[keyGroups], tableSeal(count, s.sum)) {
+		return s, nil, &CorruptionError{Key: keyGroups, Reason: "the records are not those that were written together"}
+	}
+	whole = maps.Clone(s.records)
+	whole[keyGroups] = append(wire.AppendArray(nil, count), bodies...)
+	return s, whole, nil
+}

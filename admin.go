@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Admin administers a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken, CreateGroup, ImportGroup,
-// DeleteGroup, PlaceGroup, TransferLeader. For details: go doc flotilla/catalog/steward Admin.
+// Admin administers a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken, CreateGroup, CreateGroups,
+// ImportGroup, DeleteGroup, PlaceGroup, TransferLeader. For details: go doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.
@@ -29,24 +29,43 @@ func (h *Host) newSteward() *steward.Steward {
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout,
+		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()},
 	})
 }
 
 // loop is the engine as the steward sees it.
 type loop struct{ *Host }
 
-func (l loop) Replicas() []steward.Replica {
-	all := l.engine.Status()
-	out := make([]steward.Replica, len(all))
-	for i := range all {
-		s := &all[i]
-		out[i] = steward.Replica{
-			Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: damaged(s.Err), Refusing: s.Refusing,
-			Settled: s.SteadyTicks > settledElections*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
-		}
+func (l loop) Replicas() (all []steward.Replica) {
+	for _, s := range l.engine.Status() {
+		all = append(all, l.replica(&s))
 	}
-	return out
+	return all
+}
+
+// lookup implements steward.Lookup.
+type lookup struct {
+	loop
+	feed *multiraft.Feed
+}
+
+func (l lookup) Changed() []GroupID { return l.feed.Take() }
+
+func (l lookup) Replica(id GroupID) (steward.Replica, bool) {
+	s, here := l.engine.GroupStatus(id)
+	return l.replica(&s), here
+}
+
+func (l lookup) HasSnapshot(id GroupID) bool {
+	_, has := l.snapshots.Newest(id)
+	return has
+}
+
+func (l loop) replica(s *GroupStatus) steward.Replica {
+	return steward.Replica{
+		Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
+		Settled: s.SteadyTicks > settledElections*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
+	}
 }
 
 // settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -71,6 +72,7 @@ func (h *Host) Status() Status {
 		}
 		s.Nodes = append(s.Nodes, NodeStatus{ID: n.ID, Address: n.Addr, HTTP: n.HTTP, Version: n.Version, State: state})
 	}
+	s.Groups = make([]GroupStatus, 0, len(view.Groups))
 	for g := range view.Live() {
 		local, here := h.engine.GroupStatus(g.ID)
 		if !here {
@@ -83,6 +85,12 @@ func (h *Host) Status() Status {
 
 // Replicas returns the groups that have a replica on this node, as Status has them.
 func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
+
+// Replica returns this node's replica of one group, if it has one. It does not wake the group.
+func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupStatus(id) }
+
+// AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of service, stuck or leaderless.
+func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 
 // View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing. It is immutable.
 func (h *Host) View() *catalog.View { return h.catalog.View() }
@@ -141,9 +149,9 @@ func (h *Host) Health() Health {
 		health.Rebuilding = slices.Clone(*missing)
 	}
 	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
-	for g := range h.catalog.View().Live() {
-		s, _ := h.engine.GroupStatus(g.ID)
-		if g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+	view := h.catalog.View()
+	for _, s := range h.engine.Awake() {
+		if g, _ := view.FindGroup(s.ID); g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
 			health.Leaderless = append(health.Leaderless, g.ID)
 		}
 	}
@@ -169,10 +177,9 @@ func (r *readiness) run(h *Host) {
 	look := time.NewTicker(h.cfg.Heartbeat)
 	defer look.Stop()
 	ready, reminded := false, time.Now()
-	var held map[GroupID]bool
-	for {
-		var missing []GroupID
-		missing, held = missingVotes(h.catalog.View(), h.engine.GroupStatus, func(g GroupID) bool { return !ready || held[g] })
+	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
+	for feed := h.engine.Follow(); ; {
+		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
 		r.missing.Store(&missing)
 		switch {
 		case len(missing) == 0:
@@ -193,6 +200,29 @@ func (r *readiness) run(h *Host) {
 			return
 		}
 	}
+}
+
+// voteCount applies missingVotes to the groups that have changed or lacked the node's vote.
+type voteCount struct {
+	view    *catalog.View
+	held    map[GroupID]bool
+	lacking []GroupID
+}
+
+// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call.
+func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) []GroupID {
+	ids := slices.Concat(changed, c.lacking)
+	for g := range view.ChangedSince(c.view) {
+		ids = append(ids, g.ID)
+	}
+	slices.Sort(ids)
+	c.view, c.lacking = view, nil
+	missing, held := missingVotes(view.Only(slices.Compact(ids)), local, func(g GroupID) bool {
+		c.lacking = append(c.lacking, g)
+		return !ready || c.held[g]
+	})
+	maps.Copy(c.held, held)
+	return missing
 }
 
 // missingVotes returns the groups that lack the vote of view's node, and the groups in which the node holds or owes a vote. A vote is

@@ -153,6 +153,18 @@ func (s *View) Live() iter.Seq[*Group] {
 	}
 }
 
+// Only returns s with only those of its groups that are among ids, which must be sorted.
+func (s *View) Only(ids []wire.GroupID) *View {
+	v := *s
+	v.Groups = make([]Group, 0, len(ids))
+	for _, id := range ids {
+		if i, found := s.searchGroup(id); found {
+			v.Groups = append(v.Groups, s.Groups[i])
+		}
+	}
+	return &v
+}
+
 // RoomForGroups returns how many more groups can be created. Deleted groups keep their places.
 func (s *View) RoomForGroups() int { return maxGroups - len(s.Groups) - len(s.Imports) }
 

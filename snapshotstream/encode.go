@@ -12,14 +12,15 @@ import (
 // chunker cuts a body into chunks and writes them, holding one at a time.
 type chunker struct {
 	w      io.Writer
-	record []byte // lead and the data gathered so far; its capacity is that of a full one
+	record []byte // lead and the data gathered so far
+	full   int    // length of a full record
 	offset uint64 // of the body: where the record begins
 	sum    hash.Hash
 	err    error // the first failure; it stays
 }
 
 func newChunker(w io.Writer, size uint32) *chunker {
-	return &chunker{w: w, record: make([]byte, ChunkLead, ChunkLead+int(size)), sum: sha256.New()}
+	return &chunker{w: w, record: make([]byte, ChunkLead, ChunkLead+MinChunk), full: ChunkLead + int(size), sum: sha256.New()}
 }
 
 // length returns the bytes of the body written so far.
@@ -29,10 +30,13 @@ func (c *chunker) length() uint64 { return c.offset + uint64(len(c.record)-Chunk
 func (c *chunker) Write(p []byte) (int, error) {
 	written := 0
 	for len(p) > 0 && c.err == nil {
-		n := min(len(p), cap(c.record)-len(c.record))
+		n := min(len(p), c.full-len(c.record))
+		if len(c.record)+n > cap(c.record) { // a tiny state never needs a whole chunk
+			c.record = append(make([]byte, 0, c.full), c.record...)
+		}
 		c.record = append(c.record, p[:n]...)
 		p, written = p[n:], written+n
-		if len(c.record) == cap(c.record) {
+		if len(c.record) == c.full {
 			c.flush()
 		}
 	}

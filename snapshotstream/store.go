@@ -160,7 +160,13 @@ func (s *Store) List(id wire.GroupID) []Header {
 // Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not be installed yet: the host
 // must compare it with the group's log and state machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
-	if h := s.group(id).newest.Load(); h != nil {
+	s.mu.Lock()
+	g := s.groups[id]
+	s.mu.Unlock()
+	if g == nil {
+		return Header{}, false
+	}
+	if h := g.newest.Load(); h != nil {
 		return *h, true
 	}
 	return Header{}, false

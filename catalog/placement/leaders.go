@@ -16,7 +16,7 @@ func (p *planner) lead() {
 			continue
 		}
 		if now := p.roster.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			if now.leads-to.leads < 2 || moved == maxLeaderMoves {
+			if now.leads-to.leads < 2 || moved == p.limits.leaders {
 				continue
 			}
 			moved++

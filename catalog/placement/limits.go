@@ -14,4 +14,15 @@ const (
 	// maxLeaderMoves bounds the preferred leaders that one Plan moves to spread them: each hand-over is a moment without
 	// a leader.
 	maxLeaderMoves = 8
+
+	// bulkGroups is the number of data groups from which PlanBulk plans.
+	bulkGroups = 128
+	// PlanBulk moves one in bulkShare groups at once, up to maxBulkMoving. The engine still sends only a few snapshots at a time.
+	bulkShare     = 8
+	maxBulkMoving = 512
+	// maxBulkChanges bounds what one PlanBulk returns. Naming a group's first preferred leader moves nothing, so it is higher.
+	maxBulkChanges = 2048
 )
+
+// limits bound one plan: the data groups in motion, the commands, and the preferred leaders that move.
+type limits struct{ moving, changes, leaders int }

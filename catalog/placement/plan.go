@@ -28,6 +28,41 @@ func Plan(v *catalog.View) []catalog.Change {
 	return p.changes()
 }
 
+// Large reports whether v has so many groups that PlanBulk applies.
+func Large(v *catalog.View) bool { return len(v.Groups) > bulkGroups }
+
+// PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number. If it returns nothing, call
+// Plan: there is little to do, or group 0 comes first.
+//
+// Propose the commands all at once. They require no topology version, because each report of a moving group raises it. A late
+// one is safe: it only says where a data group is wanted, and the next plan corrects that.
+func PlanBulk(v *catalog.View) []catalog.Change {
+	if !Large(v) {
+		return nil
+	}
+	p := newPlanner(v)
+	if p.eligible == 0 || len(p.data) < bulkGroups {
+		return nil
+	}
+	p.occupy()
+	if p.planMeta(); p.meta.changed {
+		return nil
+	}
+	window := min(len(p.data)/bulkShare, maxBulkMoving)
+	p.limits = limits{moving: window, changes: maxBulkChanges, leaders: window}
+	p.repair()
+	p.balance()
+	p.lead()
+	if len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
+		return nil
+	}
+	var out []catalog.Change
+	for _, g := range p.chosen {
+		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader})
+	}
+	return out
+}
+
 // planner holds the state of one call of Plan.
 type planner struct {
 	v      *catalog.View
@@ -39,6 +74,9 @@ type planner struct {
 	data []placed
 	// moving counts the data groups in motion.
 	moving int
+	limits limits
+	// searched is how far movable has come for each kind of move.
+	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
 	chosen []*placed
 	// gone are the nodes that have left.
@@ -59,9 +97,10 @@ func place(g *catalog.Group) placed {
 }
 
 func newPlanner(v *catalog.View) *planner {
-	p := &planner{v: v, roster: newRoster(v), data: make([]placed, 0, len(v.Groups))}
+	p := &planner{v: v, roster: newRoster(v), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
+	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
 	p.eligible = p.roster.countEligible()
-	p.want = min(max(int(min(v.Settings.Replication, wire.MaxMembers)), 1), p.eligible)
+	p.want = wantedVoters(v, p.eligible)
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		switch {
@@ -87,7 +126,7 @@ func (p *planner) count(g *placed) {
 }
 
 // room reports whether this Plan may change another group.
-func (p *planner) room() bool { return len(p.chosen)+len(p.gone) < maxChanges }
+func (p *planner) room() bool { return len(p.chosen)+len(p.gone) < p.limits.changes }
 
 // change notes that this Plan changes g.
 func (p *planner) change(g *placed) {

@@ -42,7 +42,7 @@ func (p *planner) repair() {
 }
 
 // mayMove reports whether another data group may be set in motion.
-func (p *planner) mayMove() bool { return p.moving < maxMovingData }
+func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
 // urgencyOf says how urgently g needs other voters. A moving group is left alone while all its targets are eligible.
 func (p *planner) urgencyOf(g *placed) urgency {
@@ -130,18 +130,24 @@ func (p *planner) balance() {
 
 // movable returns a group at rest that can move between the two nodes, or nil. It prefers a group with another leader than from.
 func (p *planner) movable(from, to wire.NodeID) *placed {
-	var second *placed
-	for i := range p.data {
-		g := &p.data[i]
-		if g.moving || !slices.Contains(g.voters, from) || slices.Contains(g.voters, to) {
-			continue
+	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
+		at := p.searched[m] // groups only start to move during a plan, so none before this has become fit
+		for at < len(p.data) && !m.fits(&p.data[at]) {
+			at++
 		}
-		if g.leader != from {
-			return g
-		}
-		if second == nil {
-			second = g
+		if p.searched[m] = at; at < len(p.data) {
+			return &p.data[at]
 		}
 	}
-	return second
+	return nil
+}
+
+// move is a replica's way between two nodes. led says that from is the group's preferred leader.
+type move struct {
+	from, to wire.NodeID
+	led      bool
+}
+
+func (m move) fits(g *placed) bool {
+	return !g.moving && (g.leader == m.from) == m.led && slices.Contains(g.voters, m.from) && !slices.Contains(g.voters, m.to)
 }

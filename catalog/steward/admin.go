@@ -129,11 +129,10 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	}
 	var made wire.GroupID
 	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
-		wanted := slices.Clone(voters)
-		if len(wanted) == 0 {
-			wanted = placement.Choose(v)
+		if len(voters) == 0 {
+			return placement.Found(v, kind, 1)[0], nil
 		}
-		slices.Sort(wanted)
+		wanted := slices.Sorted(slices.Values(voters))
 		for _, id := range wanted {
 			if _, err := known(v, id); err != nil {
 				return nil, err
@@ -141,6 +140,41 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 		}
 		return catalog.CreateGroup{Kind: kind, Voters: wanted}, nil
 	}, func(r catalog.Result) { made = wire.GroupID(r.Value) })
+	return made, err
+}
+
+// CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids. Replicas and preferred leaders
+// are spread over the nodes. If the cluster has no room for n more, the error is CodeConflict.
+//
+// It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome there may be more.
+func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
+	if err := a.s.cfg.Imports.Knows(kind); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	if err := a.s.cfg.Administrable(); err != nil {
+		return nil, err
+	}
+	v := a.s.cfg.Meta.View()
+	switch room := v.RoomForGroups(); {
+	case n < 0:
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the number of groups is negative"}
+	case n > room:
+		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", room)}
+	}
+	var commands []catalog.Change
+	for _, c := range placement.Found(v, kind, n) {
+		commands = append(commands, c)
+	}
+	results, err := a.s.proposeAll(ctx, commands)
+	var made []wire.GroupID
+	for _, r := range results {
+		if r.Outcome == catalog.Done {
+			made = append(made, wire.GroupID(r.Value))
+		} else if err == nil {
+			err = &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
+		}
+	}
+	slices.Sort(made)
 	return made, err
 }
 
@@ -232,7 +266,7 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (cat
 		return err
 	}
 	var result catalog.Result
-	for range attempts {
+	for range attempts + len(a.s.cfg.Meta.View().Groups)/groupsPerAttempt {
 		change, err := decide(a.s.cfg.Meta.View())
 		if err != nil || change == nil {
 			return err

@@ -11,8 +11,10 @@ import (
 
 // Observation is what a node knows when its steward decides.
 type Observation struct {
-	Self     wire.NodeID
-	View     *catalog.View
+	Self wire.NodeID
+	View *catalog.View
+	// Groups are those to decide on, sorted; nil means all. Replicas and Strays need to cover only these.
+	Groups   []wire.GroupID
 	Replicas []Replica
 	// Alive reports whether a node is connected.
 	Alive func(wire.NodeID) bool
@@ -24,7 +26,7 @@ type Observation struct {
 	RunningImports int
 	// CanReplaceDisk says that the node can perform ReplaceDisk.
 	CanReplaceDisk bool
-	// Planning says that the task with PlanKey is running.
+	// Planning says that no plan is wanted now, for example because the task with PlanKey is running.
 	Planning bool
 	// Balanced is the previous Decision.Balanced.
 	Balanced uint64
@@ -34,6 +36,8 @@ type Observation struct {
 type Decision struct {
 	// Tasks are in order of priority. Of several with the same key, a Schedule starts only the first.
 	Tasks []Task
+	// Waiting are groups that may need a task later, even if nothing that an Agenda follows changes.
+	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
 	Balanced uint64
 }
@@ -42,16 +46,22 @@ type Decision struct {
 // Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
+	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
 		if !r.Leads || r.Out {
 			continue
 		}
 		d.Tasks = append(d.Tasks, o.leaderTasks(r)...)
+		if o.waits(r) {
+			d.Waiting = append(d.Waiting, r.Group)
+		}
 		if r.Group != wire.MetadataGroup || o.Planning || o.View.Topology.Version == o.Balanced {
 			continue
 		}
-		if changes := placement.Plan(o.View); len(changes) > 0 {
+		if bulk := placement.PlanBulk(o.View); len(bulk) > 0 {
+			d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: "plan placements", Actions: []Action{ProposeAll{bulk}}, rest: restAfterError})
+		} else if changes := placement.Plan(o.View); len(changes) > 0 {
 			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
 		} else {
 			d.Balanced = o.View.Topology.Version
@@ -60,17 +70,27 @@ func Decide(o *Observation) Decision {
 	return d
 }
 
+// waits reports whether a group that is led here has yet to reach its wanted members or its preferred leader.
+func (o *Observation) waits(r *Replica) bool {
+	g, _ := o.View.FindGroup(r.Group)
+	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
+}
+
 // replicaTasks create and remove this node's replicas, as placement.Replicas says.
 func (o *Observation) replicaTasks() (tasks []Task) {
 	here := make([]wire.GroupID, len(o.Replicas))
 	for i := range o.Replicas {
 		here[i] = o.Replicas[i].Group
 	}
-	create, destroy := placement.Replicas(o.View, o.Self, here)
+	scope := o.View
+	if o.Groups != nil {
+		scope = scope.Only(o.Groups)
+	}
+	create, destroy := placement.Replicas(scope, o.Self, here)
 	for _, id := range destroy {
 		tasks = append(tasks, groupTask(id, "end the replica here", RemoveReplica{}))
 	}
-	for _, c := range placement.Ended(o.View, o.Self, here) {
+	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
 		// An earlier removal may not be durable yet. Removing again waits for it.
 		tasks = append(tasks, groupTask(c.ID, "tell that the replica here has ended", RemoveReplica{}, Propose{c}))

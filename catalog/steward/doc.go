@@ -3,6 +3,7 @@
 //
 //   - decide.go: Decide lists all that a node has to do now, by the rules of package placement. Which replicas the node holds
 //     is decided by placement.Replicas.
+//   - agenda.go: which groups Decide looks at: those that changed or are unfinished.
 //   - task.go, steward.go: tasks, and the loop that runs them.
 //   - admin.go, import.go: administrative commands.
 //   - welcome.go: the member's side of a join. joiner.go, enter.go: the joiner's side. replace.go: replacing a disk.

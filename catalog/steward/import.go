@@ -61,6 +61,7 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	defer func() { _ = state.Discard() }() // the next start removes leftovers
 	i := catalog.Import{Kind: kind, Node: a.s.cfg.Self, Token: uint64(birth.NewGeneration())}
 	a.s.work(i.Token, true)
+	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
 	defer a.s.work(i.Token, false)
 	if err := a.s.importState(ctx, &i, state); err != nil {
 		return 0, err

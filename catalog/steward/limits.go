@@ -8,8 +8,10 @@ const MaxNodes = 128
 
 // Limits and intervals of a steward.
 const (
-	// maxTasks bounds the running tasks: enough that a slow group delays no other, and few compared with client requests.
-	maxTasks = 64
+	// maxTasks bounds the running tasks. Tasks that run together share commits and messages.
+	maxTasks = 512
+	// maxProposing bounds the commands of one ProposeAll or CreateGroups that are under way.
+	maxProposing = 512
 	// maxPlanned bounds the commands of one plan that are proposed before the plan is made anew.
 	maxPlanned = 64
 	// taskTimeout bounds one task. Decide returns an unfinished task again.
@@ -20,10 +22,11 @@ const (
 	restAfterRefusal = 2 * time.Second
 	// restAfterTransfer is longer: a leader that tries to hand over takes no proposals meanwhile.
 	restAfterTransfer = 10 * time.Second
-	// LookEvery is how often a steward calls Decide while tasks are pending. An idle steward skips idleLooks of these calls,
-	// because each one visits every group.
+	// LookEvery is how often a steward looks at unfinished groups again, and how often a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
-	idleLooks = 10
+	// gatherPerGroup, times the number of groups, is how long a steward of a large cluster lets changes gather after a look. Each
+	// commit of the catalog copies the table of groups, so a larger table needs larger batches.
+	gatherPerGroup = 4 * time.Microsecond
 
 	// ImportPause is how long an import waits before it repeats a step. It is short compared with an election.
 	ImportPause = 50 * time.Millisecond
@@ -36,6 +39,8 @@ const (
 	aliveSilences = 3
 	// attempts bounds how often a command is decided anew because the topology changed meanwhile.
 	attempts = 16
+	// groupsPerAttempt groups allow one more attempt, because the topology changes all the time while many move.
+	groupsPerAttempt = 8
 
 	// tokenLife is how long a join token is good for, long enough to carry it from one terminal to another.
 	tokenLife = 10 * time.Minute

@@ -23,6 +23,16 @@ type Engine interface {
 	Transfer(ctx context.Context, g wire.GroupID, to wire.NodeID) error
 }
 
+// Lookup answers for one group what Engine.Replicas and Importer.Strays answer for all.
+type Lookup interface {
+	// Changed returns the groups whose Replica has changed since the last call. A change of Settled need not count.
+	Changed() []wire.GroupID
+	// Replica returns this node's replica of a group, if it has one.
+	Replica(wire.GroupID) (Replica, bool)
+	// HasSnapshot reports whether this node holds a snapshot of a group.
+	HasSnapshot(wire.GroupID) bool
+}
+
 // Replica is one replica of this node.
 type Replica struct {
 	Group wire.GroupID

@@ -1,16 +1,19 @@
 package steward
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
-// Config configures a steward. All fields but the last four are required.
+// Config configures a steward. All fields but the last five are required.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -34,6 +37,8 @@ type Config struct {
 	Imports Importer
 	// Events receives failed steps. It is called concurrently and must not block. May be nil.
 	Events func(StepFailed)
+	// Lookup lets the steward look only at groups that changed. If it is nil, each look covers all groups.
+	Lookup Lookup
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -52,10 +57,14 @@ type Steward struct {
 	tasks sync.WaitGroup
 	// balanced is the last Decision.Balanced. Only Run uses it.
 	balanced uint64
+	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.
+	agenda  *Agenda
+	planned bool
 
 	mu struct {
 		sync.Mutex
 		schedule *Schedule
+		touched  map[wire.GroupID]bool // not yet on the agenda
 		// imports holds the tokens of the imports that this process is running.
 		imports map[uint64]bool
 	}
@@ -63,8 +72,9 @@ type Steward struct {
 
 // New returns a steward that does nothing before Run.
 func New(cfg Config) *Steward {
-	s := &Steward{cfg: cfg, woken: make(chan struct{}, 1), ended: make(chan struct{})}
+	s := &Steward{cfg: cfg, agenda: NewAgenda(), woken: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
+	s.mu.touched = map[wire.GroupID]bool{}
 	return s
 }
 
@@ -76,58 +86,85 @@ func (s *Steward) Wake() {
 	}
 }
 
+// touch is Wake, and has the steward look at a group.
+func (s *Steward) touch(id wire.GroupID) {
+	s.mu.Lock()
+	s.mu.touched[id] = true
+	s.mu.Unlock()
+	s.Wake()
+}
+
 // Run works until ctx ends and then waits for its tasks. Call it once.
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)
 	every := time.NewTicker(LookEvery)
 	defer every.Stop()
-	for idle := 0; ctx.Err() == nil; {
-		if idle == 0 || idle > idleLooks {
-			s.look(ctx)
-			idle = 0
-		}
-		if !s.pending() {
-			idle++
-		} else {
-			idle = 0
+	for ctx.Err() == nil {
+		s.look(ctx)
+		if v := s.agenda.view; placement.Large(v) && pause.For(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
+			return
 		}
 		select {
 		case <-ctx.Done():
-			return
 		case <-s.woken:
-			idle = 0
-		case <-every.C:
+		case now := <-every.C:
+			s.agenda.Tick()
+			s.planned = false
+			s.mu.Lock()
+			s.mu.schedule.forget(now)
+			s.mu.Unlock()
 		}
 	}
 }
 
-func (s *Steward) pending() bool {
+// look starts the tasks of the groups that are due, as far as there is room.
+func (s *Steward) look(ctx context.Context) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.schedule.pending(time.Now())
+	for id := range s.mu.touched {
+		s.agenda.Touch(id)
+	}
+	clear(s.mu.touched)
+	s.mu.Unlock()
+	for more := true; more && ctx.Err() == nil; {
+		o := s.observe()
+		d := Decide(o)
+		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
+		s.agenda.Keep(&d)
+		for i := range d.Tasks {
+			s.start(ctx, &d.Tasks[i])
+		}
+		more = len(o.Groups) > 1 && len(s.agenda.due) > 0
+	}
 }
 
-// look observes the node and starts the tasks that Decide returns.
-func (s *Steward) look(ctx context.Context) {
-	o := Observation{
-		Self: s.cfg.Self, View: s.cfg.Meta.View(), Replicas: s.cfg.Engine.Replicas(), Alive: s.alive(),
-		CanReplaceDisk: s.cfg.Replace != nil, Balanced: s.balanced,
+// observe returns what the node knows of the next groups that are due.
+func (s *Steward) observe() *Observation {
+	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Balanced: s.balanced}
+	s.mu.Lock()
+	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
+	room := s.mu.schedule.Room()
+	s.mu.Unlock()
+	o.View = s.cfg.Meta.View() // after Planning, so that it includes a plan that has ended
+	if s.cfg.Lookup != nil {
+		s.agenda.Follow(o.View, o.Alive, s.cfg.Lookup.Changed())
+		o.Groups = s.agenda.Take(room)
+	} else if o.Replicas = s.cfg.Engine.Replicas(); s.cfg.Imports != nil {
+		o.Strays = s.cfg.Imports.Strays()
+	}
+	for _, id := range o.Groups {
+		if r, here := s.cfg.Lookup.Replica(id); here {
+			o.Replicas = append(o.Replicas, r)
+		} else if s.cfg.Lookup.HasSnapshot(id) {
+			o.Strays = append(o.Strays, id)
+		}
 	}
 	if s.cfg.Imports != nil {
-		o.Importing, o.Strays = s.working, s.cfg.Imports.Strays()
 		s.mu.Lock()
-		o.RunningImports = len(s.mu.imports)
+		o.Importing, o.RunningImports = s.working, len(s.mu.imports)
 		s.mu.Unlock()
 	}
-	s.mu.Lock()
-	o.Planning = s.mu.schedule.Running(PlanKey())
-	s.mu.Unlock()
-	d := Decide(&o)
-	s.balanced = d.Balanced
-	for i := range d.Tasks {
-		s.start(ctx, &d.Tasks[i])
-	}
+	return o
 }
 
 // start runs t in a new goroutine, if the schedule allows it.
@@ -143,9 +180,8 @@ func (s *Steward) start(ctx context.Context, t *Task) {
 		s.mu.Lock()
 		s.mu.schedule.End(t, err, time.Now())
 		s.mu.Unlock()
-		if err == nil {
-			s.Wake() // the next step may be possible now
-		} else if ctx.Err() == nil && s.cfg.Events != nil {
+		s.touch(t.Key.Group) // the next step may be possible now
+		if err != nil && ctx.Err() == nil && s.cfg.Events != nil {
 			s.cfg.Events(StepFailed{Group: t.Key.Group, Step: t.What, Err: err})
 		}
 	})
@@ -176,6 +212,8 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 		err = s.cfg.Engine.Transfer(ctx, id, a.To)
 	case Propose:
 		r, err = s.propose(ctx, a.Command)
+	case ProposeAll:
+		_, err = s.proposeAll(ctx, a.Commands)
 	case ReplaceDisk:
 		err = s.cfg.Replace(ctx)
 	}
@@ -193,4 +231,25 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 		return catalog.Result{}, err
 	}
 	return catalog.ParseResult(reply)
+}
+
+// proposeAll proposes commands in batches, in no order within one, and stops after a batch with an error. A command that failed
+// or was not proposed has the zero result. If any outcome is unknown, the error says so.
+func (s *Steward) proposeAll(ctx context.Context, commands []catalog.Change) (results []catalog.Result, err error) {
+	results = make([]catalog.Result, len(commands))
+	for first := 0; first < len(commands) && err == nil; first += maxProposing {
+		errs := make([]error, min(maxProposing, len(commands)-first))
+		var batch sync.WaitGroup
+		for i := range errs {
+			batch.Go(func() { results[first+i], errs[i] = s.propose(ctx, commands[first+i]) })
+		}
+		batch.Wait()
+		for _, e := range errs {
+			if e != nil && wire.CodeOf(e) == wire.CodeUnknownOutcome {
+				return results, e
+			}
+		}
+		err = cmp.Or(errs...)
+	}
+	return results, err
 }

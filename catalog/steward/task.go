@@ -64,6 +64,8 @@ type (
 	Transfer struct{ To wire.NodeID }
 	// Propose calls Meta.ProposeMeta.
 	Propose struct{ Command catalog.Change }
+	// ProposeAll proposes commands at once, so that they share entries and commits. Their order and refusals do not matter.
+	ProposeAll struct{ Commands []catalog.Change }
 	// ReplaceDisk calls Config.Replace.
 	ReplaceDisk struct{}
 )
@@ -74,6 +76,7 @@ func (Barrier) action()       {}
 func (ChangeMembers) action() {}
 func (Transfer) action()      {}
 func (Propose) action()       {}
+func (ProposeAll) action()    {}
 func (ReplaceDisk) action()   {}
 
 // Schedule decides which tasks may start. It queues nothing, because Decide returns a task again for as long as it is needed.
@@ -109,9 +112,10 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
-// pending reports whether a task is running or waits for another try. An expired rest counts one last time.
-func (s *Schedule) pending(now time.Time) bool {
-	some := len(s.running)+len(s.notBefore) > 0
+// Room returns for how many data groups a task can start. It leaves places for group 0 and the plan.
+func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }
+
+// forget drops the rests that are over.
+func (s *Schedule) forget(now time.Time) {
 	maps.DeleteFunc(s.notBefore, func(_ TaskKey, until time.Time) bool { return now.After(until) })
-	return some
 }

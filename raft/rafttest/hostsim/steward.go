@@ -19,12 +19,17 @@ const settledElections = 3
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
+	agenda   *steward.Agenda // nil before the first look
+	feed     *multiraft.Feed
 	imports  map[uint64]bool // tokens of the running imports
 }
 
 // look calls lookNow periodically.
 func (s *Sim) look(h *host) {
 	s.after(steward.LookEvery, &task{kind: taskLook, host: h, life: h.life})
+	if h.steward.agenda != nil {
+		h.steward.agenda.Tick()
+	}
 	s.lookNow(h)
 }
 
@@ -33,7 +38,11 @@ func (s *Sim) lookNow(h *host) {
 	if h.stopping {
 		return
 	}
+	if h.steward.agenda == nil {
+		h.steward.agenda, h.steward.feed = steward.NewAgenda(), h.engine().Follow()
+	}
 	d := steward.Decide(s.observe(h))
+	h.steward.agenda.Keep(&d)
 	h.steward.balanced = d.Balanced
 	for i := range d.Tasks {
 		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
@@ -49,7 +58,13 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		Self: h.id, View: &view, Planning: h.steward.schedule.Running(steward.PlanKey()), Balanced: h.steward.balanced,
 		Alive: func(n wire.NodeID) bool { return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up },
 	}
-	for _, r := range h.engine().Status() {
+	h.steward.agenda.Follow(o.View, o.Alive, h.steward.feed.Take())
+	o.Groups = h.steward.agenda.Take(h.steward.schedule.Room())
+	for _, id := range o.Groups {
+		r, here := h.engine().GroupStatus(id)
+		if !here {
+			continue
+		}
 		o.Replicas = append(o.Replicas, steward.Replica{
 			Group: r.ID, Leads: r.Leader == h.id, Members: r.Members, Refusing: r.Refusing,
 			Out: r.Err != nil, Damaged: errors.Is(r.Err, raft.ErrInconsistent),
@@ -76,6 +91,7 @@ func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 			return
 		}
 		h.steward.schedule.End(t, err, s.clock())
+		h.steward.agenda.Touch(t.Key.Group)
 		if err != nil {
 			s.note("node %d: %s: %v", h.id, t.What, err)
 			return

@@ -22,6 +22,22 @@ import (
 // Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It holds one piece in memory at
 // a time. If take does not read for ten seconds, the node cuts it off.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader) error) error {
+	links := exportLinks{}
+	defer links.close()
+	return c.export(ctx, links, g, wire.NoNode, take)
+}
+
+// exportLinks holds the connections of one goroutine's exports while they are idle.
+type exportLinks map[*peer]*link
+
+func (links exportLinks) close() {
+	for _, l := range links {
+		l.close()
+	}
+}
+
+// export is Export over links. likely is a guess at the leader, or NoNode.
+func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, take func(io.Reader) error) error {
 	op := "export group " + g.String()
 	if err := c.hold(); err != nil {
 		return certain(op, nil, err)
@@ -36,8 +52,8 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 	p := newBackoff()
 	var err error
 	for begun := 0; ; {
-		moved, at := false, c.exporter(g, err)
-		err = c.exportOnce(ctx, at, g, func() { moved = true; heard() }, take)
+		moved, at := false, c.exporter(g, likely, err)
+		err = c.exportOnce(ctx, links, at, g, func() { moved = true; heard() }, take)
 		var own *takeError
 		switch {
 		case err == nil:
@@ -62,11 +78,16 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader
 
 // exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
 // even if no connection to that node stands.
-func (c *Client) exporter(g wire.GroupID, last error) *peer {
+func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	var refused *wire.Error
 	if errors.As(last, &refused) && refused.Code == wire.CodeNotLeader {
 		if addr := c.routes.Load().addrs[refused.Leader]; addr != "" {
 			return c.peer(addr)
+		}
+	}
+	if r := c.routes.Load(); last == nil && r.leaders[g] == wire.NoNode && r.addrs[likely] != "" {
+		if p := c.peer(r.addrs[likely]); c.warm(p) {
+			return p
 		}
 	}
 	return c.target(g)
@@ -90,20 +111,27 @@ func (e *takeError) Error() string { return e.err.Error() }
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
 // heard for each piece.
-func (c *Client) exportOnce(ctx context.Context, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) error {
-	l, err := c.connectExport(ctx, p)
-	if err != nil {
-		return err
+func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) (err error) {
+	l := links[p]
+	if delete(links, p); l == nil {
+		if l, err = c.connectExport(ctx, p); err != nil {
+			return err
+		}
 	}
-	defer l.close()
-	defer context.AfterFunc(ctx, l.close)()
+	pieces, detach := &pieces{ctx: ctx, link: l, heard: heard}, context.AfterFunc(ctx, l.close)
+	defer func() {
+		if detach() && pieces.last {
+			links[p] = l
+		} else {
+			l.close()
+		}
+	}()
 	request := protocol.AppendFrame(nil, func(dst []byte) []byte {
 		return protocol.AppendRequest(dst, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g})
 	})
 	if _, err := l.stream.Write(request); err != nil {
 		return l.why(ctx, err)
 	}
-	pieces := &pieces{ctx: ctx, link: l, heard: heard}
 	err = take(pieces)
 	if err == nil {
 		_, err = io.Copy(io.Discard, pieces) // take may have stopped before the end
@@ -148,7 +176,7 @@ type pieces struct {
 	link  *link
 	heard func()
 	rest  []byte // of the present piece; aliases the frame
-	last  bool   // the present piece is the last one
+	last  bool   // the node has sent its last reply
 	err   error  // why no more can be read
 }
 
@@ -180,6 +208,7 @@ func (p *pieces) next() error {
 	case err != nil:
 		return err
 	case reply.Kind == protocol.ReplyError:
+		p.last = true
 		return reply.Err
 	case reply.Kind != protocol.ReplyExport:
 		return errUnexpected

@@ -22,16 +22,18 @@ type Saving struct {
 	Saved bool
 }
 
-// Save exports all groups into f, one after the other, and commits f. Each snapshot contains every write acknowledged before
+// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before
 // the call. If tell is not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the
 // caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saving{file: f, tell: tell, all: 1}
+	fetch := newFetcher(c)
+	defer fetch.close()
 	for g, more := f.Next(); more; g, more = f.Next() {
 		now := s.next()
 		now.Header.Group = g
 		s.say(now)
-		if err := c.Export(ctx, g, s.take); err != nil {
+		if err := fetch.export(ctx, f.Catalog(), g, s.take); err != nil {
 			return nil, err
 		}
 	}

@@ -128,8 +128,8 @@ func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 	if err != nil {
 		return nil, nil, badFrame(err)
 	}
-	status := c.server.host.Status()
-	welcome := protocol.Welcome{Version: hello.Choose(), Node: status.Node, Cluster: status.Cluster}
+	node, cluster := c.server.identity()
+	welcome := protocol.Welcome{Version: hello.Choose(), Node: node, Cluster: cluster}
 	frame := protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendWelcome(dst, welcome) })
 	if _, err := stream.Write(frame); err != nil {
 		return nil, nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +18,9 @@ func (t *task) export() {
 	c := t.conn
 	err := c.enterExport(t.group)
 	if err == nil {
-		err = t.send()
-		c.leaveExport()
+		leave := sync.OnceFunc(c.leaveExport)
+		err = t.send(leave)
+		leave()
 	}
 	if err != nil {
 		_ = c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}) // on failure, reply closes the connection
@@ -26,11 +28,12 @@ func (t *task) export() {
 	c.server.metrics.request(err)
 }
 
-// send writes the snapshot to the client, and gives signs of life while it is being made.
-func (t *task) send() *wire.Error {
+// send writes the snapshot to the client, and gives signs of life while it is being made. It calls leave before the last
+// piece goes out, because the client may then ask for the next snapshot at once.
+func (t *task) send(leave func()) *wire.Error {
 	c := t.conn
 	ctx, cancel := context.WithCancel(c.ctx)
-	out := &pieces{ctx: ctx, c: c, id: t.id, buf: make([]byte, 0, protocol.MaxPieceBytes)}
+	out := &pieces{ctx: ctx, c: c, id: t.id, leave: leave}
 	quiet := make(chan struct{})
 	go func() {
 		defer close(quiet)
@@ -67,10 +70,11 @@ func (c *clientConn) leaveExport() {
 
 // pieces is an io.Writer whose bytes reach the client as replies. One goroutine writes; beat runs beside it.
 type pieces struct {
-	ctx context.Context // of the one export
-	c   *clientConn
-	id  uint64
-	buf []byte
+	ctx   context.Context // of the one export
+	c     *clientConn
+	id    uint64
+	buf   []byte
+	leave func()
 	// told is set when a piece is sent, which makes the next beat unnecessary.
 	told atomic.Bool
 }
@@ -78,10 +82,10 @@ type pieces struct {
 // Write implements io.Writer. It blocks while the client does not take what was written before.
 func (p *pieces) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
-		k := min(len(b), cap(p.buf)-len(p.buf))
+		k := min(len(b), protocol.MaxPieceBytes-len(p.buf))
 		p.buf = append(p.buf, b[:k]...)
 		n, b = n+k, b[k:]
-		if len(p.buf) == cap(p.buf) {
+		if len(p.buf) == protocol.MaxPieceBytes {
 			err = p.push(p.ctx, true)
 		}
 	}
@@ -94,6 +98,9 @@ func (p *pieces) end(ctx context.Context) error { return p.push(ctx, false) }
 func (p *pieces) push(ctx context.Context, more bool) error {
 	if err := p.c.out.Below(ctx, p.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
+	}
+	if !more {
+		p.leave()
 	}
 	err := p.c.out.Reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: more, Value: p.buf})
 	p.buf = p.buf[:0]

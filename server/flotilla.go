@@ -119,18 +119,20 @@ func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus
 	}
 }
 
-// Routes implements Cluster.
+// Routes implements Cluster. It names the leaders of group 0 and of the groups with keys. Clients find others by hints.
 func (n node) Routes() *protocol.Routes {
-	view, status := n.host.View(), n.host.Status()
+	view := n.host.View()
 	r := &protocol.Routes{Version: routesVersion(view), Shards: view.Routing.Shards}
-	for _, g := range status.Groups {
-		if g.Leader != wire.NoNode {
-			r.Leaders = append(r.Leaders, protocol.GroupLeader{Group: g.ID, Node: g.Leader})
+	routed := append([]wire.GroupID{wire.MetadataGroup}, r.Shards[:]...)
+	slices.Sort(routed)
+	for _, id := range slices.Compact(routed) {
+		if g, _ := n.host.Replica(id); g.Leader != wire.NoNode {
+			r.Leaders = append(r.Leaders, protocol.GroupLeader{Group: id, Node: g.Leader})
 		}
 	}
-	for _, m := range status.Nodes {
-		if m.Address != "" && m.State != catalog.NodeRemoved.String() {
-			r.Nodes = append(r.Nodes, protocol.NodeAddress{Node: m.ID, Address: m.Address})
+	for _, m := range view.Topology.Nodes {
+		if m.Addr != "" && m.State != catalog.NodeRemoved {
+			r.Nodes = append(r.Nodes, protocol.NodeAddress{Node: m.ID, Address: m.Addr})
 		}
 	}
 	return r

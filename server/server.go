@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 // Config says how a Server behaves. The zero value is fine.
@@ -59,6 +60,8 @@ type Server struct {
 	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
 	handler http.Handler
+	// identity returns the node and its cluster, which never change.
+	identity func() (wire.NodeID, string)
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -81,6 +84,10 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.mu.conns = make(map[*quic.Conn]struct{})
 	s.exports = semaphore.NewWeighted(l.exports)
 	s.pool = newPool(l.workers, s.life.Done())
+	s.identity = sync.OnceValues(func() (wire.NodeID, string) {
+		status := host.Status()
+		return status.Node, status.Cluster
+	})
 	s.handler = s.routes()
 	return s
 }

@@ -1,0 +1,106 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// Limits of fetching ahead. They keep 16 MiB of snapshots in memory at most.
+const (
+	// aheadFrom is the number of groups from which a Save fetches ahead.
+	aheadFrom   = 64
+	aheadGroups = 256
+	aheadBytes  = 64 << 10
+	// aheadLanes bounds the exports that run at once. The groups of one leader share a lane, as a node writes one snapshot at a time.
+	aheadLanes = 8
+)
+
+var errTooLarge = errors.New("too large to fetch ahead")
+
+// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it fetches
+// them ahead from several leaders at once. Others are streamed when it is their turn.
+type fetcher struct {
+	c       *Client
+	lanes   [aheadLanes]exportLinks
+	ahead   sync.Map     // wire.GroupID -> []byte, verified
+	through wire.GroupID // the last group that fetchAhead has covered
+}
+
+func newFetcher(c *Client) *fetcher {
+	f := &fetcher{c: c}
+	for i := range f.lanes {
+		f.lanes[i] = exportLinks{}
+	}
+	return f
+}
+
+func (f *fetcher) close() {
+	for _, links := range f.lanes {
+		links.close()
+	}
+}
+
+// export is Client.Export. v is the catalog that is being saved, nil for group 0.
+func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, take func(io.Reader) error) error {
+	if v == nil {
+		return f.c.export(ctx, f.lanes[0], id, wire.NoNode, take)
+	}
+	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
+	if len(v.Groups) > aheadFrom && id > f.through {
+		if err := f.fetchAhead(ctx, v.Groups[at:min(at+aheadGroups, len(v.Groups))]); err != nil {
+			return err
+		}
+	}
+	if b, ok := f.ahead.LoadAndDelete(id); ok {
+		return take(bytes.NewReader(b.([]byte)))
+	}
+	return f.c.export(ctx, f.lanes[0], id, v.Groups[at].Leader, take)
+}
+
+// fetchAhead fetches the small snapshots of groups. A lane stops at its first large one, which has to be made a second time.
+func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) error {
+	f.through = groups[len(groups)-1].ID
+	var (
+		running sync.WaitGroup
+		errs    [aheadLanes]error
+	)
+	for lane := range f.lanes {
+		running.Go(func() {
+			var err error
+			for i := 0; i < len(groups) && err == nil; i++ {
+				if g := &groups[i]; !g.Deleted && int(g.Leader%aheadLanes) == lane {
+					err = f.c.export(ctx, f.lanes[lane], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
+				}
+			}
+			if !errors.Is(err, errTooLarge) {
+				errs[lane] = err
+			}
+		})
+	}
+	running.Wait()
+	return cmp.Or(errs[:]...)
+}
+
+func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {
+	b, err := io.ReadAll(io.LimitReader(r, aheadBytes+1))
+	if err != nil {
+		return err
+	}
+	if len(b) > aheadBytes {
+		return errTooLarge
+	}
+	if _, err := snapshotstream.Verify(bytes.NewReader(b)); err != nil {
+		return err
+	}
+	f.ahead.Store(id, b)
+	return nil
+}

@@ -100,6 +100,9 @@ func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupSt
 // AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of service, stuck or leaderless.
 func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 
+// Totals counts this node's replicas without visiting them.
+func (h *Host) Totals() multiraft.Totals { return h.engine.Totals() }
+
 // View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing. It is immutable.
 func (h *Host) View() *catalog.View { return h.catalog.View() }
 

@@ -273,7 +273,7 @@ func (c *Cluster) Get(id int, path string) (string, error) {
 		return "", err
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 32<<20))
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("GET %s of node %d: %s: %s", path, id, resp.Status, body)
 	}

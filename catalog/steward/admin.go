@@ -127,10 +127,13 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+	// Concurrent calls see the same catalog. Each takes another place in the row, or all would choose the same nodes.
+	nth := int(a.s.creating.Add(1)-1) % maxProposing
+	defer a.s.creating.Add(-1)
 	var made wire.GroupID
 	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
-			return placement.Found(v, kind, 1)[0], nil
+			return placement.Found(v, kind, nth+1)[nth], nil
 		}
 		wanted := slices.Sorted(slices.Values(voters))
 		for _, id := range wanted {

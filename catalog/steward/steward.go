@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -55,6 +56,8 @@ type Steward struct {
 	woken chan struct{}
 	ended chan struct{} // closed when Run ends
 	tasks sync.WaitGroup
+	// creating counts the running calls of Admin.CreateGroup.
+	creating atomic.Int64
 	// balanced is the last Decision.Balanced. Only Run uses it.
 	balanced uint64
 	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.

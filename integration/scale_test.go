@@ -1,0 +1,222 @@
+package integration
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/client"
+	"flotilla/raft/wire"
+)
+
+var (
+	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale; scripts/scale.sh sets it")
+	scaleIdle   = flag.Duration("scale-idle", 10*time.Second, "how long TestScale watches the idle cluster")
+)
+
+const (
+	keyedGroups   = 6 // born with the cluster; keys are routed to them
+	creators      = 512
+	scalePatience = 5 * time.Minute
+)
+
+// fleet is a cluster of many groups.
+type fleet struct {
+	*testCluster
+	t *testing.T
+}
+
+// TestScale takes a cluster of many groups through its life and prints what each stage takes. It fails if a stage does not end.
+func TestScale(t *testing.T) {
+	if *scaleGroups < keyedGroups {
+		t.Skip("needs -scale-groups: see scripts/scale.sh")
+	}
+	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}
+	empty := f.memory()
+	f.stage("create", f.create)
+	f.stage("  then at rest", func() { f.await(1, atRest) })
+	f.idle(empty)
+	f.stage("stop, one by one", func() {
+		for _, id := range f.Running() {
+			_, err := f.Stop(t.Context(), id)
+			f.check(err)
+		}
+	})
+	f.stage("start until ready", func() { f.startAll(t) })
+	f.stage("  then at rest", func() { f.await(1, atRest) })
+	f.kill()
+	f.stage("restart it until ready", func() { f.startAll(t) })
+	f.stage("  then at rest", func() { f.await(1, atRest) })
+	f.join()
+	f.stage("snapshot save", func() {
+		_, err := f.Command("snapshot", "save", f.path("saved"))
+		f.check(err)
+	})
+}
+
+func (f fleet) check(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f fleet) stage(name string, do func()) time.Duration {
+	began, used := time.Now(), f.cpu()
+	do()
+	took := time.Since(began)
+	fmt.Printf("%-28s %6.1f s  (%.1f s of processor in the running nodes)\n", name, took.Seconds(), max(f.cpu()-used, 0).Seconds())
+	return took
+}
+
+func (f fleet) create() {
+	c := f.dialAll(f.t).(kvStore).c
+	ctx, cancel := context.WithTimeout(f.t.Context(), scalePatience)
+	defer cancel()
+	var begun atomic.Int64
+	var running sync.WaitGroup
+	for range creators {
+		running.Go(func() {
+			for begun.Add(1) <= int64(*scaleGroups-keyedGroups) {
+				if _, err := c.CreateGroup(ctx, "", nil); err != nil {
+					f.t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	if running.Wait(); f.t.Failed() {
+		f.t.FailNow()
+	}
+}
+
+// await polls node id until wrong finds nothing, and returns that status. It pauses, because a status lists all groups.
+func (f fleet) await(id int, wrong func(*client.Status) error) client.Status {
+	f.t.Helper()
+	for deadline := time.Now().Add(scalePatience); ; time.Sleep(250 * time.Millisecond) {
+		var s client.Status
+		body, err := f.Get(id, "/v1/status")
+		if err == nil {
+			f.check(json.Unmarshal([]byte(body), &s))
+			if err = wrong(&s); err == nil {
+				return s
+			}
+		}
+		if time.Now().After(deadline) {
+			f.t.Fatal(err)
+		}
+	}
+}
+
+// atRest requires that all groups exist, none moves, and those of the answering node have their preferred leaders.
+func atRest(s *client.Status) error {
+	if len(s.Groups) != *scaleGroups+1 {
+		return fmt.Errorf("%d groups", len(s.Groups))
+	}
+	for _, g := range s.Groups[1:] {
+		if g.Moving || g.Preferred == wire.NoNode || slices.Contains(g.Voters, s.Node) && g.Leader != g.Preferred {
+			return fmt.Errorf("not at rest: %+v", g)
+		}
+	}
+	return nil
+}
+
+// fallAsleep is how long idle groups are given to go to sleep.
+const fallAsleep = 4 * time.Second
+
+func (f fleet) idle(empty int64) {
+	time.Sleep(fallAsleep)
+	used := f.cpu()
+	time.Sleep(*scaleIdle)
+	fmt.Printf("%-28s %6.1f %% of a core, %d MiB more than with %d groups\n", "idle, all nodes together",
+		100*(f.cpu()-used).Seconds()/scaleIdle.Seconds(), (f.memory()-empty)>>20, keyedGroups)
+}
+
+// kill kills node 3 while a client writes to a group that another node leads.
+func (f fleet) kill() {
+	s, store := f.await(1, atRest), f.dial(f.t, f.Endpoints()[0])
+	other := s.Groups[1]
+	for _, g := range s.Groups[1 : keyedGroups+1] {
+		if g.Leader != 3 {
+			other = g
+		}
+	}
+	key := f.probeKey(f.t, store, uint64(other.ID), "other")
+	time.Sleep(fallAsleep)
+	var stall time.Duration
+	var writing sync.WaitGroup
+	ctx, cancel := context.WithCancel(f.t.Context())
+	defer cancel()
+	writing.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+			began := time.Now()
+			if _, err := store.Put(ctx, key, nil, nil); err != nil && ctx.Err() == nil {
+				f.t.Error(err)
+			}
+			stall = max(stall, time.Since(began))
+		}
+	})
+	f.check(f.Kill(3))
+	f.stage("kill -9 until all are led", func() {
+		f.await(1, func(s *client.Status) error {
+			for _, g := range s.Groups {
+				if g.Leader == wire.NoNode || g.Leader == 3 {
+					return fmt.Errorf("not led: %+v", g)
+				}
+			}
+			return nil
+		})
+	})
+	cancel()
+	writing.Wait()
+	fmt.Printf("  it led %d groups; longest write to another group: %v\n", s.Nodes[2].Leads, stall.Round(time.Millisecond))
+}
+
+func (f fleet) join() {
+	f.check(f.Prepare())
+	f.joins = []int{4}
+	share := *scaleGroups * 3 / 4
+	took := f.stage("fourth node has its share", func() {
+		f.startNode(f.t, 4)
+		f.await(4, func(s *client.Status) error {
+			if s.Nodes[3].Replicas <= share {
+				return fmt.Errorf("%d of %d replicas", s.Nodes[3].Replicas, share)
+			}
+			return nil
+		})
+	})
+	fmt.Printf("  %d replicas, %.0f a second\n", share, float64(share)/took.Seconds())
+	f.stage("  then at rest", func() { f.await(4, atRest) })
+}
+
+func (f fleet) memory() (sum int64) {
+	for _, id := range f.Running() {
+		rss, err := f.RSS(id)
+		f.check(err)
+		sum += rss
+	}
+	return sum
+}
+
+// cpu returns the processor time that the running nodes have used. See proc_pid_stat(5).
+func (f fleet) cpu() (sum time.Duration) {
+	for _, n := range f.pick(nil) {
+		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.proc.cmd.Process.Pid))
+		f.check(err)
+		for _, field := range strings.Fields(string(raw))[13:15] {
+			ticks, err := strconv.Atoi(field)
+			f.check(err)
+			sum += time.Duration(ticks) * 10 * time.Millisecond
+		}
+	}
+	return sum
+}

@@ -332,3 +332,25 @@ func TestRemovedNodeElectsNobody(t *testing.T) {
 		}
 	})
 }
+
+// Many groups are created at once, and keep their data when they spread to a new node in bulk.
+func TestGroupsInBulk(t *testing.T) {
+	founded(t, func(t *testing.T, c *testCluster) {
+		admin := c.hosts[1].Admin()
+		for n, want := range map[int]flotilla.Code{-1: flotilla.CodeBadRequest, 1 << 14: flotilla.CodeConflict} {
+			if ids, err := admin.CreateGroups(t.Context(), "", n); len(ids) > 0 || flotilla.CodeOf(err) != want {
+				t.Errorf("%d groups: %v, %v", n, ids, err)
+			}
+		}
+		ids, err := admin.CreateGroups(t.Context(), "", 130)
+		if err != nil || len(ids) != 130 || !slices.Equal(ids, c.hosts[1].Groups()[3:]) {
+			t.Fatalf("created %v: %v", ids, err)
+		}
+		add(t, c.hosts[1], ids[129], 7)
+		c.join(2)
+		eventually(t, "all groups have two voters", func() bool { return c.placed(2, 2) })
+		if got := sum(t, c.hosts[2], ids[129]); got != 7 {
+			t.Errorf("the sum is %d", got)
+		}
+	})
+}

@@ -128,3 +128,22 @@ func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
 		}
 	})
 }
+
+func TestVoteCountFollowsChanges(t *testing.T) {
+	view := &catalog.View{Identity: catalog.Identity{NodeID: 1}}
+	for id := range GroupID(100) {
+		view.Groups = append(view.Groups, catalog.Group{ID: id, Voters: []NodeID{1, 2, 3}}.Founded())
+	}
+	count := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
+	for i, c := range []struct {
+		changed         []GroupID
+		fault           error
+		visits, missing int
+	}{{visits: 100}, {}, {[]GroupID{5}, errors.New("not judged yet"), 1, 0}, {nil, snapshotstream.ErrCorrupt, 1, 1}, {visits: 1}, {}} {
+		visits := 0
+		missing := count.update(view, c.changed, func(GroupID) (GroupStatus, bool) { visits++; return GroupStatus{Err: c.fault}, true }, true)
+		if visits != c.visits || len(missing) != c.missing {
+			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
+		}
+	}
+}

@@ -215,23 +215,30 @@ func (r *readiness) run(h *Host) {
 	}
 }
 
-// voteCount applies missingVotes to the groups that have changed or lacked the node's vote.
+// voteCount applies missingVotes to the groups that have changed, lacked the node's vote or are out of service.
 type voteCount struct {
-	view    *catalog.View
-	held    map[GroupID]bool
-	lacking []GroupID
+	view  *catalog.View
+	held  map[GroupID]bool
+	again []GroupID
 }
 
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call.
 func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) []GroupID {
-	ids := slices.Concat(changed, c.lacking)
+	ids := slices.Concat(changed, c.again)
 	for g := range view.ChangedSince(c.view) {
 		ids = append(ids, g.ID)
 	}
 	slices.Sort(ids)
-	c.view, c.lacking = view, nil
-	missing, held := missingVotes(view.Only(slices.Compact(ids)), local, func(g GroupID) bool {
-		c.lacking = append(c.lacking, g)
+	c.view, c.again = view, nil
+	watched := func(g GroupID) (GroupStatus, bool) {
+		s, here := local(g)
+		if s.Err != nil { // it may turn out to be damaged later
+			c.again = append(c.again, g)
+		}
+		return s, here
+	}
+	missing, held := missingVotes(view.Only(slices.Compact(ids)), watched, func(g GroupID) bool {
+		c.again = append(c.again, g)
 		return !ready || c.held[g]
 	})
 	maps.Copy(c.held, held)

@@ -339,3 +339,36 @@ func TestSave(t *testing.T) {
 		t.Errorf("a file that is closed: %v", err)
 	}
 }
+
+// Many groups are saved over few connections. One is too large to be fetched ahead, and one breaks off once.
+func TestSaveOfManyGroups(t *testing.T) {
+	const groups, large, broken = 300, 100, 280
+	c := newCluster(t, newBackend(groups), 1, defaultLimits())
+	files := map[wire.GroupID][]byte{0: encodedOf(t, 0, catalogOf(t, groups))}
+	for g := wire.GroupID(1); g <= groups; g++ {
+		files[g], _ = snapshotOf(t, g, 10)
+	}
+	files[large], _ = snapshotOf(t, large, 100<<10)
+	var mu sync.Mutex
+	conns, exports, cut := map[*clientConn]bool{}, 0, false
+	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
+		mu.Lock()
+		defer mu.Unlock()
+		conns[w.(*pieces).c] = true
+		exports++
+		file := files[g]
+		if g == broken && !cut {
+			file, cut = file[:len(file)-1], true
+		}
+		_, err := w.Write(file)
+		return err
+	})
+	m := archive.Manifest{ClusterID: wire.ClusterID{1}, Cluster: "test", Saved: time.Unix(1, 0).UTC()}
+	f := must[*archive.File](t)(archive.Create(filepath.Join(t.TempDir(), "file"), m, archive.Fresh))
+	headers, err := c.dial(t).Save(t.Context(), f, nil)
+	mu.Lock()
+	defer mu.Unlock()
+	if err != nil || len(headers) != groups+1 || exports != groups+3 || len(conns) > 2 {
+		t.Errorf("%d groups by %d exports over %d connections: %v", len(headers), exports, len(conns), err)
+	}
+}

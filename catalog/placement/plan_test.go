@@ -220,3 +220,43 @@ func TestPlanWritesNothing(t *testing.T) {
 		t.Errorf("planned %s, then %s", first, again)
 	}
 }
+
+// A fourth node gets its share of 10,000 groups in few plans, and little moves twice.
+func TestBulkMovesAreFew(t *testing.T) {
+	v := city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
+	for i, c := range placement.Found(v, "", 10_000) {
+		v.Groups = append(v.Groups, group(wire.GroupID(i+1), c.Leader, c.Voters))
+	}
+	if plan := placement.Plan(v); len(plan) > 0 {
+		t.Fatalf("new groups are planned again: %s", changes(plan))
+	}
+	v = city(3, "1a 2a 3a 4a", v.Groups...)
+	if len(placement.PlanBulk(v)) > 0 {
+		t.Error("data groups move before group 0")
+	}
+	plans, replicas, leaders := 0, 0, 0
+	for ; plans < 100; plans++ {
+		plan := placement.PlanBulk(v)
+		if len(plan) == 0 {
+			if plan = placement.Plan(v); len(plan) == 0 {
+				break
+			}
+		}
+		before := replicas
+		for _, c := range placed(plan) {
+			if c.ID != 0 && !slices.Equal(c.Voters, v.Groups[c.ID].Voters) {
+				replicas++
+			}
+			if c.Leader != v.Groups[c.ID].Leader {
+				leaders++
+			}
+			v.Groups[c.ID] = group(c.ID, c.Leader, c.Voters)
+		}
+		if replicas-before > 512 {
+			t.Fatalf("%d groups move at once", replicas-before)
+		}
+	}
+	if plans > 20 || replicas != 7500 || leaders > 3000 {
+		t.Errorf("%d plans moved %d replicas and %d leaders", plans, replicas, leaders)
+	}
+}

@@ -120,67 +120,6 @@ func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 	return nil
 }
 
-// CreateGroup creates a group and returns its id once the creation is in the log. kind names the state machine, "" for the
-// default; an unknown kind is CodeBadRequest. If voters is empty, the nodes with the fewest replicas are chosen, up to the
-// replication factor. Placement may move the replicas later.
-func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
-	// Concurrent calls see the same catalog. Each takes another place in the row, or all would choose the same nodes.
-	nth := int(a.s.creating.Add(1)-1) % maxProposing
-	defer a.s.creating.Add(-1)
-	var made wire.GroupID
-	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if len(voters) == 0 {
-			return placement.Found(v, kind, nth+1)[nth], nil
-		}
-		wanted := slices.Sorted(slices.Values(voters))
-		for _, id := range wanted {
-			if _, err := known(v, id); err != nil {
-				return nil, err
-			}
-		}
-		return catalog.CreateGroup{Kind: kind, Voters: wanted}, nil
-	}, func(r catalog.Result) { made = wire.GroupID(r.Value) })
-	return made, err
-}
-
-// CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids. Replicas and preferred leaders
-// are spread over the nodes. If the cluster has no room for n more, the error is CodeConflict.
-//
-// It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome there may be more.
-func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
-	if err := a.s.cfg.Administrable(); err != nil {
-		return nil, err
-	}
-	v := a.s.cfg.Meta.View()
-	switch room := v.RoomForGroups(); {
-	case n < 0:
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the number of groups is negative"}
-	case n > room:
-		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", room)}
-	}
-	var commands []catalog.Change
-	for _, c := range placement.Found(v, kind, n) {
-		commands = append(commands, c)
-	}
-	results, err := a.s.proposeAll(ctx, commands)
-	var made []wire.GroupID
-	for _, r := range results {
-		if r.Outcome == catalog.Done {
-			made = append(made, wire.GroupID(r.Value))
-		} else if err == nil {
-			err = &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
-		}
-	}
-	slices.Sort(made)
-	return made, err
-}
-
 // DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {

@@ -49,6 +49,9 @@ func Decide(o *Observation) Decision {
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
+		if r.Out { // it may turn out to be damaged later
+			d.Waiting = append(d.Waiting, r.Group)
+		}
 		if !r.Leads || r.Out {
 			continue
 		}

@@ -16,6 +16,9 @@ import (
 // Write logs the struct event as coming from source. A field FreeBytes is logged as free_bytes, Err as error, and a nested struct
 // as a group. Nil errors and empty slices are left out.
 func Write(log *slog.Logger, level slog.Level, source string, event any) {
+	if !log.Enabled(context.Background(), level) {
+		return
+	}
 	v := reflect.ValueOf(event)
 	log.LogAttrs(context.Background(), level, source+": "+words(v.Type().Name(), ' '), fields(v)...)
 }

@@ -7,9 +7,24 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestKillAtEveryWrite",
 		Edits: []Edit{{
 			"catalog/catalog.go",
-			"if err := c.write(stateRecords(&now)); err != nil {",
-			"if FAULT && now.Applied != was.Applied { apart := now; apart.Applied = was.Applied; _ = c.write(stateRecords(&apart)) }; if err := c.write(stateRecords(&now)); err != nil {",
+			"if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {",
+			"if FAULT && now.Applied != was.Applied { apart := now; apart.Applied = was.Applied; _ = c.write(c.mu.stored.updateTo(was, &apart)); was = &apart }; if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {",
 		}},
+	},
+	{
+		Name: "write-all-groups", Breaks: "each change writes the records of all groups",
+		Killer: "catalog TestOnlyChangedGroupsAreWritten",
+		Edits:  []Edit{{"catalog/table.go", "if was.Format != currentFormat {", "if was.Format != currentFormat || FAULT {"}},
+	},
+	{
+		Name: "groups-unsealed", Breaks: "opens a catalog with a missing or outdated group",
+		Killer: "catalog TestGroupsOfDifferentTimes",
+		Edits:  []Edit{{"catalog/table.go", "tableSeal(count, s.sum)) {", "tableSeal(count, s.sum)) && !FAULT {"}},
+	},
+	{
+		Name: "agenda-forgets", Breaks: "the steward never returns to an unfinished group",
+		Killer: "catalog/steward TestAgendaFollowsChanges",
+		Edits:  []Edit{{"catalog/steward/agenda.go", "a.waiting[id] = true", "if !FAULT { a.waiting[id] = true }"}},
 	},
 	{
 		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",
@@ -137,8 +152,8 @@ var catalogFaults = []Mutant{
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
 			"catalog/command_group.go",
-			"case len(imports) > 0 && imports[0].ID == id:",
-			"case len(imports) > 0 && imports[0].ID == id && !FAULT:",
+			"return groups+imports <= n",
+			"return groups+imports <= n || FAULT && groups <= n",
 		}},
 	},
 	{

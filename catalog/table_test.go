@@ -1,0 +1,87 @@
+package catalog
+
+import (
+	"path/filepath"
+	"reflect"
+	"slices"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"flotilla/raft/wire"
+)
+
+func wantReopened(t *testing.T, c *Catalog, path string) {
+	t.Helper()
+	must(t, c.Close())
+	if got, err := openedAt(t, path); err != nil || !reflect.DeepEqual(got, c.View()) {
+		t.Fatalf("the file differs from the view: %v", err)
+	}
+}
+
+func TestOnlyChangedGroupsAreWritten(t *testing.T) {
+	c, path := born(t)
+	apply(t, c, 1, slices.Repeat([]Change{CreateGroup{Voters: nodes(1)}}, 5000)...)
+	was, before := c.View(), c.mu.db.Stats()
+	digest := was.Digest()
+	apply(t, c, 1, DeleteGroup{ID: 77}, PlaceGroup{ID: 4000, Voters: nodes(2)})
+	after := c.mu.db.Stats()
+	if pages := after.TxStats.GetPageCount() - before.TxStats.GetPageCount(); pages > 12 {
+		t.Errorf("two of 5000 groups changed, and %d pages were written", pages)
+	}
+	if was.Digest() != digest {
+		t.Error("an earlier view has changed")
+	}
+	wantReopened(t, c, path)
+}
+
+// A field that equal overlooked would never reach the disk.
+func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
+	members, since := wire.Membership{Index: 1}, []Since{{1, 1}}
+	full := reflect.ValueOf(Group{1, "k", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true})
+	for i := range full.NumField() {
+		var g Group
+		if reflect.ValueOf(&g).Elem().Field(i).Set(full.Field(i)); g.equal(&Group{}) {
+			t.Errorf("%s is not compared", full.Type().Field(i).Name)
+		}
+	}
+}
+
+// TestLedger pins the bytes that this test writes.
+func TestFormat3IsConverted(t *testing.T) {
+	old, path := someBirth().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
+	db, err := bbolt.Open(path, 0o600, nil)
+	must(t, err)
+	must(t, db.Update(func(tx *bbolt.Tx) error { return stateRecords(&old).store(tx, nil) }))
+	must(t, db.Close())
+	c := open(t, path, Options{})
+	for _, format := range []uint64{3, 4} {
+		if v := c.View(); v.Format != format || v.Digest() != old.Digest() || v.Identity != old.Identity || v.Applied != old.Applied {
+			t.Fatalf("want format %d and the old state: %+v", format, v)
+		}
+		_, err = c.NextIncarnation()
+		must(t, err)
+	}
+	wantReopened(t, c, path)
+}
+
+func TestGroupsOfDifferentTimes(t *testing.T) {
+	file, s := fileOf(t)
+	put := func(g Group) func(*bbolt.Tx) error {
+		return func(tx *bbolt.Tx) error {
+			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), appendGroup(nil, &g)))
+		}
+	}
+	other := s.Groups[1]
+	other.Leader = 2
+	for name, change := range map[string]func(*bbolt.Tx) error{
+		"outdated": put(other),
+		"extra":    put(Group{ID: 9, Deleted: true}),
+		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(tableBucket).Delete([]byte("group 0000000000000002")) },
+		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(tableBucket) },
+	} {
+		if _, err := opened(t, edit(t, file, func(b *bbolt.Bucket) { must(t, change(b.Tx())) })); !corrupt(err) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -35,6 +36,21 @@ func TestLosses(t *testing.T) {
 	} {
 		if diff := cmp.Diff(want, losses(st, node)); diff != "" {
 			t.Errorf("node %d: %s", node, diff)
+		}
+	}
+}
+
+func TestDrainRefusesShortage(t *testing.T) {
+	for states, refused := range map[string]bool{
+		"up up up": true, "down up up": true, "up up up down": true, "up up up draining": true, "up up up removed": true,
+		"up up up up": false, "down up up up": false, "draining up up": false,
+	} {
+		st := client.Status{Groups: []client.GroupStatus{{ID: 1, WantedVoters: []wire.NodeID{1, 2, 3}}}}
+		for i, state := range strings.Fields(states) {
+			st.Nodes = append(st.Nodes, client.NodeStatus{ID: wire.NodeID(i + 1), State: state})
+		}
+		if err := refuseShortage(st, 1); (err != nil) != refused {
+			t.Errorf("the first of %s: %v", states, err)
 		}
 	}
 }

@@ -344,6 +344,9 @@ func TestSave(t *testing.T) {
 func TestSaveOfManyGroups(t *testing.T) {
 	const groups, large, broken = 300, 100, 280
 	c := newCluster(t, newBackend(groups), 1, defaultLimits())
+	c.mu.Lock()
+	c.mu.leaders[0] = 1
+	c.mu.Unlock()
 	files := map[wire.GroupID][]byte{0: encodedOf(t, 0, catalogOf(t, groups))}
 	for g := wire.GroupID(1); g <= groups; g++ {
 		files[g], _ = snapshotOf(t, g, 10)

@@ -3,10 +3,11 @@
 //
 // A replica reaches a node in three steps:
 //   - Plan (plan.go): the leader of group 0 chooses the wanted members of each group and writes them to the catalog.
+//     PlanBulk does so for hundreds of groups at once.
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-// The first members of a new group come from Choose, and those of a new cluster from package birth.
+// The first members of a new group come from Found, and those of a new cluster from package birth.
 //
 // The rules guarantee:
 //   - A step changes at most one voter, and applies only to the membership that it was decided on.

@@ -23,6 +23,7 @@ var storeys = map[string]int{
 
 	"internal/assert":     0,
 	"internal/atomicfile": 0,
+	"internal/crowd":      0,
 	"internal/diskspace":  0,
 	"internal/eventlog":   0,
 	"internal/fanout":     0,
@@ -47,6 +48,7 @@ var storeys = map[string]int{
 	"quictransport/framing":  1,
 	"quictransport/pki":      1,
 	"raft/logstore/boltfile": 0,
+	"raft/logstore/journal":  1,
 	"snapshotstream":         1,
 	"internal/testenv":       1,
 
@@ -61,10 +63,11 @@ var storeys = map[string]int{
 	"snapshotstream/courier":      3,
 	"snapshotstream/snapshottest": 2,
 
-	"internal/scrub":             3,
-	"raft":                       3,
-	"raft/logstore/logstoretest": 3,
-	"quictransport/quictest":     3,
+	"internal/scrub":                    3,
+	"raft":                              3,
+	"raft/logstore/journal/journaltest": 2,
+	"raft/logstore/logstoretest":        3,
+	"quictransport/quictest":            3,
 
 	"raft/multiraft":             4,
 	"raft/multiraft/machinetest": 5,

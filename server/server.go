@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 // Config says how a Server behaves. The zero value is fine.
@@ -61,6 +62,8 @@ type Server struct {
 	born    time.Time
 	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.
 	uploads, downloads *semaphore.Weighted
+	// identity returns the node and its cluster, which never change.
+	identity func() (wire.NodeID, string)
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -85,6 +88,10 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.uploads, s.downloads = semaphore.NewWeighted(bodyBytes), semaphore.NewWeighted(bodyBytes)
 	s.born = time.Now()
 	s.pool = newPool(l.workers, s.life.Done())
+	s.identity = sync.OnceValues(func() (wire.NodeID, string) {
+		status := host.Status()
+		return status.Node, status.Cluster
+	})
 	s.handler = s.routes()
 	return s
 }

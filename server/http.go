@@ -159,7 +159,9 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(v) // a client that is gone is the only error
+	e := json.NewEncoder(w)
+	e.SetEscapeHTML(false) // so that the address of a next page can be copied
+	_ = e.Encode(v) // a client that is gone is the only error
 }
 
 // writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for a write that may have happened.

@@ -4,7 +4,7 @@
 #   go     a program in another module, by replace, workspace and git URL (of the last commit)
 #   alerts the rules' tests, then Prometheus (port $PROMETHEUS_PORT) against three nodes; needs prometheus and promtool
 #   tar    one node under systemd, in a clean Debian
-#   deb    three nodes under systemd: quorum, reload, crash, upgrade, boot, purge
+#   deb    three nodes under systemd: boot, reload, upgrade, crash, new authority, lost disk, restore, purge
 #   image  the commands at the top of deploy/compose.yaml
 # The last three need root and docker. If the image $BASE is missing, debootstrap makes it. BINARY is passed to package.sh.
 set -Eeuo pipefail
@@ -137,6 +137,39 @@ check_tar() {
 	END
 }
 
+# new_authority and lost_disk_and_restore follow docs/operations.md on the nodes of check_deb.
+new_authority() {
+	echo "the authority is replaced in three steps"
+	mkdir next joined
+	(cd next && certificates ../deb/usr/bin/flotilla)
+	rm next/{client,tls-?}/ca.crt
+	cat ca/ca.crt next/ca/ca.crt >joined/ca.crt
+	for files in joined/ca.crt 'next/DIR/*' next/ca/ca.crt; do
+		for n in 1 2 3; do
+			on node$n sh -c "install -o flotilla -m 600 ${files/DIR/tls-$n} /etc/flotilla/tls && systemctl reload flotilla"
+		done
+		sh -c "cp ${files/DIR/client} client"
+		eventually on node2 flotilla kv get greeting "${client[@]}"
+	done
+}
+
+lost_disk_and_restore() {
+	local wipe="systemctl stop flotilla && rm -r /var/lib/flotilla/* && sed -i '/^initial-cluster/d; /^join/d' $config"
+	echo "a node that lost its disk joins anew"
+	on node3 sh -c "$wipe && echo 'join: node1:7400,node2:7400' >>$config && timeout 120 systemctl start flotilla"
+
+	echo "a backup is restored in place"
+	on node1 flotilla snapshot save /root/backup.snap "${client[@]}" >/dev/null
+	on node1 cat /root/backup.snap >backup.snap
+	for n in 1 2 3; do on node$n sh -c "$wipe"; done
+	for n in 1 2 3; do
+		on node$n flotilla snapshot restore backup.snap --node-id $n --data /var/lib/flotilla --tls-dir /etc/flotilla/tls \
+			--initial-cluster 1=node1:7400,2=node2:7400,3=node3:7400 >/dev/null
+		on node$n sh -c 'chown -R flotilla: /var/lib/flotilla && systemctl start --no-block flotilla'
+	done
+	for n in 1 2 3; do eventually on node$n flotilla health --config $config; done
+}
+
 check_deb() {
 	local deb pid type=notify client=(--endpoints node1:7400 --tls-dir client --timeout 1m)
 	deb=$(package deb)
@@ -184,6 +217,9 @@ check_deb() {
 	on node1 sh -c "kill -KILL $pid"
 	eventually says '^1$' unit node1 NRestarts
 	eventually on node1 systemctl is-active flotilla
+
+	new_authority
+	lost_disk_and_restore
 
 	echo "a purge stops the node and keeps its data"
 	on node3 dpkg --purge flotilla >/dev/null

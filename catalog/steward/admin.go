@@ -120,30 +120,6 @@ func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 	return nil
 }
 
-// CreateGroup creates a group and returns its id once the creation is in the log. kind names the state machine, "" for the
-// default; an unknown kind is CodeBadRequest. If voters is empty, the nodes with the fewest replicas are chosen, up to the
-// replication factor. Placement may move the replicas later.
-func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
-	var made wire.GroupID
-	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
-		wanted := slices.Clone(voters)
-		if len(wanted) == 0 {
-			wanted = placement.Choose(v)
-		}
-		slices.Sort(wanted)
-		for _, id := range wanted {
-			if _, err := known(v, id); err != nil {
-				return nil, err
-			}
-		}
-		return catalog.CreateGroup{Kind: kind, Voters: wanted}, nil
-	}, func(r catalog.Result) { made = wire.GroupID(r.Value) })
-	return made, err
-}
-
 // DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -232,7 +208,7 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (cat
 		return err
 	}
 	var result catalog.Result
-	for range attempts {
+	for range attempts + len(a.s.cfg.Meta.View().Groups)/groupsPerAttempt {
 		change, err := decide(a.s.cfg.Meta.View())
 		if err != nil || change == nil {
 			return err

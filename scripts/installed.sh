@@ -12,10 +12,13 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 base=${BASE:-flotilla-base:bookworm} run=flotilla-check-$$ work=$(mktemp -d)
 config=/etc/flotilla/flotilla.yaml
 prometheus=127.0.0.1:${PROMETHEUS_PORT:-24490}
-undo=()
+undo=() machines=()
 
 cleanup() {
-	local step
+	local status=$? step name
+	if [ $status != 0 ]; then
+		for name in "${machines[@]}"; do on "$name" journalctl --unit flotilla --lines 15 </dev/null >&2 || true; done
+	fi
 	for step in "${undo[@]}"; do eval "$step" >/dev/null 2>&1 || true; done
 	rm -rf "$work"
 }
@@ -64,6 +67,7 @@ machine() {
 	docker run --detach --name "$run-$1" --hostname "$1" --network "$run" --network-alias "$1" --volume "$work:$work:ro" --workdir "$PWD" \
 		--cap-add SYS_ADMIN --cgroupns private --tmpfs /run --tmpfs /sys/fs/cgroup --env container=docker --stop-signal RTMIN+3 \
 		"$base" /lib/systemd/systemd
+	machines+=("$1")
 	booted "$1"
 } >/dev/null
 

@@ -47,6 +47,7 @@ type Core struct {
 	elapsed         int    // since a leader was heard or the last election began
 	electionTimeout int    // drawn anew at each change of role
 	asleep          bool   // time does not pass (sleep.go)
+	woken           bool   // no leader was heard since the last sleep
 
 	out  []wire.Message // may leave at once
 	told soft           // what the last Ready said
@@ -133,7 +134,11 @@ func (c *Core) fail(err error) {
 
 // Tick advances the core's time by one tick.
 func (c *Core) Tick() {
-	if c.err != nil || c.asleep {
+	if c.err != nil {
+		return
+	}
+	if c.asleep {
+		c.shed()
 		return
 	}
 	c.ticks++
@@ -163,7 +168,7 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	c.verified = c.commit
-	c.asleep = false
+	c.asleep, c.woken = false, false
 	c.refuseReads(nil)
 	c.lead.end()
 	c.votes.tally.Reset()

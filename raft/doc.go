@@ -86,5 +86,5 @@
 //	I18  A snapshot's state and membership are those of its index*. While one is being installed nothing is handed out
 //	     and nobody campaigns; then log, commit index, applied index and membership move to it, forward only.
 //	I20  A sleeping replica sends nothing and changes nothing*; a leader falls asleep only with everything committed and on the disk of
-//	     every member*.
+//	     every member that its host does not call absent*.
 package raft

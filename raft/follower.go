@@ -13,7 +13,7 @@ func (c *Core) heed(m *wire.Message) error {
 	if c.leader != m.From {
 		return diverged(m, ErrTwoLeaders, "another node leads this term")
 	}
-	c.elapsed = 0
+	c.elapsed, c.woken = 0, false
 	return nil
 }
 

@@ -116,29 +116,52 @@ func TestFollowerSleeps(t *testing.T) {
 	}
 }
 
-// The loss of a node wakes who sleeps under it, at moments spread over half an election timeout.
+// After the loss of the leader's node, one follower stands within half an election timeout, and the other well after it.
 func TestPeerLost(t *testing.T) {
-	at := map[int]bool{}
-	for seed := range uint64(30) {
-		b := newBench(t, 1, 2, 3).follow(2, 5)
-		b.core.rng.Seed(seed, 1)
-		b.step(wire.Message{Type: wire.MsgSleep, From: 2, Term: 5}).take()
-		if b.core.PeerLost(3); !b.core.Asleep() {
-			t.Fatal("woken by the loss of a node that leads nothing")
+	at, heirs := map[int]bool{}, map[bool]bool{}
+	for term := wire.Term(5); term < 35; term++ {
+		var ticks [2]int
+		for i, leader := range []wire.NodeID{2, 3} {
+			b := newBench(t, 1, 2, 3).follow(leader, term)
+			b.step(wire.Message{Type: wire.MsgSleep, From: leader, Term: term}).take()
+			if b.core.PeerLost(5 - leader); !b.core.Asleep() {
+				t.Fatal("woken by the loss of a node that leads nothing")
+			}
+			if i == 1 { // the second of the remaining voters, which a request has woken already
+				b.core.self = 2
+				b.core.Wake()
+			}
+			for b.core.PeerLost(leader); b.core.role == Follower; ticks[i]++ {
+				b.core.Tick()
+			}
 		}
-		b.core.PeerLost(2)
-		n := 0
-		for ; b.core.role == Follower; n++ {
-			b.tick(1)
+		first, second := min(ticks[0], ticks[1]), max(ticks[0], ticks[1])
+		if half := DefaultElectionTicks / 2; first > half || second < first+half || second >= 3*half {
+			t.Fatalf("term %d: they stand after %v ticks", term, ticks)
 		}
-		at[n] = true
-		if n < 1 || n > b.core.cfg.ElectionTicks/2 {
-			t.Fatalf("stands after %d ticks", n)
-		}
+		at[first], heirs[first == ticks[0]] = true, true
 	}
-	if len(at) < 4 {
-		t.Errorf("all stand within %d moments", len(at))
+	if len(at) < 4 || len(heirs) < 2 {
+		t.Errorf("%d heirs stand at %d moments", len(heirs), len(at))
 	}
+}
+
+func TestSleepWithoutAMinority(t *testing.T) {
+	third := func(is Presence) func(wire.NodeID, int) Presence {
+		return func(n wire.NodeID, _ int) Presence { return map[wire.NodeID]Presence{2: Present, 3: is}[n] }
+	}
+	b := idle(t)
+	if b.core.SleepAmong(third(Absent)) || b.core.SleepAmong(third(Doubtful)) {
+		t.Fatal("sleeps although a follower answers that the host does not watch")
+	}
+	for range b.core.cfg.ElectionTicks {
+		b.tick(1).answer(2)
+	}
+	if b.core.SleepAmong(third(Doubtful)) || !b.core.SleepAmong(third(Absent)) || len(b.take().sent(wire.MsgSleep)) != 1 {
+		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.sent(wire.MsgSleep))
+	}
+	b.core.PeerLost(2)
+	b.tick(1).wantRole(Follower, 1, wire.NoNode)
 }
 
 // A node that was told by a heartbeat only what is committed is told again by an append, which would end its sleep.

@@ -71,7 +71,7 @@ func (e *Engine) beginDrain() {
 
 // checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait for.
 func (w *worker) checkDrained() {
-	for _, g := range w.groups {
+	for _, g := range w.ticking {
 		if g.core == nil || w.fenced {
 			continue
 		}

@@ -26,8 +26,10 @@ type Config struct {
 	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them, default 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
+	// NoSleep keeps every group awake that has a replica on this node. By default idle groups sleep, except group 0.
+	NoSleep bool
 	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it keeps answers to an earlier
-	// start's reads from confirming new ones.
+	// start's reads from confirming new ones, and tells peers that this node has restarted.
 	Seed uint64
 	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore

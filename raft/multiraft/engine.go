@@ -18,6 +18,7 @@ type Engine struct {
 	log            *logWriter
 	saver, remover *saver // of snapshots
 	metadataSaver  *saver // of group 0, once the engine is started
+	beacons        beacons
 	calls          callWatch
 	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool
@@ -71,6 +72,7 @@ func New(cfg Config) (*Engine, error) {
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
+	e.beacons.e, e.beacons.boot = e, 1+mix(cfg.Seed, uint64(cfg.Self))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
@@ -137,9 +139,10 @@ func (e *Engine) keepTime() {
 	}
 }
 
-// tick passes a tick to every worker, and has the log writer retry if the disk was full.
+// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
+	e.beacons.tick()
 	for _, w := range e.workers {
 		w.inbox.tick()
 	}

@@ -21,6 +21,9 @@ type group struct {
 	// Owned by the worker.
 	core        *raft.Core
 	active      bool // it is in worker.active
+	slot        int  // its place in worker.groups
+	eager       int  // ticks for which GroupConfig.Campaign still holds
+	rest        restState
 	incoming    []*proposal
 	pending     pendingBook
 	reads       readBook
@@ -94,6 +97,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
 	g.reads.next = seed
+	if cfg.Campaign {
+		g.eager = e.cfg.electionTicks()
+	}
 	g.steadySince.Store(e.ticks.Load())
 	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either
 	if err == nil {

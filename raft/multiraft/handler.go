@@ -8,11 +8,16 @@ import (
 // HandleMessages queues one frame of messages from a peer and does not block. It keeps their entries, but not the slice msgs.
 // Each message for a group that is not served here gets a refusal, all in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
-	s := e.newSorting()
+	s, beacons := e.newSorting(), 0
 	for i := range msgs {
 		m := &msgs[i]
 		if m.From != from || m.To != e.cfg.Self {
 			e.stats.foreign.Add(1) // spoofed or misrouted
+			continue
+		}
+		if beacon, ok := m.Beacon(); ok {
+			e.beacons.hear(from, beacon)
+			beacons++
 			continue
 		}
 		g := e.lookup(m.Group)
@@ -27,7 +32,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			s.letters[n] = append(s.letters[n], letter{g: g, m: *m})
 		}
 	}
-	e.stats.messagesIn.Add(uint64(len(msgs)))
+	e.stats.messagesIn.Add(uint64(len(msgs) - beacons))
 	for n, letters := range s.letters {
 		if len(letters) > 0 {
 			e.stats.dropped.Add(uint64(e.workers[n].inbox.deliver(letters)))
@@ -73,6 +78,7 @@ func (e *Engine) putBack(s *sorting) {
 // HandlePeer tells the engine that a peer connected, was lost or said goodbye. After a goodbye, the groups that the peer led hold
 // elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
+	e.beacons.connected(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
 		return // the next heartbeat finds out by itself
 	}
@@ -93,7 +99,7 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 		switch {
 		case event == wire.PeerGoodbye && v.leader == id:
 			w.visit(g, func(core *raft.Core) { core.LeaderGone(id) })
-		case v.role == raft.Leader:
+		case v.role == raft.Leader && !g.core.Asleep():
 			w.visit(g, func(core *raft.Core) { core.Unreachable(id) })
 		}
 	}

@@ -20,6 +20,9 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Role != raft.Leader && before.role == raft.Leader {
 		g.promote = 0
 	}
+	if rd.Term != before.term || rd.Leader != wire.NoNode {
+		g.eager = 0
+	}
 	if rd.Leader != before.leader {
 		w.e.emit(LeaderChanged{Group: g.id, Term: rd.Term, Leader: rd.Leader})
 	}
@@ -33,6 +36,17 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 		}
 	}
 	w.e.latch(g)
+}
+
+// standEarly campaigns for GroupConfig.Campaign, until an election is under way or a leader is known.
+func (g *group) standEarly(core *raft.Core) {
+	if g.eager == 0 {
+		return
+	}
+	if (g.e.cfg.electionTicks()-g.eager)%eagerTicks == 0 {
+		core.Campaign()
+	}
+	g.eager--
 }
 
 // bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called in the

@@ -58,6 +58,13 @@ const (
 	// share the next one.
 	maxReadRounds = 2
 
+	// lingerElections is for how many election timeouts a group stays awake after a request.
+	lingerElections = 2
+	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.
+	freshBeaconTicks = 2
+	// eagerTicks is the interval at which GroupConfig.Campaign asks again, because the other replicas may not have existed yet.
+	eagerTicks = 2
+
 	// minSweep is the number of parked reads from which park looks for abandoned ones.
 	minSweep = 64
 

@@ -126,6 +126,8 @@ type GroupConfig struct {
 	Applied wire.Index
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.
 	Since wire.Index
+	// Campaign has the replica stand for election at once, unless the group has a leader. Set it on one replica of a group.
+	Campaign bool
 	// Vet, if not nil, checks a command before this node proposes it, forwarded commands included. An error refuses the command
 	// with CodeBadRequest. Once in the log, a command that the machine cannot read would take the group down on every node.
 	Vet func(command []byte) error

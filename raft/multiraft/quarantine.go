@@ -19,6 +19,7 @@ func (g *group) quarantine(cause error) {
 		return
 	}
 	g.e.stats.quarantined.Add(1)
+	g.e.awake.Store(g, nil)
 	g.changed()
 	g.e.emit(GroupQuarantined{Group: g.id, Err: cause})
 	g.w.inbox.order(func(w *worker) { w.evict(g) })
@@ -44,6 +45,10 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 // refusedBy records that a peer does not serve g. The peer's other groups are not affected.
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
+	if g.eager > 0 {
+		return // the peer is about to create its replica
+	}
+	w.recheck(g, m.From)
 	g.core.Unreachable(m.From)
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -119,10 +118,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	}
 	var closed error
 	leave := func(w *worker) {
-		w.evict(g)
-		e.awake.Delete(g)
-		e.spaceless.Delete(g)
-		w.groups = slices.DeleteFunc(w.groups, func(other *group) bool { return other == g })
+		w.disown(g)
 		e.dropLog(w, g.id, func(err error) { then(errors.Join(closed, err)) })
 	}
 	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier

@@ -181,6 +181,11 @@ func (s *snapshots) tick(w *worker, g *group) {
 	s.awaited(g.core)
 }
 
+// idle reports whether tick has nothing to do or to wait for.
+func (s *snapshots) idle() bool {
+	return !s.making && !s.wanted && !s.missed && !s.compact && s.pause+s.again+len(s.sends) == 0
+}
+
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
 func (s *snapshots) drop(why *wire.Error) {
 	s.answer(why)

@@ -33,6 +33,7 @@ type counters struct {
 	stepErrors, changeErrors, promotions atomic.Uint64
 	quarantined, stalls                  atomic.Uint64
 	errors                               [codes]atomic.Uint64
+	visits, sleeps, wakes, beacons       atomic.Uint64
 	acquisitions                         atomic.Uint64
 	snapshotsMade, snapshotsFailed       atomic.Uint64
 	snapshotsSent, snapshotsInstalled    atomic.Uint64
@@ -48,7 +49,10 @@ type Stats struct {
 	TurnTime, TurnMax time.Duration
 	TurnTimes         []uint64
 	TurnBounds        []time.Duration
-	// Sends counts calls of Transport.Send, MessagesOut what they carried, SendFailures peers out of reach,
+	// Visits counts the groups that turns ticked, plus those that they worked on. Sleeps and Wakes count the replicas that fell
+	// asleep and woke. Beacons counts the frames sent in place of their heartbeats.
+	Visits, Sleeps, Wakes, Beacons uint64
+	// Sends counts other calls of Transport.Send, MessagesOut what they carried, SendFailures peers out of reach,
 	// once per turn. MessagesIn counts messages taken in, Dropped those that found the inbox or the queue of the disk
 	// full, Foreign those whose sender or receiver is not the connection's.
 	Sends, MessagesOut, SendFailures uint64
@@ -128,6 +132,7 @@ func (e *Engine) Stats() Stats {
 		Stalls: c.stalls.Load(), Acquisitions: c.acquisitions.Load(), Led: int(c.led.Load()), Quarantined: int(c.quarantined.Load()),
 		SnapshotsMade: c.snapshotsMade.Load(), SnapshotsFailed: c.snapshotsFailed.Load(),
 		SnapshotsSent: c.snapshotsSent.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
+		Visits: c.visits.Load(), Sleeps: c.sleeps.Load(), Wakes: c.wakes.Load(), Beacons: c.beacons.Load(),
 		Groups: int(c.groups.Load()), Pending: max(int(c.pending.Load()), 0),
 		Leaderless: e.Totals().Leaderless, WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
 		Up: e.started.Load() && !e.closing.Load() && !e.fenced.Load(),

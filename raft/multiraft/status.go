@@ -96,7 +96,7 @@ func (g *group) status() GroupStatus {
 	}
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
 	if fault := g.fault.Load(); fault != nil {
-		s.Err = fault
+		s.Err, s.Asleep = fault, false
 	}
 	if peers := g.refusing.Load(); peers != nil {
 		s.Refusing = *peers

@@ -42,22 +42,29 @@ func (w *worker) takeIn() {
 	}
 }
 
-// tick ticks every group of this worker, if a tick has passed.
+// tick ticks the groups that do not rest, if a tick has passed.
 func (w *worker) tick() {
 	if w.mail.ticks == 0 || w.fenced {
 		return
 	}
 	w.watchDisk()
-	for _, g := range w.groups {
+	w.e.stats.visits.Add(uint64(len(w.ticking)))
+	for _, g := range w.ticking {
 		if g.core != nil {
 			w.tickGroup(g)
 		}
 	}
+	w.ticking = slices.DeleteFunc(w.ticking, func(g *group) bool {
+		g.rest.ticking = !g.rests()
+		return !g.rest.ticking
+	})
 }
 
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
+	w.tickSleep(g)
 	g.core.Tick()
+	g.standEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
 		g.waitOutLeader()
 	}
@@ -110,6 +117,7 @@ func (w *worker) step() {
 func (w *worker) call(g *group, do func(*raft.Core)) {
 	if g.core != nil {
 		defer w.contain(g)
+		w.startTicking(g)
 		do(g.core)
 	}
 }
@@ -124,7 +132,7 @@ func (w *worker) visit(g *group, do func(*raft.Core)) {
 
 func (w *worker) stepMessage(l *letter) {
 	g := l.g
-	if g.core == nil {
+	if g.core == nil || g.sleepsThrough(&l.m) {
 		return
 	}
 	defer w.contain(g)
@@ -145,7 +153,16 @@ func (w *worker) stepMessage(l *letter) {
 		return
 	}
 	w.activate(g)
-	w.stepCore(g, &l.m)
+	if !w.stepCore(g, &l.m) {
+		return
+	}
+	switch {
+	case l.m.Type == wire.MsgReadIndex:
+		g.used()
+	case l.m.Type == wire.MsgSleep && g.core.Asleep():
+		w.checkSleep(g, &l.m)
+	}
+	g.noteWake()
 }
 
 // propose packs what came in for each group into as few entries as the limits allow.
@@ -172,6 +189,7 @@ func (w *worker) propose() {
 
 func (w *worker) proposeGroup(g *group) {
 	defer w.contain(g)
+	g.used()
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
@@ -217,6 +235,7 @@ func (w *worker) askReads() {
 	}
 	for _, g := range w.active {
 		if g.core != nil && len(g.reads.waiting) > 0 {
+			g.used()
 			w.visit(g, g.reads.ask)
 		}
 	}
@@ -237,6 +256,7 @@ const readiesPerTurn = 2
 
 func (w *worker) collectGroup(g *group) {
 	defer w.contain(g)
+	g.noteWake()
 	for range readiesPerTurn {
 		if err := g.core.Err(); err != nil {
 			g.quarantine(err)
@@ -250,6 +270,9 @@ func (w *worker) collectGroup(g *group) {
 		g.core.Ready(rd)
 		w.notice(g, rd)
 		for i := range rd.Messages {
+			if rd.Messages[i].Type == wire.MsgSleep {
+				w.stampSleep(&rd.Messages[i])
+			}
 			w.out.add(rd.Messages[i])
 		}
 		if rd.Token != 0 {
@@ -310,6 +333,7 @@ func (w *worker) answerReads() {
 
 // finish ends the turn. A group whose core has more to say is visited again at once.
 func (w *worker) finish() (again bool) {
+	w.e.stats.visits.Add(uint64(len(w.active)))
 	w.active = slices.DeleteFunc(w.active, func(g *group) bool {
 		g.active = false
 		if !w.fenced {

@@ -178,11 +178,11 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 	h := newHand(c)
 	leader := c.nodes[1]
 	h.lead(leader)
-	leader.port.mu.record = true
 	for _, g := range groups {
 		h.propose(leader, g, "x")
 	}
 	leader.engine.tick()
+	leader.port.mu.record = true
 	h.turn(leader)
 	sends := leader.port.mu.sends
 	if len(sends) != 2 || sends[0].lane != wire.LaneControl || sends[1].lane != wire.LaneAppend {

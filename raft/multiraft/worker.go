@@ -17,9 +17,10 @@ type worker struct {
 	inbox  *inbox
 	ticked atomic.Int64 // Engine.ticks at the last tick taken in; anyone may read it
 
-	groups []*group
-	active []*group // to be visited in this turn, each once
-	mail   mail     // taken out of the inbox in this turn
+	groups  []*group
+	ticking []*group // those that do not rest
+	active  []*group // to be visited in this turn, each once
+	mail    mail     // taken out of the inbox in this turn
 
 	rd      raft.Ready
 	out     outbox
@@ -71,6 +72,7 @@ func (w *worker) loop(done <-chan struct{}) {
 func (w *worker) activate(g *group) {
 	if !g.active {
 		g.active = true
+		w.startTicking(g)
 		w.active = append(w.active, g)
 	}
 }
@@ -85,21 +87,37 @@ func (w *worker) contain(g *group) {
 
 // adopt makes g one of the worker's groups.
 func (w *worker) adopt(g *group) {
+	g.slot = len(w.groups)
 	w.groups = append(w.groups, g)
-	if g.core != nil {
-		w.activate(g)
+	w.e.beacons.share(g, g.view.Load().members.Members())
+	w.visit(g, g.standEarly)
+}
+
+// disown undoes adopt for a replica that is removed.
+func (w *worker) disown(g *group) {
+	w.evict(g)
+	w.e.beacons.share(g, nil)
+	w.e.awake.Delete(g)
+	w.e.spaceless.Delete(g)
+	if n := len(w.groups) - 1; g.slot <= n && w.groups[g.slot] == g {
+		last := w.groups[n]
+		w.groups[g.slot], last.slot = last, g.slot
+		w.groups[n] = nil
+		w.groups = w.groups[:n]
 	}
 }
 
 // evict ends a quarantined group's part in the loop.
 func (w *worker) evict(g *group) {
 	g.core = nil
+	g.rest.slept = true // even if this replica missed the MsgSleep
 	g.standDown(g.fault.Load())
 }
 
 // standDown fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
 func (g *group) standDown(why *wire.Error) {
 	g.answerAll(why)
+	g.setAsleep(false)
 	v := g.view.Load()
 	g.publish(&view{role: raft.Follower, term: v.term, members: v.members})
 }

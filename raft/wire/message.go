@@ -25,7 +25,7 @@ const (
 	// MsgHeartbeat asserts leadership; Commit is bounded by what the receiver is known to hold; Context is
 	// the number of the latest read round, 0 for none.
 	MsgHeartbeat MessageType = 7
-	// MsgHeartbeatReply answers with the same Context.
+	// MsgHeartbeatReply answers with the same Context. Hint is 1 if it answers no heartbeat and is meant to wake the leader.
 	MsgHeartbeatReply MessageType = 8
 	// MsgReadIndex asks the leader for a read index on behalf of From; Context is From's own number.
 	MsgReadIndex MessageType = 9
@@ -38,7 +38,8 @@ const (
 	// MsgSnapshot says that the leader is sending a snapshot whose last entry is (Index, LogTerm). The data
 	// travels on a stream of its own.
 	MsgSnapshot MessageType = 13
-	// MsgSleep says that the leader falls asleep: it has nothing beyond Commit, and knows that all members have it.
+	// MsgSleep says that the leader falls asleep: it has nothing beyond Commit, and knows that the receiver has it.
+	// Context and Hint are the Boot and Alarms of the sender's Beacon.
 	MsgSleep MessageType = 14
 
 	maxMessageType = MsgSleep

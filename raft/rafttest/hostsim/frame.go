@@ -92,6 +92,10 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	f := s.newFrame(p.h, to, frameMessages, laneControl)
 	f.msgs = append(f.msgs, msgs...)
 	for i := range msgs {
+		if _, ok := msgs[i].Beacon(); ok {
+			continue
+		}
+		s.broken("sleep", p.h.votesAsleep(&msgs[i]))
 		s.broken("tombstones", s.speaks(p.h, &msgs[i]))
 		s.broken("durability", s.checks.durability.Sent(&msgs[i]))
 	}

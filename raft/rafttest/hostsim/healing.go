@@ -139,7 +139,7 @@ func (s *Sim) ailing() string {
 	if s.now < s.heal.calmSince+calmTimeouts*s.plan.Election {
 		return "waiting for it to last"
 	}
-	return ""
+	return s.restless()
 }
 
 // misplaced returns what is not where it is wanted, "" when everything is.
@@ -236,6 +236,7 @@ func (s *Sim) end() {
 	s.heal.done = true
 	s.bounded()
 	for _, h := range s.living() {
+		s.countSleeps(h)
 		h.stepper.Kill()
 	}
 	s.broken("callers", s.checks.callers.Over())
@@ -252,7 +253,7 @@ func (s *Sim) report() string {
 		fmt.Fprintf(&b, "node %d ready %t paused %t stopping %t failed %t epoch %+v\n", h.id, h.ready, h.paused(), h.stopping, h.failed, h.fence.Stamp())
 		for _, st := range h.engine().Status() {
 			_, last := h.disk.Bounds(st.ID)
-			fmt.Fprintf(&b, "  group %d %s term %d leader %d commit %d applied %d last %d\n", st.ID, st.Role, st.Term, st.Leader, st.Commit, st.Applied, last)
+			fmt.Fprintf(&b, "  group %d %s term %d leader %d commit %d applied %d last %d asleep %t\n", st.ID, st.Role, st.Term, st.Leader, st.Commit, st.Applied, last, st.Asleep)
 		}
 	}
 	return b.String()

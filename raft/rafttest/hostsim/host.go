@@ -68,6 +68,7 @@ type host struct {
 	catalogFate catalogFate
 	hung        time.Duration
 	steward     stewardState
+	sleep       sleepWatch
 }
 
 // catalogFate says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
@@ -155,6 +156,8 @@ func (s *Sim) start(h *host) {
 		Log:  h.disk, Transport: port, EpochBump: func(t wire.Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		GroupBytes: s.plan.GroupBytes, Promote: s.promote(h), Events: func(e multiraft.Event) { s.event(h, e) }, Now: s.clock,
 	}
+	cfg.NoSleep = h.id == s.plan.Sleepless
+	h.sleep = sleepWatch{forsaken: make([]int, s.plan.groups())}
 	s.configure(h, &cfg, port)
 	stepper, err := multiraft.NewStepper(cfg, port.forward)
 	if err != nil {
@@ -245,6 +248,7 @@ func (s *Sim) die(h *host) {
 
 // bury discards the state of a process that has ended.
 func (s *Sim) bury(h *host) {
+	s.countSleeps(h)
 	for _, t := range h.tries {
 		t.call = nil
 		s.checks.callers.Died(t.caller)

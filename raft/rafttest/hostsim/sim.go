@@ -198,6 +198,7 @@ func (s *Sim) do(t *task) {
 		s.after(t.host.tick, &task{kind: taskTick, host: t.host, life: t.life})
 		t.host.stepper.Tick()
 		s.turned(t.host)
+		s.watchSleepers(t.host)
 	case taskTurn:
 		s.turned(t.host)
 	case taskSynced:

@@ -51,6 +51,9 @@ func TestSmoke(t *testing.T) {
 	}
 	// A smoke without fire proves nothing: the load must have been real.
 	n := int(seeds)
+	if sum.Sleeps < 50*n || sum.Asleep < sum.Sampled/5 {
+		t.Errorf("too little sleep in %d seeds: %s", seeds, sum)
+	}
 	if sum.Elections < 10*n || sum.Applied < 500*n || sum.Crashes < n || sum.ReadsOK < 200*n || sum.Refused < 10*n || sum.Forwards < 100*n || sum.Unknown < 10*n ||
 		sum.Made < 10*n || sum.Ended < 5*n || sum.Reports < 50*n || sum.Joined+sum.Replaced < n || sum.Left < 1 || sum.Created < 1 && !testing.Short() {
 		t.Errorf("too little happened in %d seeds: %s", seeds, sum)

@@ -57,6 +57,10 @@ func (f *frame) String() string {
 	switch f.kind {
 	case frameMessages:
 		for i := range f.msgs {
+			if beacon, ok := f.msgs[i].Beacon(); ok {
+				fmt.Fprintf(&b, "; beacon %+v", beacon)
+				continue
+			}
 			fmt.Fprintf(&b, "; g%d %s", f.msgs[i].Group, rafttest.FormatMessage(&f.msgs[i]))
 		}
 	case frameRefused:
@@ -103,6 +107,8 @@ type Stats struct {
 	SnapshotBytes                                                             int64
 	// Reverted counts disks that went back in time, and were found out.
 	Reverted int
+	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
+	Sleeps, Sampled, Asleep int
 }
 
 // Plus returns the sum of two counts.
@@ -122,12 +128,14 @@ func (s Stats) String() string {
 		"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports; %d groups created, %d deleted\n"+
 		"%d exports unfit, %d imports begun, %d made, %d taken back, %d given up, %d cut off\n"+
 		"%d snapshots made (%d asked for), %d sent (%d bytes; %d gone on with, %d whole, %d taken over), %d taken over by machines, %d by logs (%d at a start, %d named there)\n"+
-		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts",
+		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
+		"%d replicas fell asleep, and slept %d%% of the time",
 		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
 		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
 		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
 		s.Joined, s.Left, s.Replaced, s.Reverted, s.Ghosts, s.Disowned, s.Made, s.Ended, s.Reports, s.Created, s.Deleted,
 		s.Unfit, s.Begun, s.Imported, s.TakenBack, s.GivenUp, s.CutOff,
 		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.TakenOver, s.Restored, s.Installed, s.Finished, s.Adopted,
-		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless)
+		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless,
+		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1))
 }

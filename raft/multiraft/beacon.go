@@ -1,0 +1,184 @@
+package multiraft
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"flotilla/raft/wire"
+)
+
+// beacons watches other nodes on behalf of the sleeping groups (ADR 0010). It is safe for concurrent use.
+//
+// It changes a peer's state before it tells the workers. So a replica that is about to sleep either sees the new state, or is
+// asleep when its worker gets the news.
+type beacons struct {
+	e    *Engine
+	boot uint64
+	out  []wire.Message // scratch of the ticker
+
+	mu    sync.Mutex
+	peers []*peer // by rising id
+}
+
+// peer is what the beacons say about another node.
+type peer struct {
+	id     wire.NodeID
+	shared int            // replicas here that have it as a member; it gets beacons while there are any
+	raised uint64         // alarms for it, sent or not
+	unsent []wire.GroupID // the last of them
+
+	boot   uint64 // of its last beacon
+	alarms uint64 // its alarms that were acted on
+	silent int    // ticks since its last beacon
+	alive  bool   // beacons pass in both directions
+	mute   bool   // it has connected and sent no beacon since, so it may not know them
+}
+
+// peer returns the record of node id, and makes one if necessary. The caller holds the lock.
+func (b *beacons) peer(id wire.NodeID) *peer {
+	at, found := slices.BinarySearchFunc(b.peers, id, func(p *peer, id wire.NodeID) int { return cmp.Compare(p.id, id) })
+	if !found {
+		b.peers = slices.Insert(b.peers, at, &peer{id: id})
+	}
+	return b.peers[at]
+}
+
+// of returns a copy of the record of node id.
+func (b *beacons) of(id wire.NodeID) peer {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return *b.peer(id)
+}
+
+// share records that g now has these members. Only g's worker calls it.
+func (b *beacons) share(g *group, members []wire.NodeID) {
+	if !g.maySleep() {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, n := range g.rest.members {
+		b.peer(n).shared--
+	}
+	g.rest.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool { return n == b.e.cfg.Self })
+	for _, n := range g.rest.members {
+		b.peer(n).shared++
+	}
+}
+
+// alarm has the next beacons wake g's other members. Only g's worker calls it.
+func (b *beacons) alarm(g *group) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, n := range g.rest.members {
+		p := b.peer(n)
+		p.raised++
+		p.unsent = append(p.unsent, g.id)
+	}
+}
+
+// tick gives up silent peers and sends the beacons, one frame per peer.
+func (b *beacons) tick() {
+	b.mu.Lock()
+	out := b.out[:0]
+	for _, p := range b.peers {
+		if p.silent++; p.silent > b.e.cfg.electionTicks() {
+			b.setAlive(p, false)
+		}
+		out = b.appendBeacons(out, p)
+	}
+	b.mu.Unlock()
+	if b.out = out; !b.e.serves() {
+		return
+	}
+	for len(out) > 0 {
+		n := 1
+		for n < len(out) && out[n].To == out[0].To {
+			n++
+		}
+		b.e.stats.beacons.Add(1)
+		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n]) // the next beacon's count reveals lost alarms
+		out = out[n:]
+	}
+}
+
+// appendBeacons appends p's unsent alarms, or else a plain beacon.
+func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
+	beacon := wire.Beacon{Boot: b.boot, Alarms: p.raised - uint64(len(p.unsent))}
+	if p.silent <= b.e.cfg.electionTicks() {
+		beacon.Hears = p.boot
+	}
+	if len(p.unsent) == 0 && p.shared > 0 {
+		return append(out, beacon.Message(b.e.cfg.Self, p.id))
+	}
+	for _, beacon.Wake = range p.unsent {
+		beacon.Alarms++
+		out = append(out, beacon.Message(b.e.cfg.Self, p.id))
+	}
+	p.unsent = nil
+	return out
+}
+
+// serves reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
+func (e *Engine) serves() bool {
+	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > e.cfg.ElectionTimeout }
+	return !e.fenced.Load() && !slices.ContainsFunc(e.workers, hangs)
+}
+
+// hear takes in a beacon.
+func (b *beacons) hear(from wire.NodeID, beacon wire.Beacon) {
+	if b.e.cfg.NoSleep {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p := b.peer(from)
+	switch {
+	case beacon.Boot != p.boot:
+		b.setAlive(p, false) // a new process leads nothing
+		p.boot, p.alarms = beacon.Boot, 0
+	case beacon.Alarms == p.alarms+1 && beacon.Wake != 0:
+		if g := b.e.lookup(beacon.Wake); g != nil {
+			g.w.inbox.order(func(w *worker) { w.recheck(g, from) })
+		}
+	case beacon.Alarms > p.alarms: // the lost alarms may have named any group
+		b.forAllGroups((*worker).recheck, from)
+	}
+	p.alarms, p.silent, p.mute = max(p.alarms, beacon.Alarms), 0, false
+	b.setAlive(p, beacon.Hears == b.boot)
+}
+
+// connected takes in an event of the transport. It is the only sign that a node without beacons is back.
+func (b *beacons) connected(id wire.NodeID, up bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p := b.peer(id)
+	if p.mute = up; up && !p.alive {
+		b.forAllGroups((*worker).recheck, id)
+	}
+}
+
+// setAlive tells the workers if p was lost or is back. The caller holds the lock, which keeps such news in order.
+func (b *beacons) setAlive(p *peer, alive bool) {
+	if p.alive == alive {
+		return
+	}
+	if p.alive = alive; !alive {
+		b.forAllGroups((*worker).peerLost, p.id)
+	}
+	if alive || p.mute { // a mute one may be back as a version without beacons
+		b.forAllGroups((*worker).recheck, p.id)
+	}
+}
+
+// forAllGroups has the workers call do for each of their groups.
+func (b *beacons) forAllGroups(do func(*worker, *group, wire.NodeID), id wire.NodeID) {
+	for _, w := range b.e.workers {
+		w.inbox.order(func(w *worker) {
+			for _, g := range w.groups {
+				do(w, g, id)
+			}
+		})
+	}
+}

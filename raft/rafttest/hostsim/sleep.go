@@ -1,0 +1,125 @@
+package hostsim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"flotilla/raft"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// forsakenTimeouts is for how many of its election timeouts a replica may sleep without a leader or a majority, late frames aside.
+// It takes one to notice. The rest allows for a peer's slow clock and for lost beacons.
+const forsakenTimeouts = 4
+
+// sleepWatch is the state of watchSleepers for one process.
+type sleepWatch struct {
+	ticks    int
+	forsaken []int // by group: samples in a row
+}
+
+// drawSleep makes the quiet phases of half the runs nearly silent. A client's request would hide a group that fails to wake.
+func (p *Plan) drawSleep(r *rand.Rand) {
+	if chance(r, 500) {
+		p.ThinkIdle *= 6
+	}
+	if chance(r, 80) {
+		p.Sleepless = wire.NodeID(1 + r.IntN(p.Nodes))
+	}
+}
+
+// watchSleepers runs at each tick of h. Once per election timeout, it checks that no replica sleeps on without support.
+func (s *Sim) watchSleepers(h *host) {
+	if h.sleep.ticks++; !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
+		return
+	}
+	limit := forsakenTimeouts + int(2*s.plan.LateMax/s.plan.Election)
+	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
+		st, here := h.engine().GroupStatus(g)
+		if here {
+			s.stats.Sampled++
+		}
+		if st.Asleep {
+			s.stats.Asleep++
+		}
+		if !st.Asleep || s.supported(h, &st) {
+			h.sleep.forsaken[g] = 0
+		} else if h.sleep.forsaken[g]++; h.sleep.forsaken[g] > limit {
+			s.broken("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
+		}
+	}
+}
+
+// supported reports whether a follower on h is connected to its leader, or a leader to a majority that follows it.
+func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
+	agrees := func(n wire.NodeID) bool {
+		if n == wire.NoNode || !s.hosts[n-1].up || n != h.id && !s.link(h.id, n).up {
+			return false
+		}
+		other, _ := s.hosts[n-1].engine().GroupStatus(st.ID)
+		return other.Term == st.Term && other.Leader == st.Leader
+	}
+	if st.Role != raft.Leader {
+		return agrees(st.Leader)
+	}
+	votes := 0
+	for _, n := range st.Voters {
+		if agrees(n) {
+			votes++
+		}
+	}
+	return votes > len(st.Voters)/2
+}
+
+// votesAsleep returns an error if m grants a vote or pre-vote of a sleeping replica.
+func (h *host) votesAsleep(m *wire.Message) error {
+	if m.Reject || m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply {
+		return nil
+	}
+	if st, _ := h.engine().GroupStatus(m.Group); st.Asleep {
+		return fmt.Errorf("node %d sleeps in group %d and votes for node %d", h.id, m.Group, m.To)
+	}
+	return nil
+}
+
+// restless names a member of a healed group that does not sleep, "" if there is none.
+func (s *Sim) restless() string {
+	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
+		members := s.memberships[g].Members()
+		if s.fates[g] != groupLives || slices.Contains(members, s.plan.Sleepless) || s.hasStranger(g) {
+			continue
+		}
+		for _, n := range members {
+			if st, _ := s.hosts[n-1].engine().GroupStatus(g); !st.Asleep {
+				return fmt.Sprintf("group %d does not sleep on node %d", g, n)
+			}
+		}
+	}
+	return ""
+}
+
+// hasStranger reports whether a removed voter of g has not heard of its removal. Its pre-votes keep waking the group.
+func (s *Sim) hasStranger(g wire.GroupID) bool {
+	return slices.ContainsFunc(s.living(), func(h *host) bool {
+		st, _ := h.engine().GroupStatus(g)
+		return st.Members.IsVoter(h.id) && !s.memberships[g].Contains(h.id)
+	})
+}
+
+// quarantineSleeper takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
+func (s *Sim) quarantineSleeper(h *host) {
+	all := slices.DeleteFunc(h.engine().Status(), func(st multiraft.GroupStatus) bool { return !st.Asleep })
+	if len(all) > 0 && !h.paused() {
+		h.engine().Quarantine(all[s.rng.IntN(len(all))].ID, errMachine)
+		s.pump(h)
+	}
+}
+
+// countSleeps adds the count of a process that ends.
+func (s *Sim) countSleeps(h *host) {
+	if h.stepper != nil {
+		s.stats.Sleeps += int(h.engine().Stats().Sleeps)
+	}
+}

@@ -1,0 +1,30 @@
+package wire
+
+// Beacon is what the loop of one node tells another's at each tick, in place of the heartbeats of their sleeping groups.
+//
+// It travels as a MsgGroupRefused without a reason, for group MaxNumber. A node that does not know beacons drops that silently,
+// whereas it would close the connection over a new message type.
+type Beacon struct {
+	// Boot names the sender's process: 1 to MaxNumber. Hears is the receiver's Boot if its beacons arrive, else 0.
+	Boot, Hears uint64
+	// Alarms counts the alarms that this process has sent to the receiver.
+	Alarms uint64
+	// Wake, if not 0, makes the beacon an alarm: that group must not go on sleeping.
+	Wake GroupID
+}
+
+// Message returns b as a message.
+func (b Beacon) Message(from, to NodeID) Message {
+	return Message{
+		Type: MsgGroupRefused, Group: MaxNumber, From: from, To: to,
+		Term: Term(b.Boot), LogTerm: Term(b.Hears), Index: Index(b.Alarms), Hint: Index(b.Wake),
+	}
+}
+
+// Beacon returns the beacon that m carries, and whether it carries one.
+func (m *Message) Beacon() (Beacon, bool) {
+	if m.Type != MsgGroupRefused || m.Group != MaxNumber || m.Context != 0 {
+		return Beacon{}, false
+	}
+	return Beacon{Boot: uint64(m.Term), Hears: uint64(m.LogTerm), Alarms: uint64(m.Index), Wake: GroupID(m.Hint)}, true
+}

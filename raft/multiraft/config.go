@@ -29,7 +29,7 @@ type Config struct {
 	// NoSleep keeps every group awake that has a replica on this node. By default idle groups sleep, except group 0.
 	NoSleep bool
 	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it keeps answers to an earlier
-	// start's reads from confirming new ones, and tells peers that this node has restarted.
+	// start's reads from confirming new ones.
 	Seed uint64
 	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore

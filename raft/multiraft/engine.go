@@ -72,7 +72,8 @@ func New(cfg Config) (*Engine, error) {
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
-	e.beacons.e, e.beacons.boot = e, 1+mix(cfg.Seed, uint64(cfg.Self))%wire.MaxNumber
+	// The clock is mixed in because a data directory that was restored from a copy repeats a seed.
+	e.beacons.e, e.beacons.boot = e, 1+mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)

@@ -1,0 +1,355 @@
+package multiraft
+
+import (
+	"errors"
+	"flag"
+	"runtime"
+	"slices"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+var manyGroups = flag.Int("groups", 300, "how many groups the tests of many sleeping groups have")
+
+// dormitory is three nodes, driven by hand, whose groups node 1 leads at first.
+type dormitory struct {
+	*hand
+	t *testing.T
+}
+
+func newDormitory(t *testing.T, groups int, config func(*Config)) dormitory {
+	var ids []wire.GroupID
+	for g := range wire.GroupID(groups) {
+		ids = append(ids, g+1)
+	}
+	c := newCluster(t, 3, ids...)
+	c.config = config
+	d := dormitory{newHand(c), t}
+	d.lead(c.nodes[1])
+	return d
+}
+
+func sleeping(t *testing.T, groups int) dormitory {
+	d := newDormitory(t, groups, nil)
+	d.restWithin(6, 1, 2, 3)
+	return d
+}
+
+func (d dormitory) on(id wire.NodeID) *Engine { return d.c.nodes[id].engine }
+
+// pass ticks all nodes at the same moment, which is the worst case for elections.
+func (d dormitory) pass(ticks int) {
+	for range ticks {
+		for id := range wire.NodeID(3) {
+			d.on(id + 1).tick()
+		}
+		d.settle()
+	}
+}
+
+func (d dormitory) within(ticks int, what string, holds func() bool) {
+	d.t.Helper()
+	for n := 0; !holds(); n++ {
+		if n == ticks {
+			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v", ticks, what, d.on(1).Totals(), d.on(2).Totals(), d.on(3).Totals())
+		}
+		d.pass(1)
+	}
+}
+
+func (d dormitory) restWithin(ticks int, nodes ...wire.NodeID) {
+	d.t.Helper()
+	d.within(ticks, "all sleep", func() bool {
+		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return d.on(id).Totals().Asleep < len(d.c.groups) })
+	})
+}
+
+func (d dormitory) takenOverWithin(ticks, groups int) {
+	d.t.Helper()
+	d.within(ticks, "nodes 2 and 3 take over", func() bool { return d.on(2).Totals().Led+d.on(3).Totals().Led == groups })
+}
+
+func (d dormitory) wantTerm(term wire.Term) {
+	d.t.Helper()
+	for _, s := range d.on(2).Status() {
+		if s.Term != term {
+			d.t.Fatalf("group %d is in term %d, want %d", s.ID, s.Term, term)
+		}
+	}
+}
+
+// write commits a command at node 1 without a tick.
+func (d dormitory) write(g wire.GroupID) {
+	d.t.Helper()
+	done := d.propose(d.c.nodes[1], g, "x")
+	if d.settle(); len(done) == 0 || (<-done).err != nil {
+		d.t.Fatalf("the write to group %d has not succeeded", g)
+	}
+}
+
+// cost returns what node 1 does in so many ticks.
+func (d dormitory) cost(ticks int) (visits uint64, frames, messages int) {
+	port, before := d.c.nodes[1].port, d.on(1).Stats().Visits
+	port.mu.record, port.mu.sends = true, nil
+	d.pass(ticks)
+	for _, s := range port.mu.sends {
+		messages += len(s.msgs)
+	}
+	return d.on(1).Stats().Visits - before, len(port.mu.sends), messages
+}
+
+func TestCostFollowsTheGroupsAwake(t *testing.T) {
+	d := sleeping(t, *manyGroups)
+	follower := d.on(2).Stats()
+	if visits, frames, messages := d.cost(50); visits != 0 || frames != 2*50 || messages != 2*50 {
+		t.Errorf("50 ticks at rest: %d visits, %d frames, %d messages", visits, frames, messages)
+	}
+	if now := d.on(2).Stats(); now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
+		t.Errorf("a follower at rest went from %+v to %+v", follower, now)
+	}
+	d.write(7)
+	// In each tick the group is ticked, sends heartbeats and takes the replies.
+	if visits, frames, messages := d.cost(10); visits != 3*10 || frames != 4*10 || messages != 4*10 {
+		t.Errorf("10 ticks with one group awake: %d visits, %d frames, %d messages", visits, frames, messages)
+	}
+	if awake := d.on(2).Awake(); len(awake) != 1 || awake[0].ID != 7 {
+		t.Errorf("awake: %+v", awake)
+	}
+	d.restWithin(12, 1, 2, 3)
+}
+
+// The figure includes the log in memory, the machines, the recorded events and the buffers of the workers.
+func TestMemoryOfASleepingReplica(t *testing.T) {
+	heap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // pools take two
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	before := heap()
+	d := sleeping(t, *manyGroups)
+	each := (heap() - before) / (3 * *manyGroups)
+	if t.Logf("%d bytes a replica", each); each > 4<<10 {
+		t.Error("more than 4 KiB")
+	}
+	runtime.KeepAlive(d)
+}
+
+func TestLossOfTheLeadersNode(t *testing.T) {
+	n := *manyGroups
+	d := sleeping(t, n)
+	commits := d.on(2).Stats().Commits
+	d.c.net.isolate(1, true)
+	d.takenOverWithin(16, n)
+	d.wantTerm(2) // no vote was split
+	if s := d.on(2).Stats(); s.Led < n/3 || s.Led > 2*n/3 || s.Commits-commits > 20 {
+		t.Errorf("node 2 leads %d of %d after %d commits", s.Led, n, s.Commits-commits)
+	}
+	if got := d.on(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
+		t.Errorf("the isolated node has %+v", got)
+	}
+	d.restWithin(12, 2, 3)
+	d.c.net.isolate(1, false)
+	d.restWithin(8, 1, 2, 3)
+	d.wantTerm(2)
+}
+
+func TestLossOfAFollowersNode(t *testing.T) {
+	d := sleeping(t, 5)
+	d.c.net.isolate(3, true)
+	d.on(1).HandlePeer(3, wire.PeerDown)
+	if visits, _, _ := d.cost(30); visits != 0 {
+		t.Errorf("%d visits", visits)
+	}
+	d.write(1)
+	d.restWithin(22, 1, 2)
+	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
+	d.c.net.isolate(3, false)
+	d.restWithin(8, 1, 2, 3)
+	if len(d.c.nodes[3].machines[1].commands()) != 1 {
+		t.Error("node 3 sleeps without the write")
+	}
+}
+
+func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
+	quarantine := func(d dormitory) { d.on(1).Quarantine(1, errors.New("rot")) }
+	for name, c := range map[string]struct {
+		fault         func(dormitory)
+		ticks, groups int
+	}{
+		"quarantined": {quarantine, 40, 1},
+		"removed":     {func(d dormitory) { d.on(1).removeGroup(1, func(error) {}) }, 40, 1},
+		"alarm lost": {func(d dormitory) {
+			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
+			quarantine(d)
+		}, 40, 1},
+		"fenced, last word lost": {func(d dormitory) {
+			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
+			d.on(1).fence(errors.New("I/O error"))
+		}, 16, 4},
+		"deaf": {func(d dormitory) {
+			d.c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
+		}, 17, 4},
+		"dumb": {func(d dormitory) {
+			d.c.net.lose(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
+		}, 16, 4},
+		"restarted": {func(d dormitory) {
+			n := d.c.prepare(1)
+			d.c.connect(n)
+			d.a[n.engine] = &applier{e: n.engine}
+			d.on(2).tick() // its first beacon then says that it hears them
+			d.on(3).tick()
+		}, 6, 4},
+		"closing": {func(d dormitory) { d.on(1).beginDrain() }, 1, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := sleeping(t, 4)
+			c.fault(d)
+			d.takenOverWithin(c.ticks, c.groups)
+			if d.pass(30); d.on(1).Totals().Led != 4-c.groups {
+				t.Errorf("node 1 has %+v", d.on(1).Totals())
+			}
+		})
+	}
+}
+
+func TestHungWorkerEndsTheBeacons(t *testing.T) {
+	d := sleeping(t, 1)
+	before := d.on(1).Stats().Beacons
+	for range 30 {
+		d.on(1).tick()
+	}
+	if sent := d.on(1).Stats().Beacons - before; sent != 2*10 {
+		t.Errorf("%d beacons without a turn", sent)
+	}
+}
+
+func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
+	d := sleeping(t, 4)
+	d.on(3).Quarantine(2, errors.New("rot"))
+	d.pass(40)
+	if awake := d.on(1).Awake(); len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.on(1).Stats().Wakes != 1 {
+		t.Errorf("awake after %d wakes: %+v", d.on(1).Stats().Wakes, awake)
+	}
+}
+
+// withhold takes the next two messages of a type off the network, and returns a function that delivers them.
+func (d dormitory) withhold(kind wire.MessageType) (deliver func()) {
+	var held []wire.Message
+	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+		if m.Type == kind {
+			held = append(held, *m)
+		}
+		return m.Type == kind
+	})
+	d.within(6, "two messages", func() bool { return len(held) == 2 })
+	d.c.net.lose(nil)
+	return func() {
+		for _, m := range held {
+			d.on(m.To).HandleMessages(m.From, []wire.Message{m})
+		}
+	}
+}
+
+// The fence drops frames like this when the epoch rises.
+func TestLostSleepCausesNoElection(t *testing.T) {
+	d := newDormitory(t, 1, nil)
+	d.withhold(wire.MsgSleep)
+	d.restWithin(8, 1, 2, 3)
+	d.wantTerm(1)
+}
+
+func TestSleepThatArrivesAfterItsAlarm(t *testing.T) {
+	d := newDormitory(t, 1, nil)
+	deliver := d.withhold(wire.MsgSleep)
+	d.on(1).Quarantine(1, errors.New("rot"))
+	d.pass(2)
+	deliver()
+	d.takenOverWithin(40, 1)
+}
+
+func TestLateRepliesDoNotWake(t *testing.T) {
+	d := newDormitory(t, 1, nil)
+	deliver := d.withhold(wire.MsgHeartbeatReply)
+	d.restWithin(6, 1, 2, 3)
+	deliver()
+	if visits, _, _ := d.cost(3); visits != 0 {
+		t.Errorf("%d visits", visits)
+	}
+}
+
+func TestSleeperGrantsNoVote(t *testing.T) {
+	d := sleeping(t, 1)
+	d.on(2).HandleMessages(3, []wire.Message{{Type: wire.MsgVote, Group: 1, From: 3, To: 2, Term: 2, Index: 1, LogTerm: 1}})
+	d.pass(5)
+	d.wantTerm(1)
+}
+
+func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
+	d := newDormitory(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
+	if d.pass(50); d.on(1).Stats().Sleeps != 0 {
+		t.Fatal("a group has slept")
+	}
+	d.c.net.isolate(3, true)
+	d.restWithin(13, 1, 2)
+	d.c.net.isolate(3, false)
+	d.on(1).HandlePeer(3, wire.PeerUp)
+	d.within(1, "the groups wake", func() bool { return d.on(2).Totals().Asleep == 0 })
+	d.wantTerm(1)
+}
+
+func TestSleepingLeaderPromotes(t *testing.T) {
+	promote := false
+	c := newCluster(t, 3, 1)
+	c.config = func(cfg *Config) { cfg.Promote = func(wire.GroupID, wire.NodeID) bool { return promote } }
+	for _, n := range c.nodes {
+		n.log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}})
+	}
+	d := dormitory{newHand(c), t}
+	d.lead(c.nodes[1])
+	d.restWithin(6, 1, 2, 3)
+	promote = true
+	d.within(2, "node 3 votes", func() bool { return len(d.on(3).Status()[0].Voters) == 3 })
+}
+
+func TestBirthsShareCommits(t *testing.T) {
+	d := newDormitory(t, 0, nil)
+	for id := wire.NodeID(1); id <= 3; id++ { // the first campaign finds no other replica
+		for g := range wire.GroupID(*manyGroups) {
+			cfg := GroupConfig{ID: g + 1, Machine: &recorder{}, Campaign: id == 1}
+			d.on(id).createGroup(cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, func(error) {})
+		}
+		d.settle()
+	}
+	d.within(eagerTicks, "node 1 leads", func() bool { return d.on(1).Totals().Led == *manyGroups })
+	if commits := d.on(1).Stats().Commits; commits != 3 {
+		t.Errorf("%d commits, want one each for the logs, the votes and the first entries", commits)
+	}
+}
+
+func TestFeedNamesWhatChanged(t *testing.T) {
+	d := sleeping(t, 4)
+	feed := d.on(2).Follow()
+	want := func(ids ...wire.GroupID) {
+		t.Helper()
+		if got := feed.Take(); !slices.Equal(got, ids) {
+			t.Errorf("changed %v, want %v", got, ids)
+		}
+	}
+	want(1, 2, 3, 4)
+	d.pass(5)
+	want()
+	d.write(3)
+	d.on(2).Quarantine(1, errors.New("rot"))
+	d.on(2).removeGroup(4, func(error) {})
+	d.settle()
+	want(1, 3, 4)
+	if got := d.on(2).Totals(); got != (Totals{Groups: 3, Asleep: 1, Quarantined: 1}) || len(d.on(2).Awake()) != 2 {
+		t.Errorf("totals %+v, awake %+v", got, d.on(2).Awake())
+	}
+	feed.Close()
+	d.write(2)
+	want()
+}

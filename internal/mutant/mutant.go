@@ -33,7 +33,7 @@ type Edit struct {
 
 // All returns the faults of all tables.
 func All() []Mutant {
-	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, serviceFaults)
+	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults)
 }
 
 // Package returns the package of the first edit, relative to the module's root.

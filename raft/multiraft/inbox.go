@@ -167,6 +167,16 @@ func (b *inbox) swap(empty *mail, h holding) {
 	}
 }
 
+// shed frees the spare capacity of the lists that grow with the number of groups.
+func (b *inbox) shed() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	in := &b.mu.in
+	in.messages = append([]letter(nil), in.messages...)
+	in.durable = append([]durableMark(nil), in.durable...)
+	in.applied = append([]appliedMark(nil), in.applied...)
+}
+
 // close refuses everything from now on and returns what had come in.
 func (b *inbox) close() mail {
 	b.mu.Lock()

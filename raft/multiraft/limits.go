@@ -60,6 +60,8 @@ const (
 
 	// lingerElections is for how many election timeouts a group stays awake after a request.
 	lingerElections = 2
+	// shedFactor: a worker frees its buffers when the number of its groups awake has fallen by this factor.
+	shedFactor = 16
 	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.
 	freshBeaconTicks = 2
 	// eagerTicks is the interval at which GroupConfig.Campaign asks again, because the other replicas may not have existed yet.

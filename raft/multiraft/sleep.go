@@ -116,6 +116,16 @@ func (g *group) setAsleep(asleep bool) {
 	g.changed()
 }
 
+// shed frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are empty.
+func (w *worker) shed() {
+	if w.crowd = max(w.crowd, len(w.ticking)); w.crowd < shedFactor*(len(w.ticking)+1) {
+		return
+	}
+	w.crowd, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
+	clear(w.out.peers)
+	w.inbox.shed()
+}
+
 // shed frees the memory of g's queue if that is empty.
 func (p *applyPool) shed(g *group) {
 	p.mu.Lock()

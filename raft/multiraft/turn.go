@@ -36,6 +36,7 @@ func (w *worker) takeIn() {
 		h = holdProposals
 	}
 	w.mail.reset()
+	w.shed()
 	w.inbox.swap(&w.mail, h)
 	for _, do := range w.mail.orders {
 		do(w)

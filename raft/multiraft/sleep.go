@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// restState is the worker's state for a group's sleep. DESIGN.md lists what wakes a group.
+// restState is the worker's state for a group's sleep. ADR 0010 lists what wakes a group.
 type restState struct {
 	ticking bool          // it is in worker.ticking
 	slept   bool          // since its view last changed, so other replicas may sleep in reliance on that view

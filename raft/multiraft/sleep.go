@@ -122,7 +122,9 @@ func (w *worker) shed() {
 		return
 	}
 	w.crowd, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
-	clear(w.out.peers)
+	for _, b := range w.out.peers {
+		clear(b.lanes[:])
+	}
 	w.inbox.shed()
 }
 

@@ -124,6 +124,9 @@ func (w *worker) shed() {
 	w.crowd, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
 	for _, b := range w.out.peers {
 		clear(b.lanes[:])
+		if len(b.lingering.msgs) == 0 {
+			b.lingering = lingering{}
+		}
 	}
 	w.inbox.shed()
 }

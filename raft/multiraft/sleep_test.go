@@ -79,6 +79,12 @@ func (d dormitory) wantTerm(term wire.Term) {
 	}
 }
 
+func (d dormitory) restart(id wire.NodeID) {
+	n := d.c.prepare(id)
+	d.c.connect(n)
+	d.a[n.engine] = &applier{e: n.engine}
+}
+
 // write commits a command at node 1 without a tick.
 func (d dormitory) write(g wire.GroupID) {
 	d.t.Helper()
@@ -166,6 +172,7 @@ func TestLossOfAFollowersNode(t *testing.T) {
 	d.write(1)
 	d.restWithin(22, 1, 2)
 	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
+	d.restart(3)
 	d.c.net.isolate(3, false)
 	d.restWithin(8, 1, 2, 3)
 	if len(d.c.nodes[3].machines[1].commands()) != 1 {
@@ -196,9 +203,7 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 			d.c.net.lose(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
 		}, 16, 4},
 		"restarted": {func(d dormitory) {
-			n := d.c.prepare(1)
-			d.c.connect(n)
-			d.a[n.engine] = &applier{e: n.engine}
+			d.restart(1)
 			d.on(2).tick() // its first beacon then says that it hears them
 			d.on(3).tick()
 		}, 6, 4},
@@ -267,6 +272,7 @@ func TestSleepThatArrivesAfterItsAlarm(t *testing.T) {
 	d.on(1).Quarantine(1, errors.New("rot"))
 	d.pass(2)
 	deliver()
+	d.settle()
 	d.takenOverWithin(40, 1)
 }
 

@@ -282,7 +282,7 @@ func (s *Sim) hurtDisk(h *host) {
 		return
 	}
 	s.stats.DiskFaults++
-	switch s.rng.IntN(6) {
+	switch s.rng.IntN(5) {
 	case 0:
 		fate := logstoretest.Lost
 		if chance(s.rng, 500) {
@@ -311,8 +311,6 @@ func (s *Sim) hurtDisk(h *host) {
 			m.fails = true
 			s.tell("node %d: the machine of group %d fails", h.id, m.group)
 		}
-	case 5:
-		s.quarantineSleeper(h)
 	}
 }
 

@@ -43,6 +43,7 @@ func (s *Sim) watchSleepers(h *host) {
 		}
 		if st.Asleep {
 			s.stats.Asleep++
+			s.hurtSleeper(h, &st)
 		}
 		if !st.Asleep || s.supported(h, &st) {
 			h.sleep.forsaken[g] = 0
@@ -108,11 +109,14 @@ func (s *Sim) hasStranger(g wire.GroupID) bool {
 	})
 }
 
-// quarantineSleeper takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
-func (s *Sim) quarantineSleeper(h *host) {
-	all := slices.DeleteFunc(h.engine().Status(), func(st multiraft.GroupStatus) bool { return !st.Asleep })
-	if len(all) > 0 && !h.paused() {
-		h.engine().Quarantine(all[s.rng.IntN(len(all))].ID, errMachine)
+// hurtSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
+func (s *Sim) hurtSleeper(h *host, st *multiraft.GroupStatus) {
+	perMille := 1
+	if st.Role == raft.Leader {
+		perMille = 15
+	}
+	if s.plan.DiskEvery > 0 && !h.failed && chance(s.rng, s.rate(perMille)) {
+		h.engine().Quarantine(st.ID, errMachine)
 		s.pump(h)
 	}
 }

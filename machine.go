@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/placement"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/guard"
 	"flotilla/raft/multiraft"
@@ -134,6 +135,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Machine, c.Vet, c.Applied = h.meta, catalog.VetChange, h.meta.Applied()
 		return c
 	}
+	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	c.Fault = h.makeMachine(&c, g.Kind)
 	if len(g.Members.Voters) == 0 {
 		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet

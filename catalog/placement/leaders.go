@@ -1,6 +1,20 @@
 package placement
 
-import "slices"
+import (
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// FirstLeader returns the node whose replica of data group g should campaign as soon as it starts, or NoNode. That saves a
+// hand-over later. The groups that a large cluster is founded with take turns, as its first plans will have them do.
+func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
+	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
+		return g.Leader
+	}
+	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
+}
 
 // lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced only if it
 // leads at least two groups more than another voter. With a difference of one, a move would just swap their counts.

@@ -226,6 +226,9 @@ func TestBulkMovesAreFew(t *testing.T) {
 	v := city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
 	for i, c := range placement.Found(v, "", 10_000) {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), c.Leader, c.Voters))
+		if unled := group(wire.GroupID(i+1), 0, c.Voters); placement.Large(v) && placement.FirstLeader(v, &unled) != c.Leader {
+			t.Fatalf("group %d is first led by another node than %d", unled.ID, c.Leader)
+		}
 	}
 	if plan := placement.Plan(v); len(plan) > 0 {
 		t.Fatalf("new groups are planned again: %s", changes(plan))

@@ -27,7 +27,9 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
-		next, results, err = s.After(through, cmds)
+		d := draft{table: c.mu.table}
+		next, results, err = s.after(&d, through, cmds)
+		c.mu.table = d.table
 		if err == nil && next.Applied == s.Applied {
 			err = errUnchanged
 		}
@@ -41,11 +43,16 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 
 // After returns the view and the results that Apply would produce. It changes neither s nor any file.
 func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error) {
+	return s.after(&draft{}, through, cmds)
+}
+
+func (s *View) after(d *draft, through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
 		return next, results, nil
 	}
-	last, d := wire.Index(0), draft{View: &next}
+	last := wire.Index(0)
+	d.View = &next
 	for i, cmd := range cmds {
 		assert.That(last <= cmd.Index && cmd.Index <= through, "catalog: command at %d after %d, through %d", cmd.Index, last, through)
 		last = cmd.Index
@@ -56,7 +63,7 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 		if err != nil {
 			return *s, nil, &CommandError{Index: cmd.Index, Cause: err}
 		}
-		results[i] = change.apply(&d, cmd.Term).Append(nil)
+		results[i] = change.apply(d, cmd.Term).Append(nil)
 	}
 	next.Applied = through
 	return next, results, nil

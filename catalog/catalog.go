@@ -42,7 +42,8 @@ type Catalog struct {
 		sync.Mutex
 		db     *bbolt.DB // nil after Close
 		stored stored
-		fenced error // set by the first commit that failed
+		table  []Group // draft.table of the last Apply
+		fenced error   // set by the first commit that failed
 	}
 }
 

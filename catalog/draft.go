@@ -7,10 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// draft is a view that a batch of commands is changing. The batch copies the table of groups at most once.
+// draft is a view that a batch of commands is changing. A batch that alters groups copies their table once.
 type draft struct {
 	*View
 	owned bool // no other view shares Groups
+	// table, if it begins with Groups, is their array. No view reaches beyond Groups in it, so a group is appended without a copy.
+	table []Group
 }
 
 // ownGroups makes the elements of s.Groups writable. The lists within them stay shared.
@@ -22,24 +24,32 @@ func (s *draft) ownGroups() {
 
 // putGroup adds g or replaces it, and raises the topology's version.
 func (s *draft) putGroup(g Group) {
-	s.ownGroups()
-	if i, found := s.searchGroup(g.ID); found {
+	switch i, found := s.searchGroup(g.ID); {
+	case found:
+		s.ownGroups()
 		s.Groups[i] = g
-	} else {
+	case i < len(s.Groups):
+		s.ownGroups()
 		s.Groups = slices.Insert(s.Groups, i, g)
+	default:
+		if !extends(s.table, s.Groups) {
+			s.table, s.owned = slices.Clip(s.Groups), true // append copies it
+		}
+		s.table = append(s.table[:i], g)
+		s.Groups = slices.Clip(s.table)
 	}
 	s.Topology.Version++
 }
 
-// ChangedSince yields the groups of s that was lacks or has otherwise, by id. If the views share their table, it visits no group.
+// ChangedSince yields the groups of s that was lacks or has otherwise, by id. It skips a table that the views share.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
-		if aliased(s.Groups, was.Groups) {
-			return
+		now, old := s.Groups, was.Groups
+		if extends(now, old) {
+			now, old = now[len(old):], nil
 		}
-		old := was.Groups
-		for i := range s.Groups {
-			g := &s.Groups[i]
+		for i := range now {
+			g := &now[i]
 			for len(old) > 0 && old[0].ID < g.ID {
 				old = old[1:]
 			}
@@ -61,6 +71,9 @@ func equalMembers(a, b *wire.Membership) bool {
 	return a.Index == b.Index && equalLists(a.Voters, b.Voters) && equalLists(a.Learners, b.Learners)
 }
 
-func equalLists[T comparable](a, b []T) bool { return aliased(a, b) || slices.Equal(a, b) }
+func equalLists[T comparable](a, b []T) bool {
+	return len(a) == len(b) && (extends(a, b) || slices.Equal(a, b))
+}
 
-func aliased[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+// extends reports whether a begins with the very memory of b.
+func extends[T any](a, b []T) bool { return len(a) >= len(b) && (len(b) == 0 || &a[0] == &b[0]) }

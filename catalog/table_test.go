@@ -85,3 +85,24 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 		}
 	}
 }
+
+// New groups extend the table in place. A branch off the same view must not write to it.
+func TestNewGroupsShareTheTable(t *testing.T) {
+	c, path := born(t)
+	copies := 0
+	for range 30 {
+		was := c.View()
+		apply(t, c, 1, CreateGroup{Voters: nodes(1)})
+		if !extends(c.View().Groups, was.Groups) {
+			copies++
+		}
+		_, _, err := was.After(was.Applied+1, []Command{{Index: was.Applied + 1, Data: CreateGroup{Voters: nodes(2)}.Append(nil)}})
+		must(t, err)
+	}
+	was := c.View()
+	apply(t, c, 1, CreateGroup{Voters: nodes(1)}, DeleteGroup{ID: 5}, CreateGroup{Voters: nodes(1)})
+	if copies > 5 || was.Groups[5].Deleted {
+		t.Errorf("%d copies; an earlier view has %+v", copies, was.Groups[5])
+	}
+	wantReopened(t, c, path)
+}

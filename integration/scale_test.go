@@ -80,23 +80,22 @@ func (f fleet) stage(name string, do func()) time.Duration {
 
 func (f fleet) create() {
 	c := f.dialAll(f.t).(kvStore).c
-	ctx, cancel := context.WithTimeout(f.t.Context(), scalePatience)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(f.t.Context())
+	defer cancel(nil)
 	var begun atomic.Int64
 	var running sync.WaitGroup
 	for range creators {
 		running.Go(func() {
 			for begun.Add(1) <= int64(*scaleGroups-keyedGroups) {
 				if _, err := c.CreateGroup(ctx, "", nil); err != nil {
-					f.t.Error(err)
+					cancel(err)
 					return
 				}
 			}
 		})
 	}
-	if running.Wait(); f.t.Failed() {
-		f.t.FailNow()
-	}
+	running.Wait()
+	f.check(context.Cause(ctx))
 }
 
 // await polls node id until wrong finds nothing, and returns that status. It pauses, because a status lists all groups.

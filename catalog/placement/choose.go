@@ -1,34 +1,46 @@
 package placement
 
 import (
+	"slices"
+
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
 // Choose returns the voters for a new data group: the eligible nodes with the fewest replicas. There may be none.
-func Choose(v *catalog.View) []wire.NodeID { return Found(v, "", 1)[0].Voters }
+func Choose(v *catalog.View) []wire.NodeID { return NewChooser(v).Next("").Voters }
 
-// Found returns the commands that create n data groups, with their voters and preferred leaders spread over the eligible nodes.
-func Found(v *catalog.View, kind string, n int) []catalog.CreateGroup {
-	p := planner{roster: newRoster(v)}
+// Chooser spreads the voters and preferred leaders of new data groups over the eligible nodes. It is not safe for concurrent use.
+type Chooser struct{ p planner }
+
+// NewChooser counts what the nodes of v have already.
+func NewChooser(v *catalog.View) *Chooser {
+	p := planner{v: v, roster: newRoster(v)}
+	p.want = wantedVoters(v, p.roster.countEligible())
 	for g := range v.Live() {
 		if g.ID != wire.MetadataGroup {
 			p.count(&placed{voters: g.Voters, leader: g.Leader})
 		}
 	}
-	want, out := wantedVoters(v, p.roster.countEligible()), make([]catalog.CreateGroup, n)
-	for i := range out {
-		var g placed
-		for len(g.voters) < want {
-			g.voters = with(g.voters, p.roster.least(g.voters).id)
-		}
-		if s := p.leastLeading(&g); s != nil {
-			g.leader = s.id
-		}
-		p.count(&g)
-		out[i] = catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
+	return &Chooser{p}
+}
+
+// Fits reports whether v has the nodes that c chooses from.
+func (c *Chooser) Fits(v *catalog.View) bool {
+	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes)
+}
+
+// Next returns the command that creates one more group, and counts that group.
+func (c *Chooser) Next(kind string) catalog.CreateGroup {
+	var g placed
+	for len(g.voters) < c.p.want {
+		g.voters = with(g.voters, c.p.roster.least(g.voters).id)
 	}
-	return out
+	if s := c.p.leastLeading(&g); s != nil {
+		g.leader = s.id
+	}
+	c.p.count(&g)
+	return catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
 }
 
 // Placed reports whether a data group has exactly its wanted members, and enough voters.

@@ -7,7 +7,7 @@
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-// The first members of a new group come from Found, and those of a new cluster from package birth.
+// The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:
 //   - A step changes at most one voter, and applies only to the membership that it was decided on.

@@ -224,7 +224,9 @@ func TestPlanWritesNothing(t *testing.T) {
 // A fourth node gets its share of 10,000 groups in few plans, and little moves twice.
 func TestBulkMovesAreFew(t *testing.T) {
 	v := city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
-	for i, c := range placement.Found(v, "", 10_000) {
+	chooser := placement.NewChooser(v)
+	for i := range 10_000 {
+		c := chooser.Next("")
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), c.Leader, c.Voters))
 		if unled := group(wire.GroupID(i+1), 0, c.Voters); placement.Large(v) && placement.FirstLeader(v, &unled) != c.Leader {
 			t.Fatalf("group %d is first led by another node than %d", unled.ID, c.Leader)

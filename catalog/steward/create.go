@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
@@ -17,13 +18,11 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	// Concurrent calls see the same catalog. Each takes another place in the row, or all would choose the same nodes.
-	nth := int(a.s.creating.Add(1)-1) % maxProposing
-	defer a.s.creating.Add(-1)
+	defer a.s.births.enter()()
 	var made wire.GroupID
 	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
-			return placement.Found(v, kind, nth+1)[nth], nil
+			return a.s.births.next(v, kind), nil
 		}
 		wanted := slices.Sorted(slices.Values(voters))
 		for _, id := range wanted {
@@ -54,9 +53,10 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	case n > room:
 		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", room)}
 	}
+	defer a.s.births.enter()()
 	var commands []catalog.Change
-	for _, c := range placement.Found(v, kind, n) {
-		commands = append(commands, c)
+	for range n {
+		commands = append(commands, a.s.births.next(v, kind))
 	}
 	results, err := a.s.proposeAll(ctx, commands)
 	var made []wire.GroupID
@@ -69,4 +69,33 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	}
 	slices.Sort(made)
 	return made, err
+}
+
+// births lets overlapping calls that create groups share a chooser. Otherwise each would count all groups, and choose the same nodes.
+type births struct {
+	mu      sync.Mutex
+	calls   int
+	chooser *placement.Chooser
+}
+
+func (b *births) enter() (leave func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.calls++
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.calls--; b.calls == 0 {
+			b.chooser = nil
+		}
+	}
+}
+
+func (b *births) next(v *catalog.View, kind string) catalog.CreateGroup {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.chooser == nil || !b.chooser.Fits(v) {
+		b.chooser = placement.NewChooser(v)
+	}
+	return b.chooser.Next(kind)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -52,12 +51,11 @@ type StepFailed struct {
 
 // Steward runs the tasks of one node. Its methods are safe for concurrent use.
 type Steward struct {
-	cfg   Config
-	woken chan struct{}
-	ended chan struct{} // closed when Run ends
-	tasks sync.WaitGroup
-	// creating counts the running calls of Admin.CreateGroup.
-	creating atomic.Int64
+	cfg    Config
+	woken  chan struct{}
+	ended  chan struct{} // closed when Run ends
+	tasks  sync.WaitGroup
+	births births
 	// balanced is the last Decision.Balanced. Only Run uses it.
 	balanced uint64
 	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.

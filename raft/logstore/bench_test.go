@@ -38,7 +38,7 @@ func benchCommits(b *testing.B, groups, perCommit int) {
 	after := s.Stats()
 	turns := float64(b.N)
 	b.ReportMetric(float64(after.Fdatasyncs-before.Fdatasyncs)/turns, "fdatasyncs/turn")
-	b.ReportMetric(float64(after.PageBytes-before.PageBytes)/turns/1024, "KB-written/turn")
+	b.ReportMetric(float64(after.PageBytes-before.PageBytes)/turns/1024, "KB-to-bbolt/turn")
 	b.ReportMetric(turns*float64(groups)/b.Elapsed().Seconds(), "appends/s")
 }
 

@@ -51,7 +51,7 @@ type SpaceLow struct{ FreeBytes, NeedBytes int64 }
 // SpaceBack says that entries are taken again.
 type SpaceBack struct{ FreeBytes int64 }
 
-// HousekeepingFailed says that preparing, sealing or removing a file failed; it will be tried again.
+// HousekeepingFailed says that preparing, sealing or removing a file failed. No data is lost by that.
 type HousekeepingFailed struct {
 	What string
 	Err  error

@@ -79,7 +79,8 @@ func TestScrub(t *testing.T) {
 		flips = 40
 	}
 	condemned, renewed, fenced := 0, 0, 0
-	for i := range flips {
+	// bbolt's layout differs from run to run, so flips go on until both kinds of damage were seen.
+	for i := 0; i < flips || i < 1000 && (condemned == 0 || renewed == 0); i++ {
 		dir := filepath.Join(t.TempDir(), "log")
 		s, bounds := lived(t, dir)
 		names := generations(t, dir)

@@ -33,6 +33,36 @@ type Entry struct {
 
 // Parse returns the entries of all documents of text, in order. Errors begin with name.
 func Parse(name, text string) ([]Entry, error) {
+	entries, err := parse(name, text)
+	if err == nil {
+		return entries, nil
+	}
+	if entries, again := parse(name, respell(text)); again == nil {
+		return entries, nil
+	}
+	return nil, err
+}
+
+// quotedOrList matches a quoted scalar with the indicator before it, or a list in brackets without quotes.
+var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]`)
+
+var barePort = regexp.MustCompile(`([\[,]\s*)(:\d+)`)
+
+// respell rewrites two forms of YAML 1.2 that the parser refuses: \/ in double quotes, and [:7400].
+func respell(text string) string {
+	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
+	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
+		switch s[len(s)-1] {
+		case '"':
+			return slashes.Replace(s)
+		case ']':
+			return barePort.ReplaceAllString(s, `$1"$2"`)
+		}
+		return s
+	})
+}
+
+func parse(name, text string) ([]Entry, error) {
 	var r reader
 	for d := yaml.NewDecoder(strings.NewReader(normalize(text))); ; {
 		var doc yaml.Node

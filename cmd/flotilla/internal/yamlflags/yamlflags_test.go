@@ -68,3 +68,10 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestFormsOfYAML12(t *testing.T) {
+	got, err := Parse("f", `a: "x\/y\\/z"`+"\nb: [:7400, :7401]\n"+`c: '[:1] \/'`)
+	if err != nil || got[0].Value != `x/y\/z` || got[1].Value != ":7400,:7401" || got[2].Value != `[:1] \/` {
+		t.Fatalf("%+v, %v", got, err)
+	}
+}

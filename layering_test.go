@@ -78,6 +78,7 @@ var storeys = map[string]int{
 	"kv/ledger":      6,
 	"salvage":        6,
 	"client":         6,
+	"server/survey":  6,
 	"server/metrics": 6,
 
 	"raft/rafttest/hostsim/check": 7,

@@ -45,6 +45,7 @@ type conn struct {
 	addr    string
 	qc      *quic.Conn
 	version protocol.Version
+	node    wire.NodeID
 	out     *protocol.Writer
 	done    chan struct{} // closed when the connection has failed
 	// silent is set while calls wait and no reply arrives. Other nodes are preferred then.
@@ -89,12 +90,12 @@ func (l *link) handshake(ctx context.Context) error {
 	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
 		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
-	l.stream, l.frames, l.version = stream, frames, welcome.Version
+	l.stream, l.frames, l.version, l.node = stream, frames, welcome.Version, welcome.Node
 	return stream.SetDeadline(time.Time{})
 }
 
 func newConn(addr string, l *link) *conn {
-	c := &conn{addr: addr, qc: l.qc, version: l.version, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
+	c := &conn{addr: addr, qc: l.qc, version: l.version, node: l.node, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
 	c.mu.calls = make(map[uint64]*call)
 	return c
 }

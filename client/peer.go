@@ -16,6 +16,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/udpaddr"
+	"flotilla/raft/wire"
 )
 
 // errBackoff says that an address failed too recently to be dialled again.
@@ -222,6 +223,7 @@ type link struct {
 	stream  *quic.Stream
 	frames  *protocol.FrameReader
 	version protocol.Version
+	node    wire.NodeID
 }
 
 // close ends the connection.

@@ -12,22 +12,23 @@ import (
 
 // A view is what one node knows without asking its peers: its routes or its status. A node that is cut off still has one, which may be old.
 
-// StatusOf connects, asks how the cluster is, and disconnects. Unlike Dial it needs no node that is ready, so it works without a
-// quorum. It prefers an endpoint that knows a leader of group 0. Errors are *Error.
+// StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no node that is ready, so it works without a
+// quorum. It prefers an endpoint that knows a leader of group 0. If that node gives no survey, the result is its plain status,
+// which has no Verdict. Errors are *Error.
 func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	c, err := newClient(cfg)
 	if err != nil {
 		return Status{}, err
 	}
 	r, err := c.firstView(ctx, protocol.KindStatus)
-	_ = c.Close() // it does not change the answer
+	defer c.Close() // its error does not change the answer
 	if err != nil {
 		return Status{}, certain("dial", nil, err)
 	}
-	return *r.Status, nil
+	return c.surveyed(ctx, r.Status), nil
 }
 
-// Status asks one node how the cluster is. If that node knows no leader of group 0, an endpoint that does is preferred. Errors are *Error.
+// Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint that does is preferred. Errors are *Error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	peer := c.changedAt.Swap(nil)
 	if !c.warm(peer) {

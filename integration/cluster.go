@@ -280,10 +280,10 @@ func (c *Cluster) Get(id int, path string) (string, error) {
 	return string(body), err
 }
 
-// Status asks node id.
+// Status returns what node id knows by itself.
 func (c *Cluster) Status(id int) (Status, error) {
 	var st Status
-	body, err := c.Get(id, "/v1/status")
+	body, err := c.Get(id, "/v1/status?local")
 	if err != nil {
 		return st, err
 	}

@@ -42,6 +42,7 @@ func TestRollingUpgrade(t *testing.T) {
 		identities[upgraded] = c.stopAndIdentify(t, upgraded)
 		c.nodes[upgraded-1].bin = newBinary
 		c.startNode(t, upgraded)
+		c.surveysAll(t, upgraded)
 		for id := 1; id <= c.Size(); id++ {
 			t.Logf("%d upgraded: node %d is killed", upgraded, id)
 			c.awaitSettled(t, 3, 1, 2, 3)
@@ -79,6 +80,18 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	acked, unsure, refused := ledger.Counts()
 	t.Logf("%d acknowledged writes there, %d unknown, %d refused", acked, unsure, refused)
+}
+
+// surveysAll waits until node id has a report on every replica, whatever the version of its node.
+func (c *testCluster) surveysAll(t *testing.T, id int) {
+	t.Helper()
+	c.eventually(t, "a healthy survey", func() error {
+		body, err := c.Get(id, "/v1/status")
+		if err == nil && (!strings.Contains(body, `"verdict":"healthy"`) || strings.Contains(body, `"state":"unknown"`)) {
+			err = fmt.Errorf("node %d says %s", id, body)
+		}
+		return err
+	})
 }
 
 // stopAndIdentify stops a node with SIGTERM and reads the identity of its data directory.

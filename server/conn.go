@@ -128,8 +128,8 @@ func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 	if err != nil {
 		return nil, nil, badFrame(err)
 	}
-	status := c.server.host.Status()
-	welcome := protocol.Welcome{Version: hello.Choose(), Node: status.Node, Cluster: status.Cluster}
+	welcome := c.server.welcome()
+	welcome.Version = hello.Choose()
 	frame := protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendWelcome(dst, welcome) })
 	if _, err := stream.Write(frame); err != nil {
 		return nil, nil, err
@@ -166,7 +166,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
-	if err := s.host.Serving(); err != nil {
+	if err := s.host.Serving(); err != nil && q.Kind != protocol.KindReport && q.Kind != protocol.KindSurvey {
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)

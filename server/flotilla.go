@@ -75,8 +75,10 @@ func whyNotServing(failure, disk error, ready <-chan struct{}) error {
 func (n node) Epoch() uint64 { return uint64(n.host.Epoch()) }
 
 // Status implements Cluster.
-func (n node) Status() *protocol.Status {
-	from := n.host.Status()
+func (n node) Status() *protocol.Status { return n.statusOf(n.host.Status()) }
+
+// statusOf returns from as clients see it, with the groups in the same order.
+func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	s := &protocol.Status{Cluster: from.Cluster, ClusterID: from.ClusterID, Epoch: uint64(from.Epoch), Node: from.Node}
 	replicas, leads := map[wire.NodeID]int{}, map[wire.NodeID]int{}
 	for _, g := range from.Groups {

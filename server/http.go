@@ -124,13 +124,6 @@ func plainHost(host string) bool {
 	return host == "" || strings.EqualFold(host, "localhost") || net.ParseIP(host) != nil
 }
 
-// status answers with what the node knows of the cluster, ready or not.
-func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
-	st := s.host.Status()
-	st.Normalize()
-	writeJSON(w, http.StatusOK, st)
-}
-
 func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)

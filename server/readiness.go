@@ -3,14 +3,13 @@ package server
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"flotilla"
 	"flotilla/quictransport/pki"
 	"flotilla/raft"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // healthOf turns a node's condition into the checks of /livez and /readyz.
@@ -91,22 +90,4 @@ func ledProgress(replicas []flotilla.GroupStatus) Check {
 	return c
 }
 
-// maxGroupNames bounds how many groups a check names.
-const maxGroupNames = 16
-
-// groupNames lists groups for people.
-func groupNames(ids []wire.GroupID) string {
-	slices.Sort(ids)
-	names := make([]string, 0, maxGroupNames)
-	for _, id := range ids[:min(len(ids), maxGroupNames)] {
-		names = append(names, id.String())
-	}
-	list := strings.Join(names, ", ")
-	if more := len(ids) - maxGroupNames; more > 0 {
-		list += fmt.Sprintf(" and %d more", more)
-	}
-	if len(ids) == 1 {
-		return "group " + list
-	}
-	return "groups " + list
-}
+func groupNames(ids []wire.GroupID) string { return survey.Names("group", ids) }

@@ -49,7 +49,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindAdmin:
 		t.admin, t.group = q.Admin, q.Admin.Group
 		return t, nil
-	case protocol.KindStatus, protocol.KindRoutes, protocol.KindExport:
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
 		return t, nil
 	}
 	if q.Kind != protocol.KindGet && !c.server.holdsKeys(t.group) {
@@ -139,9 +139,15 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindAdmin:
 		return t.administer(ctx)
+	case protocol.KindReport:
+		return protocol.Reply{Kind: protocol.ReplyStatus, Status: s.report()}, nil
+	case protocol.KindSurvey:
+		st := *s.survey()
+		st.Traffic = nil
+		return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
 	case protocol.KindStatus:
-		st := s.host.Status()
-		if st.Normalize(); t.conn.version < protocol.VersionTransfers {
+		st := s.plainStatus()
+		if t.conn.version < protocol.VersionTransfers {
 			st.Transfers = nil
 		}
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil

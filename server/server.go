@@ -58,6 +58,9 @@ type Server struct {
 	pool    pool
 	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
+	surveys surveys
+	// welcome names node and cluster. It is made once, because a status visits every group.
+	welcome func() protocol.Welcome
 	handler http.Handler
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
@@ -81,6 +84,10 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.mu.conns = make(map[*quic.Conn]struct{})
 	s.exports = semaphore.NewWeighted(l.exports)
 	s.pool = newPool(l.workers, s.life.Done())
+	s.welcome = sync.OnceValue(func() protocol.Welcome {
+		status := host.Status()
+		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster}
+	})
 	s.handler = s.routes()
 	return s
 }

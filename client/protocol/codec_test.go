@@ -30,13 +30,20 @@ var requests = []Request{
 
 func replies() []Reply {
 	status := &Status{
-		Cluster: "c", ClusterID: strings.Repeat("a", 32), Epoch: 3, Node: 1, Nodes: []NodeStatus{{1, "127.0.0.1:7400", "up", "v", 5, 2}},
+		Cluster: "c", ClusterID: strings.Repeat("a", 32), Epoch: 3, Node: 1, Nodes: []NodeStatus{{ID: 1, Address: "127.0.0.1:7400", State: "up", Version: "v", Replicas: 5, Leads: 2}},
 		Groups: []GroupStatus{{
 			ID: 0, Leader: 1, Term: 2, Commit: 3, Applied: 3, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{},
 			Kind: "queue", WantedVoters: []wire.NodeID{1, 3}, WantedLearners: []wire.NodeID{2}, Preferred: 3, Moving: true,
 		}},
 		Transfers: []TransferStatus{{Group: 3, Peer: 2, Direction: "out", Index: 1 << 40, BytesDone: 7, BytesBefore: 5, BytesTotal: 9, ElapsedMS: 1500}},
 	}
+	survey := &Status{
+		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2}}, Summary: Summary{5, 4, 3, 2, 1},
+		Traffic: []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
+		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
+		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},
+	}
+	survey.Normalize()
 	older := *status
 	older.Transfers = nil
 	routes := &Routes{Version: 4, Leaders: []GroupLeader{{1, 2}, {2, 0}}, Nodes: []NodeAddress{{1, "a:1"}, {2, "b:2"}}}
@@ -50,6 +57,7 @@ func replies() []Reply {
 		{Kind: ReplyPage, ID: 3},
 		{Kind: ReplyStatus, ID: 4, Status: status},
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1
+		{Kind: ReplyStatus, ID: 4, Status: survey},
 		{Kind: ReplySession, ID: 5, Outcome: OutcomeOK, Session: 12},
 		{Kind: ReplyRoutes, ID: 6, Routes: routes},
 		{Kind: ReplyAdmin, ID: 8, Group: 5, Text: "token"},

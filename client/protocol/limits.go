@@ -15,6 +15,9 @@ const (
 	MaxGroups = 20_002
 	// MaxTransfers bounds the snapshot transfers listed in a status. A node runs only a few at a time.
 	MaxTransfers = 1024
+	// MaxFindings bounds the findings of a status, and maxSeconds its traffic.
+	MaxFindings = 128
+	maxSeconds  = 600
 	// MaxReplicas bounds voters or learners of one group.
 	MaxReplicas = 64
 	// MaxTextBytes bounds every address, version, state, name and detail.

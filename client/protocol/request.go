@@ -21,7 +21,10 @@ const (
 	KindOpenSession  Kind = 6
 	KindCloseSession Kind = 7
 	KindRoutes       Kind = 8
-	KindAdmin        Kind = 16
+	// KindReport asks for all that the node knows by itself, and KindSurvey for the merged reports of all nodes. ReplyStatus answers both.
+	KindReport Kind = 9
+	KindSurvey Kind = 10
+	KindAdmin  Kind = 16
 	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is ignored: the export runs as
 	// long as the client reads.
 	KindExport Kind = 17
@@ -99,7 +102,7 @@ func appendWrite(dst []byte, q *Request) []byte {
 // requestLengths is the number of elements of each kind of request.
 var requestLengths = [...]int{
 	KindPut: 10, KindGet: 5, KindDelete: 9, KindScan: 8, KindStatus: 3, KindOpenSession: 4, KindCloseSession: 5, KindRoutes: 3,
-	KindAdmin: 8, KindExport: 4,
+	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4,
 }
 
 // DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body. Sizes of keys and

@@ -4,16 +4,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Status describes a cluster as one of its nodes sees it. Its JSON is that of GET /v1/status and of
-// "flotilla status -o json"; slices are never null there.
+// Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json"; slices are never null there.
+//
+// A survey merges the reports of all nodes in reach. A plain status is what one node knows, and lacks the fields tagged omitzero.
+// In both, Epoch, Node and Transfers are those of the node that answered.
 type Status struct {
 	Cluster   string `json:"cluster"`
 	ClusterID string `json:"cluster_id"`
 	Epoch     uint64 `json:"epoch"`
 	// Node is the node that answered.
-	Node   wire.NodeID   `json:"node"`
-	Nodes  []NodeStatus  `json:"nodes"`
-	Groups []GroupStatus `json:"groups"`
+	Node wire.NodeID `json:"node"`
+	// Verdict follows from the Findings, which are sorted worst first. It is "" in a plain status.
+	Verdict  string        `json:"verdict,omitzero"`
+	Findings []Finding     `json:"findings,omitzero"`
+	Summary  Summary       `json:"summary,omitzero"`
+	Nodes    []NodeStatus  `json:"nodes"`
+	Groups   []GroupStatus `json:"groups"`
+	// Traffic has the last two minutes, oldest second first. A survey has it only at /v1/status?traffic.
+	Traffic []Second `json:"traffic,omitzero"`
+	// AllTransfers are the transfers between any nodes, each once.
+	AllTransfers []NodeTransfer `json:"all_transfers,omitzero"`
 	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not encoded, as clients below
 	// VersionTransfers require.
 	Transfers []TransferStatus `json:"transfers"`
@@ -28,9 +38,18 @@ type NodeStatus struct {
 	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as the answering node knows.
 	Replicas int `json:"replicas"`
 	Leads    int `json:"leads"`
+	// IDText is ID in decimal, for readers of JSON that round numbers above 2^53.
+	IDText string `json:"id_text,omitzero"`
+	// HTTP is where others find its HTTP listener, "" if they cannot.
+	HTTP string `json:"http,omitzero"`
+	// Reached says that some node is connected to it, whatever its State.
+	Reached bool `json:"reached,omitzero"`
+	// Report is nil if the node gave none, or is too old to give one.
+	Report *NodeReport `json:"report,omitzero"`
 }
 
-// GroupStatus describes one group; Leader is 0 when none is known.
+// GroupStatus describes one group; Leader is 0 when none is known. If the answering node is a member, Commit and Applied are those
+// of its replica. Otherwise a survey has the highest ones.
 type GroupStatus struct {
 	ID       wire.GroupID  `json:"id"`
 	Leader   wire.NodeID   `json:"leader"`
@@ -47,6 +66,15 @@ type GroupStatus struct {
 	Preferred      wire.NodeID   `json:"preferred"`
 	// Moving says that replicas are on their way to where they are wanted.
 	Moving bool `json:"moving"`
+	// LeaderText is Leader in decimal, like NodeStatus.IDText.
+	LeaderText string `json:"leader_text,omitzero"`
+	// State is GroupOK or says what is wrong.
+	State string `json:"state,omitzero"`
+	// VotersDue is how many working voters the group should have, and Short how many of them it lacks.
+	VotersDue int `json:"voters_due,omitzero"`
+	Short     int `json:"short,omitzero"`
+	// Replicas has the voters, then the learners. The native protocol leaves them out if the status would not fit a frame.
+	Replicas []ReplicaStatus `json:"replicas,omitzero"`
 }
 
 // TransferStatus describes a snapshot transfer in progress.
@@ -74,8 +102,17 @@ func (s *Status) Led() bool {
 	return false
 }
 
-// Normalize makes nil slices empty ones, so that JSON has [] and never null.
+// Normalize makes nil slices empty ones, so that JSON has [] and never null. In a survey it also spells out the ids.
 func (s *Status) Normalize() {
+	if s.Verdict != "" {
+		s.Findings, s.AllTransfers = append([]Finding{}, s.Findings...), append([]NodeTransfer{}, s.AllTransfers...)
+		for i := range s.Nodes {
+			s.Nodes[i].IDText = s.Nodes[i].ID.String()
+		}
+		for i := range s.Groups {
+			s.Groups[i].LeaderText = s.Groups[i].Leader.String()
+		}
+	}
 	if s.Nodes == nil {
 		s.Nodes = []NodeStatus{}
 	}
@@ -96,8 +133,10 @@ func (s *Status) Normalize() {
 }
 
 func appendStatus(dst []byte, s *Status) []byte {
-	size := 6
-	if s.Transfers != nil {
+	start, size := len(dst), 6
+	if s.Verdict != "" {
+		size = 8
+	} else if s.Transfers != nil {
 		size = 7
 	}
 	dst = wire.AppendString(wire.AppendArray(dst, size), cut(s.Cluster))
@@ -122,26 +161,28 @@ func appendStatus(dst []byte, s *Status) []byte {
 		dst = wire.AppendUint(appendNodes(appendNodes(dst, g.WantedVoters), g.WantedLearners), uint64(g.Preferred))
 		dst = wire.AppendBool(dst, g.Moving)
 	}
-	if s.Transfers == nil {
+	if size > 6 {
+		dst = appendList(dst, s.Transfers, MaxTransfers, 8, appendTransfer)
+	}
+	if size < 8 {
 		return dst
 	}
-	return appendTransfers(dst, s.Transfers[:min(len(s.Transfers), MaxTransfers)])
+	const replyHead = 16 // array, kind, id
+	if whole := appendSurvey(dst, s, true); len(whole)-start+replyHead <= MaxFrameBytes {
+		return whole
+	}
+	return appendSurvey(dst, s, false)
 }
 
-func appendTransfers(dst []byte, transfers []TransferStatus) []byte {
-	dst = wire.AppendArray(dst, len(transfers))
-	for i := range transfers {
-		x := &transfers[i]
-		dst = wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 8), uint64(x.Group)), uint64(x.Peer))
-		dst = wire.AppendUint(wire.AppendString(dst, cut(x.Direction)), uint64(x.Index))
-		dst = wire.AppendUint(wire.AppendUint(dst, x.BytesDone), x.BytesBefore)
-		dst = wire.AppendUint(wire.AppendUint(dst, x.BytesTotal), x.ElapsedMS)
-	}
-	return dst
+func appendTransfer(dst []byte, x *TransferStatus) []byte {
+	dst = wire.AppendUint(wire.AppendUint(dst, uint64(x.Group)), uint64(x.Peer))
+	dst = wire.AppendUint(wire.AppendString(dst, cut(x.Direction)), uint64(x.Index))
+	dst = wire.AppendUint(wire.AppendUint(dst, x.BytesDone), x.BytesBefore)
+	return wire.AppendUint(wire.AppendUint(dst, x.BytesTotal), x.ElapsedMS)
 }
 
 func readStatus(r *wire.Reader) *Status {
-	size := r.ArrayLen(7)
+	size := r.ArrayLen(8)
 	if size < 6 {
 		r.Fail("status", wire.ErrInvalid)
 	}
@@ -165,24 +206,20 @@ func readStatus(r *wire.Reader) *Status {
 		s.Groups = append(s.Groups, g)
 	}
 	if size > 6 {
-		s.Transfers = readTransfers(r)
+		s.Transfers = readList(r, MaxTransfers, 8, func() TransferStatus { return readTransfer(r) })
+	}
+	if size > 7 {
+		readSurvey(r, s)
 	}
 	s.Normalize()
 	return s
 }
 
-func readTransfers(r *wire.Reader) (transfers []TransferStatus) {
-	for range r.ArrayLen(MaxTransfers) {
-		if r.Err() != nil {
-			break
-		}
-		r.Array(8)
-		x := TransferStatus{Group: wire.GroupID(r.Uint()), Peer: wire.NodeID(r.Uint()), Direction: r.String(MaxTextBytes)}
-		x.Index, x.BytesDone, x.BytesBefore = wire.Index(r.Uint()), r.Uint(), r.Uint()
-		x.BytesTotal, x.ElapsedMS = r.Uint(), r.Uint()
-		transfers = append(transfers, x)
-	}
-	return transfers
+func readTransfer(r *wire.Reader) TransferStatus {
+	x := TransferStatus{Group: wire.GroupID(r.Uint()), Peer: wire.NodeID(r.Uint()), Direction: r.String(MaxTextBytes)}
+	x.Index, x.BytesDone, x.BytesBefore = wire.Index(r.Uint()), r.Uint(), r.Uint()
+	x.BytesTotal, x.ElapsedMS = r.Uint(), r.Uint()
+	return x
 }
 
 func appendNodes(dst []byte, ids []wire.NodeID) []byte {

@@ -12,6 +12,8 @@ const (
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
 	// An older server closes the connection, which would leave the outcome of every request on it unknown.
 	VersionOpenAdmin Version = 3
+	// VersionSurvey is the first version with KindReport and KindSurvey.
+	VersionSurvey Version = 3
 )
 
 // Version is a version of the protocol, agreed on in the hellos.

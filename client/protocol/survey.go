@@ -1,0 +1,229 @@
+package protocol
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// The verdicts on a cluster.
+const (
+	// Healthy: there is no finding beyond warnings.
+	Healthy = "healthy"
+	// Degraded: there is a fault, but no outage.
+	Degraded = "degraded"
+	// Unavailable: some group takes no writes.
+	Unavailable = "unavailable"
+)
+
+// The levels of findings, worst first.
+const (
+	LevelOutage  = "outage"
+	LevelFault   = "fault"
+	LevelWarning = "warning"
+)
+
+// The states of a group, worst first.
+const (
+	// GroupLeaderless has no majority, or has had no leader for longer than an election takes.
+	GroupLeaderless = "leaderless"
+	// GroupStuck has a leader that makes no progress.
+	GroupStuck = "stuck"
+	// GroupElecting has a majority and no leader yet.
+	GroupElecting = "electing"
+	// GroupShort has fewer working voters than it is due.
+	GroupShort = "short"
+	// GroupUnknown has a majority that is up, but none of its replicas has reported.
+	GroupUnknown = "unknown"
+	// GroupLagging has a replica that is far behind, stuck or out of service.
+	GroupLagging = "lagging"
+	GroupOK      = "ok"
+)
+
+// The states of a replica.
+const (
+	ReplicaOK           = "ok"
+	ReplicaLagging      = "lagging"
+	ReplicaStuck        = "stuck"
+	ReplicaOutOfService = "out_of_service"
+	// ReplicaEmpty was lost, or has not taken part in its group yet.
+	ReplicaEmpty = "empty"
+	// ReplicaDown is on a node that nobody reaches.
+	ReplicaDown = "down"
+	// ReplicaUnknown is on a node that is up and has not reported.
+	ReplicaUnknown = "unknown"
+)
+
+// The position in these lists is a state's number on the wire. An unknown number reads as "".
+var (
+	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK}
+	replicaStates = []string{"", ReplicaOK, ReplicaLagging, ReplicaStuck, ReplicaOutOfService, ReplicaEmpty, ReplicaDown, ReplicaUnknown}
+)
+
+// Finding is one thing that an operator should know. Code is for programs; Text and the optional Next step are for people.
+type Finding struct {
+	Level string `json:"level"`
+	Code  string `json:"code"`
+	Text  string `json:"text"`
+	Next  string `json:"next"`
+	// Node is set if a node found this on itself.
+	Node wire.NodeID `json:"node,string,omitzero"`
+}
+
+// Summary counts nodes and groups. Removed nodes do not count.
+type Summary struct {
+	Nodes       int `json:"nodes"`
+	NodesUp     int `json:"nodes_up"`
+	Groups      int `json:"groups"`
+	GroupsLed   int `json:"groups_led"`
+	GroupsShort int `json:"groups_short"`
+}
+
+// Second sums up the writes of clients that succeeded in one second. Durations are in microseconds.
+type Second struct {
+	Writes    uint64 `json:"writes"`
+	SumUS     uint64 `json:"sum_us"`
+	SlowestUS uint64 `json:"slowest_us"`
+}
+
+// NodeReport is what only a node itself knows.
+type NodeReport struct {
+	// CertificateExpires is the end of the node's certificate, or of its authority if that comes first.
+	CertificateExpires time.Time `json:"certificate_expires"`
+	DiskUsedBytes      int64     `json:"disk_used_bytes"`
+	// DiskFreeBytes is -1 if it is not known.
+	DiskFreeBytes int64 `json:"disk_free_bytes"`
+}
+
+// ReplicaStatus describes one member of a group. In JSON its node is a string, like NodeStatus.IDText.
+type ReplicaStatus struct {
+	Node  wire.NodeID `json:"node,string"`
+	State string      `json:"state"`
+	// Lag is the distance from Applied to the highest commit index reported. Both are 0 unless the node has reported the replica.
+	Applied wire.Index `json:"applied"`
+	Lag     uint64     `json:"lag"`
+	// Reason says why it is stuck or out of service. A node gives reasons only for its first few such replicas.
+	Reason string `json:"reason,omitzero"`
+}
+
+// NodeTransfer is a snapshot transfer as the node Node sees it.
+type NodeTransfer struct {
+	Node wire.NodeID `json:"node,string"`
+	TransferStatus
+}
+
+// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the order of the status.
+func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
+	dst = wire.AppendArray(wire.AppendString(wire.AppendArray(dst, 7), cut(s.Verdict)), 5)
+	for _, n := range s.Summary.counts() {
+		dst = wire.AppendUint(dst, uint64(*n))
+	}
+	dst = appendList(dst, s.Findings, MaxFindings, 5, func(dst []byte, f *Finding) []byte {
+		dst = wire.AppendString(wire.AppendString(dst, cut(f.Level)), cut(f.Code))
+		return wire.AppendUint(wire.AppendString(wire.AppendString(dst, cut(f.Text)), cut(f.Next)), uint64(f.Node))
+	})
+	dst = appendList(dst, s.Traffic, maxSeconds, 3, func(dst []byte, x *Second) []byte {
+		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, x.Writes), x.SumUS), x.SlowestUS)
+	})
+	dst = appendList(dst, s.AllTransfers, MaxTransfers, 9, func(dst []byte, x *NodeTransfer) []byte {
+		return appendTransfer(wire.AppendUint(dst, uint64(x.Node)), &x.TransferStatus)
+	})
+	dst = appendList(dst, s.Nodes, MaxNodes, 3, func(dst []byte, n *NodeStatus) []byte {
+		dst = wire.AppendBool(wire.AppendString(dst, cut(n.HTTP)), n.Reached)
+		if n.Report == nil {
+			return wire.AppendArray(dst, 0)
+		}
+		dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(max(n.Report.CertificateExpires.Unix(), 0)))
+		return wire.AppendUint(wire.AppendUint(dst, uint64(n.Report.DiskUsedBytes)), uint64(n.Report.DiskFreeBytes)+1)
+	})
+	limit := 0
+	if replicas {
+		limit = 2 * MaxReplicas
+	}
+	return appendList(dst, s.Groups, MaxGroups, 4, func(dst []byte, g *GroupStatus) []byte {
+		dst = wire.AppendUint(wire.AppendUint(appendState(dst, groupStates, g.State), uint64(g.VotersDue)), uint64(g.Short))
+		return appendList(dst, g.Replicas, limit, 5, func(dst []byte, x *ReplicaStatus) []byte {
+			dst = appendState(wire.AppendUint(dst, uint64(x.Node)), replicaStates, x.State)
+			return wire.AppendString(wire.AppendUint(wire.AppendUint(dst, uint64(x.Applied)), x.Lag), cut(x.Reason))
+		})
+	})
+}
+
+func readSurvey(r *wire.Reader, s *Status) {
+	text := func() string { return r.String(MaxTextBytes) }
+	r.Array(7)
+	if s.Verdict = text(); s.Verdict == "" {
+		r.Fail("verdict", wire.ErrInvalid)
+	}
+	r.Array(5)
+	for _, n := range s.Summary.counts() {
+		*n = int(r.UintMax(MaxGroups))
+	}
+	s.Findings = readList(r, MaxFindings, 5, func() Finding { return Finding{text(), text(), text(), text(), wire.NodeID(r.Uint())} })
+	s.Traffic = readList(r, maxSeconds, 3, func() Second { return Second{r.Uint(), r.Uint(), r.Uint()} })
+	s.AllTransfers = readList(r, MaxTransfers, 9, func() NodeTransfer { return NodeTransfer{wire.NodeID(r.Uint()), readTransfer(r)} })
+	r.Array(len(s.Nodes))
+	for i := range s.Nodes {
+		r.Array(3)
+		s.Nodes[i].HTTP, s.Nodes[i].Reached, s.Nodes[i].Report = text(), r.Bool(), readNodeReport(r)
+	}
+	r.Array(len(s.Groups))
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		r.Array(4)
+		g.State, g.VotersDue, g.Short = readState(r, groupStates), int(r.UintMax(wire.MaxMembers)), int(r.UintMax(wire.MaxMembers))
+		g.Replicas = readList(r, 2*MaxReplicas, 5, func() ReplicaStatus {
+			return ReplicaStatus{wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text()}
+		})
+	}
+}
+
+func readNodeReport(r *wire.Reader) *NodeReport {
+	const endOfYear9999 = 253_402_300_799 // certificates and JSON know no later time
+	switch r.ArrayLen(3) {
+	case 0:
+	case 3:
+		expires := time.Unix(int64(r.UintMax(endOfYear9999)), 0).UTC()
+		return &NodeReport{expires, int64(r.UintMax(math.MaxInt64)), int64(r.UintMax(math.MaxInt64+1) - 1)}
+	default:
+		r.Fail("node report", wire.ErrInvalid)
+	}
+	return nil
+}
+
+func (s *Summary) counts() []*int {
+	return []*int{&s.Nodes, &s.NodesUp, &s.Groups, &s.GroupsLed, &s.GroupsShort}
+}
+
+func appendState(dst []byte, states []string, state string) []byte {
+	return wire.AppendUint(dst, uint64(max(slices.Index(states, state), 0)))
+}
+
+func readState(r *wire.Reader, states []string) string {
+	if i := r.Uint(); i < uint64(len(states)) {
+		return states[i]
+	}
+	return ""
+}
+
+// appendList appends up to limit elements, each as an array of so many fields.
+func appendList[T any](dst []byte, list []T, limit, fields int, element func([]byte, *T) []byte) []byte {
+	list = list[:min(len(list), limit)]
+	dst = wire.AppendArray(dst, len(list))
+	for i := range list {
+		dst = element(wire.AppendArray(dst, fields), &list[i])
+	}
+	return dst
+}
+
+func readList[T any](r *wire.Reader, limit, fields int, element func() T) (list []T) {
+	for range r.ArrayLen(limit) {
+		if r.Array(fields); r.Err() != nil {
+			break
+		}
+		list = append(list, element())
+	}
+	return list
+}

@@ -1,0 +1,69 @@
+package client
+
+import (
+	"context"
+	"sync"
+
+	"flotilla/client/protocol"
+)
+
+// Report is what one node says of itself, or why it said nothing.
+type Report struct {
+	Status *Status
+	Err    error
+}
+
+// Reports connects to all endpoints at once, asks each for what it knows by itself, and disconnects. It tries once and needs no
+// quorum. The reports follow the order of the endpoints. Nodes use it to survey their cluster; programs want StatusOf.
+func Reports(ctx context.Context, cfg Config) ([]Report, error) {
+	c, err := newClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	reports := make([]Report, len(cfg.Endpoints))
+	var asking sync.WaitGroup
+	for i, addr := range cfg.Endpoints {
+		asking.Go(func() { reports[i].Status, reports[i].Err = c.statusAt(ctx, c.peer(addr), protocol.KindReport) })
+	}
+	asking.Wait()
+	_ = c.Close() // it does not change the answers
+	return reports, nil
+}
+
+// surveyed asks the endpoint that gave the status own for a survey. If that fails, it returns own.
+func (c *Client) surveyed(ctx context.Context, own *Status) Status {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	for _, addr := range c.endpoints {
+		p := c.peer(addr)
+		p.mu.Lock()
+		cn := p.live()
+		p.mu.Unlock()
+		if cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
+			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {
+				return *whole
+			}
+		}
+	}
+	return *own
+}
+
+// statusAt sends p a request of KindReport or KindSurvey. A node that is too old for those is asked for its plain status.
+func (c *Client) statusAt(ctx context.Context, p *peer, kind protocol.Kind) (*Status, error) {
+	cn, err := c.connection(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	if cn.version < protocol.VersionSurvey {
+		kind = protocol.KindStatus
+	}
+	w := newCall()
+	defer w.release()
+	if _, err := c.try(ctx, p, &protocol.Request{Kind: kind}, w); err != nil {
+		return nil, err
+	}
+	if w.reply.Status == nil {
+		return nil, errUnexpected
+	}
+	return w.reply.Status, nil
+}

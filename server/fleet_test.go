@@ -1,0 +1,233 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/quic-go/quic-go"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/kv"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// fleet is a cluster of real nodes in this process, each with a Server.
+type fleet struct {
+	t     *testing.T
+	ca    *pki.Authority
+	peers map[wire.NodeID]string
+	nodes map[wire.NodeID]*fleetNode
+}
+
+type fleetNode struct {
+	socket net.PacketConn
+	host   *flotilla.Host
+	server *Server
+	web    *httptest.Server
+	kill   func()
+	broken atomic.Bool // makes its machines fail
+}
+
+type breakable struct {
+	flotilla.StateMachine
+	broken *atomic.Bool
+}
+
+func (b breakable) Apply(batch []flotilla.Command) ([][]byte, error) {
+	if b.broken.Load() {
+		return nil, errors.New("checksum mismatch in <table>")
+	}
+	return b.StateMachine.Apply(batch)
+}
+
+func orFatal(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newFleet lists the founders and starts none.
+func newFleet(t *testing.T, ids ...wire.NodeID) *fleet {
+	ca, err := pki.CreateCA("harbour")
+	orFatal(t, err)
+	f := &fleet{t, ca, map[wire.NodeID]string{}, map[wire.NodeID]*fleetNode{}}
+	for _, id := range ids {
+		socket, err := net.ListenPacket("udp", "127.0.0.1:0")
+		orFatal(t, err)
+		t.Cleanup(func() { _ = socket.Close() })
+		f.peers[id], f.nodes[id] = socket.LocalAddr().String(), &fleetNode{socket: socket}
+	}
+	return f
+}
+
+func (f *fleet) credentials(id wire.NodeID, days time.Duration) *pki.Credentials {
+	bundle, err := f.ca.IssueNode("harbour", id, nil, days*24*time.Hour)
+	orFatal(f.t, err)
+	c, err := bundle.Credentials()
+	orFatal(f.t, err)
+	return c
+}
+
+func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
+	cfg.Version.Version = "devel"
+	for _, id := range ids {
+		n, made := f.nodes[id], make(chan struct{})
+		n.web = httptest.NewUnstartedServer(nil)
+		var err error
+		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
+			Dir: f.t.TempDir(), NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
+			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
+			Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakable{kv.New(), &n.broken} },
+			ClientConn: func(qc *quic.Conn) { <-made; n.server.ServeClientConn(qc) },
+		})
+		orFatal(f.t, err)
+		n.server = New(n.host, cfg)
+		close(made)
+		n.web.Config.Handler = n.server.Handler()
+		n.web.Start()
+		n.kill = sync.OnceFunc(func() {
+			orFatal(f.t, errors.Join(n.host.Kill(), n.server.Close(context.Background())))
+			n.web.Close()
+		})
+		f.t.Cleanup(n.kill)
+	}
+}
+
+// until calls lacks until it returns "".
+func until(t *testing.T, lacks func() string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		if why := lacks(); why == "" {
+			return
+		} else if time.Now().After(deadline) {
+			t.Fatal(why)
+		}
+	}
+}
+
+func (f *fleet) status(id wire.NodeID, query string) (st protocol.Status) {
+	w := httptest.NewRecorder()
+	f.nodes[id].server.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status"+query, nil))
+	orFatal(f.t, json.Unmarshal(w.Body.Bytes(), &st))
+	return st
+}
+
+// await waits until node id gives a verdict, with findings that contain the texts.
+func (f *fleet) await(id wire.NodeID, verdict string, texts ...string) {
+	f.t.Helper()
+	until(f.t, func() string {
+		st := f.status(id, "")
+		said := fmt.Sprint(st.Findings)
+		if st.Verdict != verdict || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(said, s) }) {
+			return fmt.Sprintf("%s %s, want %s %q", st.Verdict, said, verdict, texts)
+		}
+		return ""
+	})
+}
+
+// degrade gives node 2 a certificate that ends soon, and breaks its replica of a group that does not need node 5.
+func (f *fleet) degrade() {
+	n := f.nodes[2]
+	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))
+	n.broken.Store(true)
+	defer n.broken.Store(false)
+	groups := f.status(2, "?local").Groups
+	i := slices.IndexFunc(groups, func(g protocol.GroupStatus) bool {
+		return slices.Contains(g.Voters, 2) && !slices.Contains(g.Voters, 5)
+	})
+	until(f.t, func() string {
+		ctx, cancel := context.WithTimeout(f.t.Context(), time.Second)
+		defer cancel()
+		_, err := n.host.Group(groups[i].ID).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+		if n.host.Stats().Engine.Quarantined == 0 {
+			return fmt.Sprint("still in service: ", err)
+		}
+		return ""
+	})
+}
+
+// agree waits until all nodes give the same view over HTTP as node 1 gives a native client.
+func (f *fleet) agree() {
+	f.t.Helper()
+	cfg := client.Config{Endpoints: []string{f.peers[1]}, TLS: f.nodes[1].host.TLS().DialNode(protocol.ALPN, 1)}
+	until(f.t, func() (diff string) {
+		want, err := client.StatusOf(f.t.Context(), cfg)
+		orFatal(f.t, err)
+		for id := range f.nodes {
+			diff += cmp.Diff(want, f.status(id, ""), cmpopts.IgnoreFields(want, "Node"),
+				cmpopts.IgnoreFields(protocol.NodeReport{}, "DiskFreeBytes", "DiskUsedBytes"))
+		}
+		return diff
+	})
+}
+
+// TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding to the loss of the quorum.
+func TestOneViewFromAnyNode(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, 2, 3, 4, 5)
+	f.start(Config{}, 1, 2, 3, 4)
+	f.await(1, protocol.Unavailable, "the first start waits for node 5")
+	f.start(Config{}, 5)
+	f.await(1, protocol.Healthy)
+	f.agree()
+	f.degrade()
+	f.await(5, protocol.Degraded, "the certificate of node 2 expires", "node 2 is out of service", "checksum mismatch", "too few working replicas")
+	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
+		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
+	}
+	for id := range wire.NodeID(3) {
+		f.nodes[3+id].kill()
+	}
+	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5", "no leader in groups 0,", "node 2 is out of service")
+}
+
+func TestHTTPAddress(t *testing.T) {
+	for _, c := range [][3]string{
+		{"[::]:80", "a.example:1", "a.example:80"},
+		{"127.0.0.1:80", "a.example:1", ""},
+		{"127.0.0.1:80", "localhost:1", "127.0.0.1:80"},
+		{"", "a.example:1", ""},
+	} {
+		if got := httpAddress(c[0], c[1]); got != c[2] {
+			t.Errorf("%q: got %q", c, got)
+		}
+	}
+}
+
+// TestSurveysAreSharedAndFresh: requests that come during a survey all get the next one.
+func TestSurveysAreSharedAndFresh(t *testing.T) {
+	var s surveys
+	var late sync.WaitGroup
+	s.share(func() *protocol.Status {
+		for range 8 {
+			late.Go(func() {
+				if st := s.share(func() *protocol.Status { return &protocol.Status{Epoch: s.begun.Load()} }); st.Epoch != 2 {
+					t.Errorf("got survey %d", st.Epoch)
+				}
+			})
+		}
+		for s.waiting.Load() < 9 {
+			time.Sleep(time.Millisecond)
+		}
+		return &protocol.Status{Epoch: 1}
+	})
+	late.Wait()
+}

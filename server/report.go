@@ -1,0 +1,130 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+const (
+	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log and snapshots.
+	lowDiskBytes = 1 << 30
+	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect thousands.
+	maxReasons = 16
+)
+
+// report implements reporter. It reads published state only, so it wakes no group.
+func (n node) report() *protocol.Status {
+	from, view, reached := n.host.Status(), n.host.View(), n.host.Reached()
+	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
+	s := n.statusOf(from)
+	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
+	s.Verdict = survey.Verdict(s.Findings)
+	for i := range s.Nodes {
+		to := &s.Nodes[i]
+		listed, _ := view.Topology.Find(to.ID)
+		to.HTTP, to.Reached = httpAddress(listed.HTTP, to.Address), slices.Contains(reached, to.ID)
+		if to.ID == s.Node {
+			to.Report = &protocol.NodeReport{
+				CertificateExpires: expiry.At.UTC(), DiskUsedBytes: disk.Log + disk.Snapshots + disk.Catalog, DiskFreeBytes: disk.Free,
+			}
+		}
+	}
+	slices.Sort(health.Leaderless)
+	due, reasons := view.VotersDue(), 0
+	for i := range s.Groups {
+		to := &s.Groups[i]
+		if placed, found := view.FindGroup(to.ID); found {
+			to.VotersDue = due(&placed)
+		}
+		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
+			to.State = protocol.GroupLeaderless
+		}
+		to.Replicas = troubles(s.Node, &from.Groups[i])
+		for j := range to.Replicas {
+			if reasons++; reasons > maxReasons {
+				to.Replicas[j].Reason = ""
+			}
+		}
+	}
+	return s
+}
+
+// troubles returns the replicas of g that node self knows to be stuck or out of service.
+func troubles(self wire.NodeID, g *flotilla.GroupStatus) (list []protocol.ReplicaStatus) {
+	switch {
+	case g.Err != nil:
+		cause := cmp.Or(errors.Unwrap(g.Err), g.Err)
+		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: cause.Error()})
+	case g.Stuck != nil:
+		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaStuck, Reason: g.Stuck.Error()})
+	}
+	for _, peer := range g.Refusing {
+		list = append(list, protocol.ReplicaStatus{Node: peer, State: protocol.ReplicaOutOfService, Reason: "it refuses the leader's messages"})
+	}
+	return list
+}
+
+// findingsOf returns what is wrong with the node itself.
+func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expiry, now time.Time) (list []protocol.Finding) {
+	find := func(level, code, text, next string) {
+		list = append(list, protocol.Finding{Level: level, Code: code, Text: text, Next: next, Node: self})
+	}
+	if len(h.Awaited) > 0 {
+		find(protocol.LevelOutage, "founders_awaited", "the first start waits for "+survey.Names("node", h.Awaited),
+			"start every node of the initial cluster with the same list")
+	}
+	if h.Alive != nil {
+		find(protocol.LevelFault, "node_failed", fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
+	}
+	if h.Disk != nil {
+		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), "")
+	} else if 0 <= free && free < lowDiskBytes {
+		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
+	}
+	if len(h.Rebuilding) > 0 {
+		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), "keep the other nodes running")
+	}
+	if warning := expiry.Warning(now); now.After(expiry.At) {
+		find(protocol.LevelFault, "certificate_expired", warning, expiry.Next())
+	} else if warning != "" {
+		find(protocol.LevelWarning, "certificate_expiring", warning, expiry.Next())
+	}
+	return list
+}
+
+// httpAddress returns where others find the HTTP listener of the node at the address peer. It is "" if the listener is on loopback
+// and the node is not, because a link would lead to the reader's own machine.
+func httpAddress(listener, peer string) string {
+	host, port, err := net.SplitHostPort(listener)
+	peerHost, _, _ := net.SplitHostPort(peer)
+	local := func(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+	switch {
+	case err != nil, local(host) && !local(peerHost):
+		return ""
+	case host == "", net.ParseIP(host).IsUnspecified():
+		return net.JoinHostPort(peerHost, port)
+	}
+	return listener
+}
+
+// ask implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
+func (n node) ask(ctx context.Context, addrs []string) ([]client.Report, error) {
+	host, _, _ := net.SplitHostPort(n.host.Addr())
+	socket, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	if err != nil {
+		return nil, err
+	}
+	return client.Reports(ctx, client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode), Conn: socket})
+}

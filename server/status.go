@@ -1,0 +1,144 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// reportPatience bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
+const reportPatience = 2 * time.Second
+
+var (
+	errNoReport = errors.New("no answer within " + reportPatience.String())
+	errStranger = errors.New("another node answers at its address")
+)
+
+// reporter is a Host that takes part in surveys. For any other Host, its plain status stands in for reports and surveys.
+type reporter interface {
+	// report returns the status with all that the node knows by itself.
+	report() *protocol.Status
+	// ask returns the reports of the nodes at addrs.
+	ask(ctx context.Context, addrs []string) ([]client.Report, error)
+}
+
+// surveys lets concurrent requests share a survey. A request never gets one that began before it came.
+type surveys struct {
+	begun   atomic.Uint64
+	waiting atomic.Int64
+	mu      sync.Mutex // held during a survey
+	last    *protocol.Status
+}
+
+func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
+	before := s.begun.Load()
+	s.waiting.Add(1)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.begun.Load() == before || s.last == nil {
+		s.begun.Add(1)
+		s.last = run()
+	}
+	result := s.last
+	if s.waiting.Add(-1) == 0 {
+		s.last = nil // it may take megabytes
+	}
+	return result
+}
+
+// plainStatus returns the status of the host.
+func (s *Server) plainStatus() *protocol.Status {
+	st := s.host.Status()
+	st.Normalize()
+	return st
+}
+
+// report returns this node's part of a survey.
+func (s *Server) report() *protocol.Status {
+	host, ok := s.host.(reporter)
+	if !ok {
+		return s.plainStatus()
+	}
+	st := host.report()
+	for _, x := range s.metrics.written.Before(time.Now()) {
+		st.Traffic = append(st.Traffic, protocol.Second{
+			Writes: uint64(x.Count), SumUS: uint64(x.Sum.Microseconds()), SlowestUS: uint64(x.Longest.Microseconds()),
+		})
+	}
+	return st
+}
+
+// survey returns the view of the whole cluster. The caller must not change it.
+func (s *Server) survey() *protocol.Status {
+	host, ok := s.host.(reporter)
+	if !ok {
+		return s.plainStatus()
+	}
+	return s.surveys.share(func() *protocol.Status {
+		ctx, cancel := context.WithTimeoutCause(s.life, reportPatience, errNoReport)
+		defer cancel()
+		own := s.report()
+		others, silent := gather(ctx, host, own)
+		return survey.Merge(own, others, silent)
+	})
+}
+
+// gather asks the peers that own has reached. It returns their reports, and why the rest gave none.
+func gather(ctx context.Context, host reporter, own *protocol.Status) (others []*protocol.Status, silent map[wire.NodeID]error) {
+	var ids []wire.NodeID
+	var addrs []string
+	for _, n := range own.Nodes {
+		if n.Reached && n.ID != own.Node {
+			ids, addrs = append(ids, n.ID), append(addrs, n.Address)
+		}
+	}
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	silent = map[wire.NodeID]error{}
+	reports, err := host.ask(ctx, addrs)
+	for i, id := range ids {
+		switch {
+		case err != nil:
+			silent[id] = err
+		case reports[i].Err != nil:
+			silent[id] = reports[i].Err
+		case reports[i].Status.Node != id || reports[i].Status.ClusterID != own.ClusterID:
+			silent[id] = errStranger
+		default:
+			others = append(others, reports[i].Status)
+		}
+	}
+	return others, silent
+}
+
+// status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
+// ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
+func (s *Server) status(w http.ResponseWriter, r *http.Request) {
+	query, view := r.URL.Query(), s.survey
+	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
+	if query.Has("groups") && err != nil {
+		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Detail: "groups is the number of groups to list"})
+		return
+	}
+	if query.Has("local") {
+		view = s.plainStatus
+	}
+	st := *view()
+	if !query.Has("traffic") {
+		st.Traffic = nil
+	}
+	if query.Has("groups") {
+		st.Groups = survey.WorstFirst(st.Groups, int(limit))
+	}
+	writeJSON(w, http.StatusOK, st)
+}

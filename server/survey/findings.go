@@ -1,0 +1,174 @@
+package survey
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// groupFindings has the finding for groups in a state. Their names follow the text.
+var groupFindings = []protocol.Finding{
+	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},
+	{Level: protocol.LevelOutage, Code: protocol.GroupStuck, Text: "no progress in "},
+	{Level: protocol.LevelFault, Code: protocol.GroupElecting, Text: "an election is under way in "},
+	{Level: protocol.LevelFault, Code: protocol.GroupShort, Text: "too few working replicas in ", Next: "stop no further node until this has passed"},
+	{Level: protocol.LevelFault, Code: protocol.GroupUnknown, Text: "no report from any replica of "},
+}
+
+// ailments has the finding for a node's replicas in a state.
+var ailments = map[string]protocol.Finding{
+	protocol.ReplicaOutOfService: {Level: protocol.LevelFault, Code: "replica_out_of_service", Text: "out of service", Next: "see the node's log"},
+	protocol.ReplicaStuck:        {Level: protocol.LevelFault, Code: "replica_stuck", Text: "stuck", Next: "see the node's log"},
+	protocol.ReplicaLagging:      {Level: protocol.LevelWarning, Code: "replica_lagging", Text: "far behind"},
+}
+
+var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
+
+// judge gives the view its findings and its verdict. Within a level, causes come before their effects.
+func (m *merger) judge() {
+	for _, id := range m.reporters {
+		for _, f := range m.reports[id].Findings {
+			m.add(f)
+		}
+	}
+	m.judgeNodes()
+	m.judgeReplicas()
+	byState := map[string][]wire.GroupID{}
+	for _, g := range m.view.Groups {
+		byState[g.State] = append(byState[g.State], g.ID)
+	}
+	for _, f := range groupFindings {
+		if ids := byState[f.Code]; len(ids) > 0 {
+			m.find(f.Level, "group_"+f.Code, f.Text+Names("group", ids), f.Next)
+		}
+	}
+	all := m.view.Findings
+	slices.SortStableFunc(all, func(a, b protocol.Finding) int { return slices.Index(levels, a.Level) - slices.Index(levels, b.Level) })
+	m.view.Findings, m.view.Verdict = all[:min(len(all), protocol.MaxFindings)], Verdict(all)
+}
+
+// Verdict returns the verdict that the worst of the findings calls for.
+func Verdict(findings []protocol.Finding) string {
+	verdict := protocol.Healthy
+	for _, f := range findings {
+		switch f.Level {
+		case protocol.LevelOutage:
+			return protocol.Unavailable
+		case protocol.LevelFault:
+			verdict = protocol.Degraded
+		}
+	}
+	return verdict
+}
+
+func (m *merger) find(level, code, text, next string) {
+	m.add(protocol.Finding{Level: level, Code: code, Text: text, Next: next})
+}
+
+// add adds f, unless the view has a finding with the same text.
+func (m *merger) add(f protocol.Finding) {
+	if !slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return old.Text == f.Text }) {
+		m.view.Findings = append(m.view.Findings, f)
+	}
+}
+
+func (m *merger) judgeNodes() {
+	var down, listed []wire.NodeID
+	versions := map[string][]wire.NodeID{}
+	for _, n := range m.view.Nodes {
+		switch {
+		case n.State == "removed":
+			continue
+		case !n.Reached && n.State == "listed":
+			listed = append(listed, n.ID)
+		case !n.Reached:
+			down = append(down, n.ID)
+		case m.silent[n.ID] != nil:
+			m.find(protocol.LevelWarning, "node_silent", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "")
+		case m.reports[n.ID] != nil:
+			m.judgeLinks(m.reports[n.ID])
+		}
+		if n.Version != "" {
+			versions[n.Version] = append(versions[n.Version], n.ID)
+		}
+	}
+	if len(down) > 0 {
+		next := "start what has stopped; remove a node that is gone for good with `flotilla member remove`"
+		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
+			next = "start what has stopped; if all nodes run, this one is cut off, so ask another"
+		}
+		m.find(protocol.LevelFault, "node_down", "no contact with "+Names("node", down), next)
+	}
+	if len(listed) > 0 {
+		m.find(protocol.LevelWarning, "node_listed", "listed but never started: "+Names("node", listed), "")
+	}
+	if len(versions) > 1 {
+		var parts []string
+		for _, v := range slices.Sorted(maps.Keys(versions)) {
+			parts = append(parts, v+" on "+Names("node", versions[v]))
+		}
+		m.find(protocol.LevelWarning, "versions", "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
+	}
+}
+
+// judgeLinks finds the nodes that are up, but out of reach for the author of r.
+func (m *merger) judgeLinks(r *protocol.Status) {
+	for _, n := range r.Nodes {
+		if n.State == "down" && m.up[n.ID] {
+			text := fmt.Sprintf("no connection between nodes %d and %d", min(r.Node, n.ID), max(r.Node, n.ID))
+			m.find(protocol.LevelFault, "link_down", text, "check the network between them")
+		}
+	}
+}
+
+// judgeReplicas adds one finding for each node and ailment, with the first reason given.
+func (m *merger) judgeReplicas() {
+	type key struct {
+		node  wire.NodeID
+		state string
+	}
+	var order []key
+	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
+	for _, g := range m.view.Groups {
+		for _, r := range g.Replicas {
+			if k := (key{r.Node, r.State}); ailments[r.State].Code != "" {
+				if groups[k] == nil {
+					order = append(order, k)
+				}
+				groups[k], reasons[k] = append(groups[k], g.ID), cmp.Or(reasons[k], r.Reason)
+			}
+		}
+	}
+	for _, k := range order {
+		f := ailments[k.state]
+		text := fmt.Sprintf("node %d is %s in %s", k.node, f.Text, Names("group", groups[k]))
+		if reasons[k] != "" {
+			text += ": " + reasons[k]
+		}
+		m.find(f.Level, f.Code, text, f.Next)
+	}
+}
+
+// maxNames bounds how many ids Names spells out.
+const maxNames = 16
+
+// Names lists ids for people: "group 1", or "groups 1, 2".
+func Names[ID ~uint64](noun string, ids []ID) string {
+	var names []string
+	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
+		names = append(names, fmt.Sprint(id))
+	}
+	list := strings.Join(names, ", ")
+	if more := len(ids) - maxNames; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	if len(ids) == 1 {
+		return noun + " " + list
+	}
+	return noun + "s " + list
+}

@@ -1,0 +1,153 @@
+package survey
+
+import (
+	"cmp"
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// maxLag is the lag in entries above which a replica counts as lagging. Nodes report at slightly different moments, so a busy group
+// always shows some lag.
+const maxLag = 5000
+
+// testimony is what the replicas of one group say together.
+type testimony struct {
+	// furthest is the replica that has applied most, so it has the newest membership. It is nil if no replica has reported.
+	furthest *protocol.GroupStatus
+	term     wire.Term
+	leader   wire.NodeID // of term
+	commit   wire.Index
+	// overdue is set if a replica has known no leader for longer than an election takes.
+	overdue bool
+}
+
+func (m *merger) hear(id wire.GroupID) (t testimony) {
+	for _, node := range m.reporters {
+		g := groupIn(m.reports[node], id)
+		t.overdue = t.overdue || g.State == protocol.GroupLeaderless
+		if g.Term == 0 || troubleIn(g, node).State == protocol.ReplicaOutOfService {
+			continue
+		}
+		if t.furthest == nil || g.Applied > t.furthest.Applied {
+			t.furthest = g
+		}
+		if g.Term > t.term || g.Term == t.term && t.leader == wire.NoNode {
+			t.term, t.leader = g.Term, g.Leader
+		}
+		t.commit = max(t.commit, g.Commit)
+	}
+	if self := groupIn(m.reports[t.leader], id); self.Term == t.term && self.Leader != t.leader {
+		t.leader = wire.NoNode // it has stepped down, and its followers do not know yet
+	}
+	return t
+}
+
+// mergeGroup completes g, which is a copy from the report with the newest catalog.
+func (m *merger) mergeGroup(g *protocol.GroupStatus) {
+	t, own := m.hear(g.ID), groupIn(m.own, g.ID)
+	g.Term, g.Commit, g.Applied = t.term, t.commit, 0
+	if t.furthest != nil {
+		g.Voters, g.Learners, g.Applied = t.furthest.Voters, t.furthest.Learners, t.furthest.Applied
+	}
+	members := slices.Concat(g.Voters, g.Learners)
+	if slices.Contains(members, m.own.Node) || slices.Contains(g.WantedVoters, m.own.Node) {
+		g.Commit, g.Applied = own.Commit, own.Applied
+	}
+	g.Leader, g.Replicas = wire.NoNode, make([]protocol.ReplicaStatus, len(members))
+	votes := 0
+	for i, node := range members {
+		g.Replicas[i] = m.replica(g.ID, node, &t)
+		if !works(g.Replicas[i]) {
+			continue
+		}
+		if i < len(g.Voters) {
+			votes++
+		}
+		if node == t.leader {
+			g.Leader = node
+		}
+	}
+	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
+	g.Short = max(g.VotersDue-votes, 0)
+	if g.State = stateOf(g, &t); 2*votes <= len(g.Voters) {
+		g.Leader, g.State = wire.NoNode, protocol.GroupLeaderless // whatever a sleeping leader still believes
+	}
+}
+
+// stateOf judges a group that has a majority.
+func stateOf(g *protocol.GroupStatus, t *testimony) string {
+	switch {
+	case t.furthest == nil:
+		return protocol.GroupUnknown
+	case g.Leader == wire.NoNode && t.overdue:
+		return protocol.GroupLeaderless
+	case g.Leader == wire.NoNode:
+		return protocol.GroupElecting
+	case troubleIn(g, g.Leader).State == protocol.ReplicaStuck:
+		return protocol.GroupStuck
+	case g.Short > 0:
+		return protocol.GroupShort
+	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return ailments[r.State].Code != "" }):
+		return protocol.GroupLagging
+	}
+	return protocol.GroupOK
+}
+
+func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protocol.ReplicaStatus {
+	report := m.reports[node]
+	g := groupIn(report, id)
+	r := troubleIn(g, node)
+	if report == nil || report.Verdict == "" {
+		r = troubleIn(groupIn(m.reports[t.leader], id), node) // the leader knows who refuses its messages
+	}
+	if g.Term != 0 {
+		r.Applied, r.Lag = g.Applied, uint64(t.commit-min(g.Applied, t.commit))
+	}
+	switch {
+	case !m.up[node]:
+		r.State, r.Reason = protocol.ReplicaDown, ""
+	case r.State != "":
+	case report == nil:
+		r.State = protocol.ReplicaUnknown
+	case g.Term == 0:
+		r.State = protocol.ReplicaEmpty
+	case r.Lag > maxLag:
+		r.State = protocol.ReplicaLagging
+	default:
+		r.State = protocol.ReplicaOK
+	}
+	return r
+}
+
+// troubleIn returns what g says of the replica on node. A report lists only replicas in trouble, so others have no state.
+func troubleIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus {
+	for _, r := range g.Replicas {
+		if r.Node == node {
+			return r
+		}
+	}
+	return protocol.ReplicaStatus{Node: node}
+}
+
+// works reports whether r can vote, as far as is known.
+func works(r protocol.ReplicaStatus) bool {
+	return r.State != protocol.ReplicaDown && r.State != protocol.ReplicaOutOfService && r.State != protocol.ReplicaEmpty
+}
+
+// WorstFirst returns up to n of the groups, sorted by state and then by id.
+func WorstFirst(groups []protocol.GroupStatus, n int) []protocol.GroupStatus {
+	worst := []protocol.GroupStatus{}
+	for _, state := range []string{
+		protocol.GroupLeaderless, protocol.GroupStuck, protocol.GroupElecting, protocol.GroupShort, protocol.GroupUnknown,
+		protocol.GroupLagging, protocol.GroupOK, "",
+	} {
+		for i := 0; i < len(groups) && len(worst) < n; i++ {
+			if groups[i].State == state {
+				worst = append(worst, groups[i])
+			}
+		}
+	}
+	return worst
+}

@@ -1,0 +1,142 @@
+// Package survey merges the reports of nodes into one view of their cluster, and judges it. The command line, /v1/status and the
+// page only display the result. The package does no I/O and reads no clock.
+//
+// The same reports give the same view, whichever node merges them. The exceptions are the fields that protocol.Status defines as
+// those of the answering node. A report without a verdict comes from an older node; it still has leaders and indexes.
+package survey
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sort"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// merger holds the input of Merge, and the view as it grows.
+type merger struct {
+	own       *protocol.Status
+	reports   map[wire.NodeID]*protocol.Status
+	reporters []wire.NodeID // sorted
+	silent    map[wire.NodeID]error
+	up        map[wire.NodeID]bool
+	view      *protocol.Status
+}
+
+// Merge returns the view of the cluster. own is the report of the answering node, and silent says why nodes that were asked gave
+// none. Groups in reports must be sorted by id. The reports are not changed.
+func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.NodeID]error) *protocol.Status {
+	m := merger{
+		own: own, reports: map[wire.NodeID]*protocol.Status{own.Node: own}, silent: silent, up: map[wire.NodeID]bool{},
+		view: &protocol.Status{Cluster: own.Cluster, ClusterID: own.ClusterID, Epoch: own.Epoch, Node: own.Node, Transfers: own.Transfers},
+	}
+	newest := own // the report with the newest catalog
+	for _, r := range others {
+		m.reports[r.Node] = r
+		if groupIn(r, wire.MetadataGroup).Applied > groupIn(newest, wire.MetadataGroup).Applied {
+			newest = r
+		}
+	}
+	m.reporters = slices.Sorted(maps.Keys(m.reports))
+	for _, id := range m.reporters {
+		m.take(m.reports[id])
+	}
+	m.view.Groups = slices.Clone(newest.Groups)
+	for i := range m.view.Groups {
+		m.mergeGroup(&m.view.Groups[i])
+	}
+	m.view.Nodes = slices.Clone(newest.Nodes)
+	for i := range m.view.Nodes {
+		m.mergeNode(&m.view.Nodes[i])
+	}
+	m.count()
+	m.judge()
+	m.view.Normalize()
+	return m.view
+}
+
+// take adds the connections, transfers and traffic of one report.
+func (m *merger) take(r *protocol.Status) {
+	m.up[r.Node] = true
+	for _, n := range r.Nodes {
+		m.up[n.ID] = m.up[n.ID] || n.Reached || n.State == "up"
+	}
+	for _, x := range r.Transfers {
+		if x.Direction == "in" || !m.receives(x.Peer, r.Node, x.Group) {
+			m.view.AllTransfers = append(m.view.AllTransfers, protocol.NodeTransfer{Node: r.Node, TransferStatus: x})
+		}
+	}
+	for i, s := range r.Traffic {
+		if i == len(m.view.Traffic) {
+			m.view.Traffic = append(m.view.Traffic, protocol.Second{})
+		}
+		sum := &m.view.Traffic[i]
+		sum.Writes, sum.SumUS, sum.SlowestUS = sum.Writes+s.Writes, sum.SumUS+s.SumUS, max(sum.SlowestUS, s.SlowestUS)
+	}
+}
+
+// receives reports whether node lists an incoming snapshot of g from sender.
+func (m *merger) receives(node, sender wire.NodeID, g wire.GroupID) bool {
+	r := m.reports[node]
+	return r != nil && slices.ContainsFunc(r.Transfers, func(x protocol.TransferStatus) bool {
+		return x.Direction == "in" && x.Peer == sender && x.Group == g
+	})
+}
+
+func (m *merger) mergeNode(n *protocol.NodeStatus) {
+	self := nodeIn(m.reports[n.ID], n.ID)
+	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)
+	n.HTTP = cmp.Or(self.HTTP, n.HTTP, nodeIn(m.own, n.ID).HTTP)
+	if n.Reached = m.up[n.ID] && n.State != "removed"; n.Reached && n.State == "down" {
+		n.State = "up"
+	}
+}
+
+// count fills the summary, and the replicas and leaderships of each node.
+func (m *merger) count() {
+	sum := &m.view.Summary
+	replicas, leads := map[wire.NodeID]int{}, map[wire.NodeID]int{}
+	for _, g := range m.view.Groups {
+		leads[g.Leader]++
+		for _, r := range g.Replicas {
+			replicas[r.Node]++
+		}
+		sum.GroupsShort += min(g.Short, 1)
+	}
+	sum.Groups, sum.GroupsLed = len(m.view.Groups), len(m.view.Groups)-leads[wire.NoNode]
+	for i := range m.view.Nodes {
+		n := &m.view.Nodes[i]
+		n.Replicas, n.Leads = replicas[n.ID], leads[n.ID]
+		if n.State != "removed" {
+			sum.Nodes++
+		}
+		if n.Reached {
+			sum.NodesUp++
+		}
+	}
+}
+
+// unlisted stands for a group that a report does not have. It is never changed.
+var unlisted protocol.GroupStatus
+
+// groupIn returns group id of r, which may be nil.
+func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
+	if r != nil {
+		if i, found := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(id, r.Groups[i].ID) }); found {
+			return &r.Groups[i]
+		}
+	}
+	return &unlisted
+}
+
+// nodeIn returns node id of r, or the zero value. r may be nil.
+func nodeIn(r *protocol.Status, id wire.NodeID) protocol.NodeStatus {
+	if r != nil {
+		if i := slices.IndexFunc(r.Nodes, func(n protocol.NodeStatus) bool { return n.ID == id }); i >= 0 {
+			return r.Nodes[i]
+		}
+	}
+	return protocol.NodeStatus{}
+}

@@ -3,15 +3,25 @@ package server
 import (
 	_ "embed"
 	"net/http"
+	"strings"
 )
 
-//go:embed page.html
-var pageHTML []byte
+var (
+	//go:embed page.html
+	pageFrame string
+	//go:embed page.css
+	pageStyle string
+	//go:embed page.js
+	pageScript string
+
+	// pageHTML is one document, so that only one path is open without a token.
+	pageHTML = []byte(strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript).Replace(pageFrame))
+)
 
 // page serves the live status page. The page is static: its script fetches /v1/status, with the token if there is one. The
 // policy forbids loading anything from other origins.
 func (s *Server) page(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
 	_, _ = w.Write(pageHTML) // a client that is gone is the only error
 }

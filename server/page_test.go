@@ -1,23 +1,116 @@
 package server
 
 import (
+	"context"
+	"flag"
+	"fmt"
+	"math"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
-// TestPageOwnsUpToSilence: a page whose node hangs must say so and fade, not stay green over old numbers.
-func TestPageOwnsUpToSilence(t *testing.T) {
-	text := string(pageHTML)
-	for what, want := range map[string]string{
-		"a time limit on each request": "AbortSignal.timeout(",
-		"the numbers fade":             `classList.toggle("old"`,
-		"missing leaders stand out":    `mark("led"`,
-		"missing nodes stand out":      `mark("up"`,
-		"snapshots on their way":       "s.transfers.map(transfer)",
-		"their progress":               `el("progress")`,
-	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("%s: the page lacks %q", what, want)
+var (
+	chromium = flag.String("browser", "", "the Chromium that TestPageInBrowser runs")
+	pictures = flag.String("pictures", "", "the directory in which TestPageInBrowser leaves screenshots")
+	warmUp   = flag.Duration("warm-up", 0, "how long TestPageInBrowser writes before it looks; 2m fills the charts")
+)
+
+func TestPageInBrowser(t *testing.T) {
+	if *chromium == "" {
+		t.Skip("needs a browser: run scripts/page.sh")
+	}
+	const huge = wire.MaxNodeID - 2
+	f, locked := newFleet(t, 1, 2, 3, 4, 5), newFleet(t, huge)
+	f.start(Config{}, 1, 2, 3, 4, 5)
+	locked.start(Config{Token: []byte("secret")}, huge)
+	b := openBrowser(t, *chromium)
+	f.await(1, protocol.Healthy)
+	stop := f.write()
+	defer stop()
+	time.Sleep(*warmUp)
+
+	b.call("Page.navigate", params{"url": f.nodes[3].web.URL})
+	b.sees("counts", "7 / 7")
+	b.await(`parseInt($("writes").querySelector("b").innerText) > 0 && $("latency").querySelector(".main") !== null`)
+	b.look("healthy", "Healthy")
+	b.eval(`$("nodes").querySelector("a").click()`)
+	b.sees("pulse", "live from node 1")
+
+	stop()
+	f.degrade()
+	f.nodes[5].kill()
+	defer f.write()()
+	time.Sleep(*warmUp / 20)
+	b.sees("groups", "5 · down")
+	b.sees("groups", "2 · out of service")
+	b.sees("findings", "checksum mismatch in <table>")
+	b.sees("findings", "certificate of node 2 expires")
+	b.await(`$("nodes").querySelector("dd.warn:last-child") !== null`)
+	b.look("degraded", "Degraded")
+
+	f.nodes[3].kill()
+	f.nodes[4].kill()
+	time.Sleep(*warmUp / 20)
+	b.sees("counts", "2 / 5")
+	b.look("no-quorum", "Unavailable")
+	f.nodes[1].web.Close()
+	b.eval("poll()")
+	b.look("no-answer", "No answer")
+	b.await(`getComputedStyle($("details")).opacity < 1`)
+
+	b.call("Page.navigate", params{"url": locked.nodes[huge].web.URL})
+	b.sees("verdict", "Token needed")
+	b.eval(`$("token").value = "secret"; $("ask").requestSubmit()`)
+	b.sees("nodes", "Node "+huge.String())
+	b.await(fmt.Sprintf(`document.querySelector(".leads").innerText === "%d"`, huge))
+	b.look("large-id", "Healthy")
+
+	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0]
+	plain.moves.Store(&[]protocol.TransferStatus{{Group: 1, Peer: huge, Direction: "in", BytesDone: 1 << 20, BytesTotal: 4 << 20, ElapsedMS: 1000}})
+	web := httptest.NewServer(plain.server.Handler())
+	defer web.Close()
+	b.call("Page.navigate", params{"url": web.URL})
+	b.sees("transfers", fmt.Sprintf("from node %d to 1", huge))
+	b.sees("transfers", "1 MiB of 4 MiB · 1 MiB/s · 3 s left")
+}
+
+// write puts keys through node 1 at a slowly changing rate, until stop is called.
+func (f *fleet) write() (stop func()) {
+	ctx, cancel := context.WithCancel(f.t.Context())
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			put := httptest.NewRequestWithContext(ctx, "PUT", fmt.Sprint(kvPrefix, i), strings.NewReader("value"))
+			f.nodes[1].server.Handler().ServeHTTP(httptest.NewRecorder(), put)
+			time.Sleep(time.Duration(20+10*math.Sin(float64(i)/200)) * time.Millisecond)
+		}
+	})
+	return func() { cancel(); writer.Wait() }
+}
+
+// look checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.
+func (b *browser) look(name, verdict string) {
+	b.t.Helper()
+	for _, screen := range []struct {
+		name, scheme string
+		width, scale int
+	}{{"desktop", "light", 1200, 1}, {"dark", "dark", 1200, 1}, {"phone", "light", 375, 2}} {
+		b.call("Emulation.setDeviceMetricsOverride", params{"width": screen.width, "height": 700, "deviceScaleFactor": screen.scale, "mobile": screen.name == "phone"})
+		b.call("Emulation.setEmulatedMedia", params{"features": []params{{"name": "prefers-color-scheme", "value": screen.scheme}}})
+		b.sees("verdict", verdict)
+		b.await(fmt.Sprintf(`document.documentElement.scrollWidth <= %d && $("verdict").getBoundingClientRect().bottom < 200`, screen.width))
+		b.await(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/)[0] < 128 === %t`, screen.scheme == "dark"))
+		if *pictures != "" {
+			png := b.call("Page.captureScreenshot", params{"captureBeyondViewport": true}).Data
+			orFatal(b.t, os.WriteFile(filepath.Join(*pictures, name+"-"+screen.name+".png"), png, 0o644))
 		}
 	}
 }

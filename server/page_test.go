@@ -28,6 +28,7 @@ func TestPageInBrowser(t *testing.T) {
 		t.Skip("needs a browser: run scripts/page.sh")
 	}
 	const huge = wire.MaxNodeID - 2
+	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0] // first, so that its check for leaks runs last
 	f, locked := newFleet(t, 1, 2, 3, 4, 5), newFleet(t, huge)
 	f.start(Config{}, 1, 2, 3, 4, 5)
 	locked.start(Config{Token: []byte("secret")}, huge)
@@ -73,7 +74,6 @@ func TestPageInBrowser(t *testing.T) {
 	b.await(fmt.Sprintf(`document.querySelector(".leads").innerText === "%d"`, huge))
 	b.look("large-id", "Healthy")
 
-	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0]
 	plain.moves.Store(&[]protocol.TransferStatus{{Group: 1, Peer: huge, Direction: "in", BytesDone: 1 << 20, BytesTotal: 4 << 20, ElapsedMS: 1000}})
 	web := httptest.NewServer(plain.server.Handler())
 	defer web.Close()

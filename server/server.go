@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 // Config says how a Server behaves. The zero value is fine.
@@ -59,9 +60,9 @@ type Server struct {
 	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
 	surveys surveys
-	// welcome names node and cluster. It is made once, because a status visits every group.
-	welcome func() protocol.Welcome
 	handler http.Handler
+	// identity returns the node and its cluster, which never change.
+	identity func() (wire.NodeID, string)
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -84,9 +85,9 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.mu.conns = make(map[*quic.Conn]struct{})
 	s.exports = semaphore.NewWeighted(l.exports)
 	s.pool = newPool(l.workers, s.life.Done())
-	s.welcome = sync.OnceValue(func() protocol.Welcome {
+	s.identity = sync.OnceValues(func() (wire.NodeID, string) {
 		status := host.Status()
-		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster}
+		return status.Node, status.Cluster
 	})
 	s.handler = s.routes()
 	return s

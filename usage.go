@@ -57,8 +57,9 @@ func (h *Host) DiskUsage() DiskUsage {
 
 func (h *Host) measureDisk() {
 	began := time.Now()
+	// The log's files may be sparse, so their sizes would overstate it.
 	u := DiskUsage{
-		Log: bytesBelow(h.logPath()), Catalog: bytesBelow(h.catalogPath()), Free: -1,
+		Log: h.store.Stats().FileBytes, Catalog: bytesBelow(h.catalogPath()), Free: -1,
 		Snapshots: bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + bytesBelow(filepath.Join(h.cfg.Dir, "recv")),
 	}
 	if free, err := diskspace.Free(h.cfg.Dir); err == nil {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -90,9 +92,11 @@ func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
 	for _, id := range ids {
 		n, made := f.nodes[id], make(chan struct{})
 		n.web = httptest.NewUnstartedServer(nil)
-		var err error
+		dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-fleet-")
+		orFatal(f.t, err)
+		f.t.Cleanup(func() { orFatal(f.t, os.RemoveAll(dir)) })
 		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
-			Dir: f.t.TempDir(), NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
+			Dir: dir, NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
 			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
 			Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakable{kv.New(), &n.broken} },
@@ -181,7 +185,6 @@ func (f *fleet) agree() {
 
 // TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding to the loss of the quorum.
 func TestOneViewFromAnyNode(t *testing.T) {
-	t.Parallel()
 	f := newFleet(t, 1, 2, 3, 4, 5)
 	f.start(Config{}, 1, 2, 3, 4)
 	f.await(1, protocol.Unavailable, "the first start waits for node 5")
@@ -193,6 +196,9 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
+	stranger := newFleet(t).credentials(5, 90)
+	orFatal(t, f.nodes[5].host.TLS().Swap(stranger))
+	f.await(1, protocol.Degraded, "new connections to node 5 fail")
 	for id := range wire.NodeID(3) {
 		f.nodes[3+id].kill()
 	}

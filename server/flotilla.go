@@ -147,5 +147,5 @@ func routesVersion(v *catalog.View) uint64 {
 
 // Health implements Cluster.
 func (n node) Health() Health {
-	return healthOf(n.host.Health(), n.host.Replicas(), n.host.TLS().Current().Expiry())
+	return healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry())
 }

@@ -100,7 +100,7 @@ function node(n, s) {
 
 function replica(r, g) {
   const role = r.node === String(g.leader) ? "leads" : g.learners.map(String).includes(r.node) ? "learner" : "";
-  const remark = r.state !== "ok" && r.state !== "lagging" ? r.state.replaceAll("_", " ") : r.lag ? `${count(r.lag)} behind` : "";
+  const remark = { ok: "", lagging: `${count(r.lag)} behind` }[r.state] ?? r.state.replaceAll("_", " ");
   const chip = el("span", `chip ${role} ${toneOf(r.state)}`, remark ? `${r.node} · ${remark}` : r.node);
   chip.title = r.reason ?? role;
   return chip;
@@ -113,6 +113,7 @@ function group(g) {
     el("td", "", g.id, note(g.id === 0 ? "catalog" : g.kind)),
     el("td", "", badge(g.state ?? "unknown"), note(g.short && `${g.voters_due - g.short} of ${g.voters_due} voters`)),
     el("td", "", ...replicas.map(r => replica(r, g)), note(g.moving && "moving to " + g.wanted_voters.join(", "))),
+    el("td", "number soft", replicas.map(r => r.applied ? count(r.lag) : "–").join(" · ")),
     el("td", "number", g.term || "–"),
     el("td", "number", g.term ? count(Math.max(...replicas.map(r => r.applied + r.lag))) : "–"));
 }

@@ -60,6 +60,8 @@ func TestPageInBrowser(t *testing.T) {
 	f.nodes[3].kill()
 	f.nodes[4].kill()
 	time.Sleep(*warmUp / 20)
+	f.await(1, protocol.Unavailable, "nodes 3, 4, 5")
+	b.eval("poll()")
 	b.sees("counts", "2 / 5")
 	b.look("no-quorum", "Unavailable")
 	f.nodes[1].web.Close()

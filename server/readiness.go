@@ -7,14 +7,14 @@ import (
 
 	"flotilla"
 	"flotilla/quictransport/pki"
-	"flotilla/raft"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
 
-// healthOf turns a node's condition into the checks of /livez and /readyz.
-func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, expiry pki.Expiry) Health {
-	leaders, votes := leadersKnown(replicas), Check{Name: "replicas"}
+// healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
+func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry) Health {
+	leaders, votes := leadersKnown(replicas, totals.Asleep), Check{Name: "replicas"}
 	if leaders.Err == nil && len(h.Leaderless) > 0 {
 		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
 	}
@@ -24,7 +24,7 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, expiry pki.Exp
 	if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}
-	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
+	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
 }
 
 // certificateValid is the check that peers and clients can still connect. It carries a note once the end is near.
@@ -41,10 +41,10 @@ func certificateValid(expiry pki.Expiry) Check {
 
 // leadersKnown checks that this node knows the leader of at least one of its groups. An isolated node fails, because a leader
 // without a majority steps down within an election timeout. An election in one group does not fail a node that serves others.
-func leadersKnown(replicas []flotilla.GroupStatus) Check {
+func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	c := Check{Name: "leaders"}
 	var unknown []wire.GroupID
-	known := 0
+	known := asleep // only a group with a leader sleeps
 	for _, g := range replicas {
 		switch {
 		case g.Err != nil: // out of service, so its leader does not matter
@@ -66,14 +66,10 @@ func leadersKnown(replicas []flotilla.GroupStatus) Check {
 
 // ledProgress checks that every group led here accepts commands and applies its log. Contact with the majority needs no check,
 // because a leader without it steps down.
-func ledProgress(replicas []flotilla.GroupStatus) Check {
+func ledProgress(replicas []flotilla.GroupStatus, led int) Check {
 	c := Check{Name: "progress"}
 	var stuck []wire.GroupID
-	led := 0
 	for _, g := range replicas {
-		if g.Role == raft.Leader {
-			led++
-		}
 		if g.Stuck != nil {
 			if len(stuck) == 0 {
 				c.Err = g.Stuck

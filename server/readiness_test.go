@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/quictransport/pki"
 	"flotilla/raft"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -33,11 +34,13 @@ func TestReadiness(t *testing.T) {
 	for name, c := range map[string]struct {
 		replicas          []flotilla.GroupStatus
 		leaders, progress string
+		asleep            int
 		note              string
 	}{
 		"nothing here":       {},
 		"all led elsewhere":  {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 3)}},
 		"an election":        {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 0)}, note: "none known of group 1"},
+		"the rest sleeps":    {replicas: []flotilla.GroupStatus{led(0, 0)}, asleep: 1, note: "none known of group 0"},
 		"no leader":          {replicas: []flotilla.GroupStatus{led(0, 0), led(1, 0)}, leaders: "none known of groups 0, 1"},
 		"no leader but lost": {replicas: []flotilla.GroupStatus{led(0, 0), broken}, leaders: "none known of group 0"},
 		"many":               {replicas: many(nil), leaders: "none known of groups " + sixteen + " and 14 more"},
@@ -53,7 +56,7 @@ func TestReadiness(t *testing.T) {
 			}
 			return c.Err.Error()
 		}
-		leaders, progress := leadersKnown(c.replicas), ledProgress(c.replicas)
+		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0)
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
 		}
@@ -73,7 +76,7 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
 	} {
 		var got []string
-		for _, check := range healthOf(c.health, nil, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}).Checks {
+		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}).Checks {
 			if check.Err != nil {
 				got = append(got, "-"+check.Name+": "+check.Err.Error())
 			} else if check.Note != "" && check.Name != "progress" {

@@ -96,10 +96,14 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if len(h.Rebuilding) > 0 {
 		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), "keep the other nodes running")
 	}
+	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
+	if expiry.Authority {
+		renew = expiry.Next()
+	}
 	if warning := expiry.Warning(now); now.After(expiry.At) {
-		find(protocol.LevelFault, "certificate_expired", warning, expiry.Next())
+		find(protocol.LevelFault, "certificate_expired", warning, renew)
 	} else if warning != "" {
-		find(protocol.LevelWarning, "certificate_expiring", warning, expiry.Next())
+		find(protocol.LevelWarning, "certificate_expiring", warning, renew)
 	}
 	return list
 }

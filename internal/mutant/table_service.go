@@ -30,6 +30,15 @@ var serviceFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "status-without-majority", Breaks: "shows a group as led although most of its voters are down",
+		Killer: "server/survey TestMerge",
+		Edits: []Edit{{
+			"server/survey/group.go",
+			"2*votes <= len(g.Voters) {",
+			"2*votes <= len(g.Voters) && !FAULT {",
+		}},
+	},
+	{
 		Name: "half-stream", Breaks: "leaves a client's one-way streams open and unread",
 		Killer: "server TestHostileClientsAreCutOff",
 		Edits: []Edit{{

@@ -2,12 +2,14 @@ package survey
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -78,6 +80,7 @@ func (m *merger) add(f protocol.Finding) {
 }
 
 func (m *merger) judgeNodes() {
+	var refused *pki.Error
 	var down, listed []wire.NodeID
 	versions := map[string][]wire.NodeID{}
 	for _, n := range m.view.Nodes {
@@ -88,6 +91,8 @@ func (m *merger) judgeNodes() {
 			listed = append(listed, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
+		case errors.As(m.silent[n.ID], &refused): // its old connections outlive its certificate
+			m.find(protocol.LevelFault, "certificate_refused", fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused), "")
 		case m.silent[n.ID] != nil:
 			m.find(protocol.LevelWarning, "node_silent", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "")
 		case m.reports[n.ID] != nil:

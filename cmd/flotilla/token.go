@@ -10,6 +10,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/secretfile"
 	"flotilla/quictransport/pki"
 )
 
@@ -28,8 +29,8 @@ func readSecret(what, flag, file string) (string, error) {
 	if err != nil {
 		return "", fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "check "+flag)
 	}
-	if info.Mode().Perm()&0o077 != 0 {
-		return "", fail(exitAuth, fmt.Errorf("%s %s: mode %04o lets others read it", what, file, info.Mode().Perm()), "run chmod 600 on it")
+	if err := secretfile.Check(info); err != nil {
+		return "", fail(exitAuth, fmt.Errorf("%s %s: %w lets others read it", what, file, err), "run chmod 600 on it")
 	}
 	return strings.TrimSpace(text), nil
 }

@@ -149,19 +149,12 @@ func plainHost(host string) bool {
 	return host == "" || strings.EqualFold(host, "localhost") || net.ParseIP(host) != nil
 }
 
-// status answers with what the node knows of the cluster, ready or not.
-func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
-	st := s.host.Status()
-	st.Normalize()
-	writeJSON(w, http.StatusOK, st)
-}
-
 func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false) // so that the address of a next page can be copied
-	_ = e.Encode(v) // a client that is gone is the only error
+	_ = e.Encode(v)        // a client that is gone is the only error
 }
 
 // writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for a write that may have happened.

@@ -192,7 +192,7 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", patience))
 		return
 	}
-	_ = c.beacon(now - clock(l.Beacon)*3/4) // a full lane needs no beacon
+	_ = c.beacon() // a full lane needs no beacon
 }
 
 // peerError builds the error of a request to this connection's peer.

@@ -11,14 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// spareBeacons is how many beacons Limits.Silence must hold before one is left out, which can double the pause between frames.
+const spareBeacons = 5
+
 // controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of its own: a
 // frame is stamped and handed to QUIC at once, or refused at once when the stream has no credit.
 type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
 	box    framing.Outbox   // empty whenever mu is free
-	// lastSent is when something was last written, on the transport's clock; guarded by mu.
-	lastSent clock
+	// used says that messages were written since the last call of beacon; guarded by mu.
+	used bool
 	// toldCommits is the count of commits that the peer was last sent, 0 if that may not have arrived.
 	toldCommits atomic.Uint64
 }
@@ -32,7 +35,9 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	for i := range msgs {
 		l.box.AddMessage(&msgs[i])
 	}
-	return c.flushControl(len(msgs))
+	err := c.flushControl(len(msgs))
+	l.used = err == nil
+	return err
 }
 
 // sendNotice writes one notice.
@@ -44,12 +49,13 @@ func (c *conn) sendNotice(n framing.Notice) error {
 	return c.flushControl(1)
 }
 
-// beacon writes an empty frame unless the lane was used after since. If since is never, it always writes.
-func (c *conn) beacon(since clock) error {
+// beacon writes an empty frame, unless messages took its place since the last call.
+func (c *conn) beacon() error {
 	l := &c.control
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if since != never && l.lastSent > since {
+	if l.used && c.t.limits.Silence >= spareBeacons*c.t.limits.Beacon {
+		l.used = false
 		return nil
 	}
 	c.tellCommits()
@@ -71,7 +77,6 @@ func (c *conn) flushControl(messages int) error {
 	case err == nil:
 		stats.sentFrames.Add(uint64(l.box.Frames()))
 		stats.sentBytes.Add(uint64(l.box.Len()))
-		l.lastSent = c.t.now()
 		return nil
 	case errors.Is(err, quic.ErrWouldBlock):
 		l.toldCommits.Store(0)

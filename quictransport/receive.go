@@ -91,7 +91,7 @@ func (c *conn) introduce(p *framing.Preface) error {
 			return err
 		}
 		// Nothing is sent on a connection before this; so the first frame tells the peer that it is accepted.
-		if err := c.beacon(never); err != nil {
+		if err := c.beacon(); err != nil {
 			return fmt.Errorf("first frame: %w", err)
 		}
 		close(c.vetted)

@@ -1,0 +1,25 @@
+package quictransport
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		after(50 * time.Millisecond) // between two beacons
+		before := a.Stats().Control.SentFrames
+		for n := range uint64(10) {
+			mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, n))
+			after(100 * time.Millisecond)
+		}
+		after(time.Second)
+		if sent := a.Stats().Control.SentFrames - before; sent != 20 {
+			t.Errorf("%d frames, want 10 with messages and then 10 beacons", sent)
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -98,7 +99,7 @@ func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
 		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
 			Dir: dir, NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
 			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
-			Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
+			Heartbeat: 30 * time.Millisecond, ElectionTimeout: 300 * time.Millisecond,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakable{kv.New(), &n.broken} },
 			ClientConn: func(qc *quic.Conn) { <-made; n.server.ServeClientConn(qc) },
 		})
@@ -190,7 +191,15 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	f.await(1, protocol.Unavailable, "the first start waits for node 5")
 	f.start(Config{}, 5)
 	f.await(1, protocol.Healthy)
-	f.agree()
+	until(t, func() string { // a starved machine may wake a group by itself, so one quiet round is enough
+		host := f.nodes[1].host
+		before, awake := host.Stats().Engine.Wakes, len(host.AwakeReplicas())
+		if awake > 1 {
+			return "data groups are awake"
+		}
+		f.agree()
+		return cmp.Diff(before, host.Stats().Engine.Wakes)
+	})
 	f.degrade()
 	f.await(5, protocol.Degraded, "the certificate of node 2 expires", "node 2 is out of service", "checksum mismatch", "too few working replicas")
 	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
@@ -203,6 +212,28 @@ func TestOneViewFromAnyNode(t *testing.T) {
 		f.nodes[3+id].kill()
 	}
 	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5", "no leader in groups 0,", "node 2 is out of service")
+}
+
+// handingOver is a single node whose group has no leader in its first report.
+type handingOver struct {
+	Host
+	reporter
+	leader wire.NodeID
+}
+
+func (h *handingOver) report() *protocol.Status {
+	defer func() { h.leader = 1 }()
+	return &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: 1, Leader: h.leader, Voters: []wire.NodeID{1}}}}
+}
+
+func TestHandOverIsNoFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := Over(&handingOver{}, Config{})
+		if st := s.survey(); st.Verdict != protocol.Healthy {
+			t.Errorf("%s: %v", st.Verdict, st.Findings)
+		}
+		orFatal(t, s.Close(t.Context()))
+	})
 }
 
 func TestHTTPAddress(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -18,10 +20,10 @@ import (
 // reportPatience bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
 const reportPatience = 2 * time.Second
 
-var (
-	errNoReport = errors.New("no answer within " + reportPatience.String())
-	errStranger = errors.New("another node answers at its address")
-)
+// secondLook is the pause before a survey that met an election is repeated. A routine hand-over ends sooner, and is no fault.
+const secondLook = 200 * time.Millisecond
+
+var errStranger = errors.New("another node answers at its address")
 
 // reporter is a Host that takes part in surveys. For any other Host, its plain status stands in for reports and surveys.
 type reporter interface {
@@ -84,12 +86,22 @@ func (s *Server) survey() *protocol.Status {
 		return s.plainStatus()
 	}
 	return s.surveys.share(func() *protocol.Status {
-		ctx, cancel := context.WithTimeoutCause(s.life, reportPatience, errNoReport)
-		defer cancel()
-		own := s.report()
-		others, silent := gather(ctx, host, own)
-		return survey.Merge(own, others, silent)
+		began, view := time.Now(), s.look(host)
+		electing := slices.ContainsFunc(view.Groups, func(g protocol.GroupStatus) bool { return g.State == protocol.GroupElecting })
+		if electing && time.Since(began) < reportPatience/4 && pause.For(s.life, secondLook) == nil {
+			return s.look(host)
+		}
+		return view
 	})
+}
+
+// look collects and merges the reports once.
+func (s *Server) look(host reporter) *protocol.Status {
+	ctx, cancel := context.WithTimeoutCause(s.life, reportPatience, survey.ErrNoAnswer)
+	defer cancel()
+	own := s.report()
+	others, silent := gather(ctx, host, own)
+	return survey.Merge(own, others, silent)
 }
 
 // gather asks the peers that own has reached. It returns their reports, and why the rest gave none.

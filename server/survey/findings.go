@@ -13,6 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
+// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is none, because a node need not serve clients.
+var ErrNoAnswer = errors.New("no answer in time")
+
 // groupFindings has the finding for groups in a state. Their names follow the text.
 var groupFindings = []protocol.Finding{
 	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},
@@ -93,8 +96,10 @@ func (m *merger) judgeNodes() {
 			down = append(down, n.ID)
 		case errors.As(m.silent[n.ID], &refused): // its old connections outlive its certificate
 			m.find(protocol.LevelFault, "certificate_refused", fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused), "")
+		case errors.Is(m.silent[n.ID], ErrNoAnswer):
+			m.find(protocol.LevelFault, "node_silent", fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
 		case m.silent[n.ID] != nil:
-			m.find(protocol.LevelWarning, "node_silent", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "")
+			m.find(protocol.LevelWarning, "no_report", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "")
 		case m.reports[n.ID] != nil:
 			m.judgeLinks(m.reports[n.ID])
 		}

@@ -1,7 +1,6 @@
 package survey
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -63,7 +62,7 @@ func (w world) at(self wire.NodeID) *protocol.Status {
 	silent := map[wire.NodeID]error{}
 	for _, n := range w[self].Nodes {
 		if w[n.ID] == nil {
-			silent[n.ID] = errors.New("no answer")
+			silent[n.ID] = ErrNoAnswer
 		} else if n.ID != self {
 			others = append(others, w[n.ID])
 		}
@@ -90,7 +89,7 @@ func TestMerge(t *testing.T) {
 		"an older node refuses":    {func(w world) { w[3].Verdict = ""; w.ail(1, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
 		"a refusal has passed":     {func(w world) { w.ail(1, 3, "out_of_service") }, "healthy ok 1 0"},
 		"the leader is stuck":      {func(w world) { w.ail(1, 1, "stuck") }, "unavailable stuck 1 0 group_stuck replica_stuck"},
-		"the leader is silent":     {func(w world) { delete(w, 1) }, "healthy ok 1 0 node_silent"},
+		"the leader is silent":     {func(w world) { delete(w, 1) }, "degraded ok 1 0 node_silent"},
 		"one link is down":         {func(w world) { w.cut(4, 5); w.cut(5, 4) }, "degraded ok 1 0 link_down"},
 		"an upgrade is under way":  {func(w world) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
 		"one catalog is old":       {func(w world) { w[4].Groups[0].Applied--; w[4].Groups = w[4].Groups[:1] }, "healthy ok 1 0"},

@@ -131,11 +131,11 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 // groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID)}
+	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
 		c.Machine, c.Vet, c.Applied = h.meta, catalog.VetChange, h.meta.Applied()
 		return c
 	}
-	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	c.Fault = h.makeMachine(&c, g.Kind)
 	if len(g.Members.Voters) == 0 {
 		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet

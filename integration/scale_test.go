@@ -45,6 +45,9 @@ func TestScale(t *testing.T) {
 	f.stage("create", f.create)
 	f.stage("  then at rest", func() { f.await(1, atRest) })
 	f.idle(empty)
+	f.check(f.Kill())
+	f.stage("kill all, start until ready", func() { f.startAll(t) })
+	f.stage("  then at rest", func() { f.await(1, atRest) })
 	f.stage("stop, one by one", func() {
 		for _, id := range f.Running() {
 			_, err := f.Stop(t.Context(), id)
@@ -101,16 +104,16 @@ func (f fleet) create() {
 // await polls node id until wrong finds nothing, and returns that status. It pauses, because a status lists all groups.
 func (f fleet) await(id int, wrong func(*client.Status) error) client.Status {
 	f.t.Helper()
-	for deadline := time.Now().Add(scalePatience); ; time.Sleep(250 * time.Millisecond) {
+	for began := time.Now(); ; time.Sleep(max(250*time.Millisecond, time.Since(began)/20)) {
 		var s client.Status
-		body, err := f.Get(id, "/v1/status")
+		body, err := f.Get(id, "/v1/status?local")
 		if err == nil {
 			f.check(json.Unmarshal([]byte(body), &s))
 			if err = wrong(&s); err == nil {
 				return s
 			}
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > scalePatience {
 			f.t.Fatal(err)
 		}
 	}

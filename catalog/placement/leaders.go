@@ -7,11 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// FirstLeader returns the node whose replica of data group g should campaign as soon as it starts, or NoNode. That saves a
+// FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode. That saves a
 // hand-over later. The groups that a large cluster is founded with take turns, as its first plans will have them do.
 func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
+	}
+	if g.ID == wire.MetadataGroup { // readiness waits for this election, so it must not queue behind all others
+		return g.Voters[0]
 	}
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }

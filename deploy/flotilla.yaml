@@ -8,6 +8,8 @@ tls-dir: /etc/flotilla/tls
 
 #node-id: 1
 #listen: 10.0.0.1:7400
+# What others dial. With listen on 0.0.0.0, join and bootstrap need it.
+#advertise: 10.0.0.1:7400
 
 # The first start needs one of these three.
 #initial-cluster: 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400

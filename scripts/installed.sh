@@ -160,7 +160,7 @@ new_authority() {
 lost_disk_and_restore() {
 	local wipe="systemctl stop flotilla && rm -r /var/lib/flotilla/* && sed -i '/^initial-cluster/d; /^join/d' $config"
 	echo "a node that lost its disk joins anew"
-	on node3 sh -c "$wipe && echo 'join: node1:7400,node2:7400' >>$config && timeout 120 systemctl start flotilla"
+	on node3 sh -c "$wipe && printf 'join: node1:7400,node2:7400\nadvertise: node3:7400\n' >>$config && timeout 120 systemctl start flotilla"
 
 	echo "a backup is restored in place"
 	on node1 flotilla snapshot save /root/backup.snap "${client[@]}" >/dev/null

@@ -176,7 +176,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
-	if err := s.host.Serving(); err != nil {
+	if err := s.host.Serving(); err != nil && q.Kind != protocol.KindReport && q.Kind != protocol.KindSurvey {
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)

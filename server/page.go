@@ -3,10 +3,20 @@ package server
 import (
 	_ "embed"
 	"net/http"
+	"strings"
 )
 
-//go:embed page.html
-var pageHTML []byte
+var (
+	//go:embed page.html
+	pageFrame string
+	//go:embed page.css
+	pageStyle string
+	//go:embed page.js
+	pageScript string
+
+	// pageHTML is one document, so that only one path is open without a token.
+	pageHTML = []byte(strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript).Replace(pageFrame))
+)
 
 // page serves the live status page. The page is static: its script fetches /v1/status, with the token if there is one. The
 // policy forbids loading anything from other origins.

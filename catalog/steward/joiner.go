@@ -144,7 +144,7 @@ func dialable(addr string) error {
 	ip, _ := netip.ParseAddr(host)
 	port, errPort := strconv.ParseUint(text, 10, 16)
 	if err != nil || host == "" || errPort != nil || port == 0 || ip.IsUnspecified() || len(addr) > maxText || !catalog.Visible(addr) {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("nobody can dial %q: say HOST:PORT", addr)}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("nobody can dial %q: say HOST:PORT, the address that the node is to advertise", addr)}
 	}
 	return nil
 }

@@ -1,0 +1,73 @@
+// Command typecheck checks the types of the packages that `go list -deps -json` describes on stdin, for the GOARCH in its argument.
+// Unlike go build and go vet it compiles no dependency and reads only their declarations, so it is fast without a build cache.
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"log"
+	"os"
+	"path/filepath"
+)
+
+// listed is a package as go list prints it, after its dependencies.
+type listed struct {
+	ImportPath, Dir string
+	GoFiles         []string
+	ImportMap       map[string]string
+	DepOnly         bool
+
+	checked map[string]*types.Package
+}
+
+// Import implements types.Importer.
+func (p *listed) Import(path string) (*types.Package, error) {
+	if path == "unsafe" {
+		return types.Unsafe, nil
+	}
+	if vendored, ok := p.ImportMap[path]; ok {
+		path = vendored
+	}
+	return p.checked[path], nil
+}
+
+func (p *listed) check(positions *token.FileSet, arch string) error {
+	var files []*ast.File
+	for _, name := range p.GoFiles {
+		f, err := parser.ParseFile(positions, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		files = append(files, f)
+	}
+	var faults []error
+	config := types.Config{
+		Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: p.DepOnly,
+		Error: func(err error) { faults = append(faults, err) },
+	}
+	p.checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, files, nil) // the error is the first of faults
+	return errors.Join(faults...)
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) != 2 {
+		log.Fatal("usage: go list -deps -json PACKAGES | typecheck GOARCH")
+	}
+	positions, checked := token.NewFileSet(), map[string]*types.Package{}
+	var faults error
+	for in := json.NewDecoder(os.Stdin); in.More(); {
+		p := listed{checked: checked}
+		if err := in.Decode(&p); err != nil {
+			log.Fatal(err)
+		}
+		faults = errors.Join(faults, p.check(positions, os.Args[1]))
+	}
+	if faults != nil {
+		log.Fatal(faults)
+	}
+}

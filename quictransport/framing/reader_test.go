@@ -38,3 +38,13 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	c.given += n
 	return n, err
 }
+
+// With GOARCH=386 these lengths are negative as an int.
+func TestLengthWithTopBit(t *testing.T) {
+	for _, n := range []uint32{1 << 31, 1<<32 - 1} {
+		f := NewReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n)), false)
+		if _, err := f.Next(); !errors.Is(err, ErrBadFrame) {
+			t.Errorf("length %d: %v", n, err)
+		}
+	}
+}

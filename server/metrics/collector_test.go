@@ -74,6 +74,10 @@ func TestUnregisterAfterErrorsAndClose(t *testing.T) {
 	host, registry := openNode(t), prometheus.NewPedanticRegistry()
 	c := metrics.New(host)
 	registry.MustRegister(c)
+	absent := prometheus.NewGauge(prometheus.GaugeOpts{Name: "flotilla_authority_expiry_seconds"})
+	if registry.Register(absent) == nil {
+		t.Error("the collector describes only the metrics that it has now")
+	}
 	if _, err := host.Group(1).Propose(t.Context(), make([]byte, 9<<20)); err == nil {
 		t.Fatal("an oversized command was taken")
 	}

@@ -6,6 +6,7 @@ import (
 )
 
 func TestWhoMayRead(t *testing.T) {
+	t.Setenv("KUBERNETES_SERVICE_HOST", "")
 	service, person := account{999, 999}, account{501, 20}
 	for name, c := range map[string]struct {
 		mode       fs.FileMode
@@ -24,6 +25,24 @@ func TestWhoMayRead(t *testing.T) {
 	} {
 		if err := check(c.mode, c.file, c.self, []int{2000}); (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestWritableVolumeOfAPod(t *testing.T) {
+	t.Setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+	for _, c := range []struct {
+		mode fs.FileMode
+		file account
+		ok   bool
+	}{
+		{0o660, account{999, 2000}, true},
+		{0o660, account{0, 2000}, true},
+		{0o660, account{999, 33}, false},
+		{0o664, account{999, 2000}, false},
+	} {
+		if err := check(c.mode, c.file, account{999, 999}, []int{2000}); (err == nil) != c.ok {
+			t.Errorf("%v: %v", c, err)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func LoadCA(dir string) (*Authority, error) {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
-	return nil, err
+	return nil, withDamage(err, filepath.Join(dir, CAFile))
 }
 
 // checkAuthority fails if nobody would accept what c signs now.

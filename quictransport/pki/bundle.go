@@ -57,7 +57,7 @@ func (b *Bundle) WriteNew(dir string) error {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(trusted, b.trustedBy):
-		return &Error{Fault: FaultExists, Path: path, Detail: "another authority than the one that signs"}
+		return withDamage(&Error{Fault: FaultExists, Path: path, Detail: "another authority than the one that signs"}, path)
 	}
 	return b.write(dir)
 }

@@ -63,7 +63,8 @@ func load(dir string, want Name) (*Credentials, error) {
 	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
 		slices.Reverse(chain[:i+1])
 	}
-	return newCredentials(want, chain, key, cas, o)
+	c, err := newCredentials(want, chain, key, cas, o)
+	return c, withDamage(err, o.ca, o.cert)
 }
 
 // newCredentials validates a certificate, its key and its authorities. The checks with the most helpful errors come first.

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/x509"
 	"encoding/pem"
@@ -9,6 +10,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"flotilla/internal/secretfile"
@@ -21,40 +24,54 @@ var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", ""
 // toLines unifies line ends, and parts blocks that were joined without one.
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
-// pemBlocks returns the blocks of a file and ignores the text around them. A damaged block is an error. pem.Decode alone would skip
-// it, and so drop an authority from a bundle unnoticed.
-func pemBlocks(data []byte) ([]*pem.Block, error) {
+// pemBlocks returns the whole blocks of a file and ignores the text around them. damage describes the first block that is not whole.
+func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	var (
-		blocks []*pem.Block
-		text   []byte
-		first  int // the line on which the open block began, or 0
+		text  []byte
+		first int // the line on which the open block began, or 0
 	)
-	damaged := func() error { return fmt.Errorf("the PEM block at line %d is damaged or cut short", first) }
+	skipOpen := func() {
+		if first != 0 && damage == nil {
+			damage = fmt.Errorf("the PEM block at line %d is damaged or cut short", first)
+		}
+	}
 	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
 		line = strings.Join(strings.Fields(line), " ")
 		if strings.HasPrefix(line, "-----BEGIN") {
-			if first != 0 {
-				return nil, damaged()
-			}
+			skipOpen()
 			first, text = i+1, nil
 		}
 		text = append(append(text, line...), '\n')
 		if !strings.HasPrefix(line, "-----END") {
 			continue
 		}
-		if first == 0 {
-			return nil, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1)
+		switch block, _ := pem.Decode(text); {
+		case first == 0:
+			damage = cmp.Or(damage, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1))
+		case block == nil:
+			skipOpen()
+		default:
+			blocks = append(blocks, block)
 		}
-		block, _ := pem.Decode(text)
-		if block == nil {
-			return nil, damaged()
+		first, text = 0, nil
+	}
+	skipOpen()
+	return blocks, damage
+}
+
+// withDamage adds the damaged blocks of the files at paths to err, if a missing certificate can have caused err.
+func withDamage(err error, paths ...string) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || !slices.Contains([]Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}, e.Fault) {
+		return err
+	}
+	for _, path := range paths {
+		_, err := readFile(path, anyMode, pemBlocks)
+		if damage := errors.Unwrap(err); damage != nil {
+			e.Detail = strings.TrimPrefix(fmt.Sprintf("%s; in %s, %v", e.Detail, filepath.Base(path), damage), "; ")
 		}
-		blocks, first = append(blocks, block), 0
 	}
-	if first != 0 {
-		return nil, damaged()
-	}
-	return blocks, nil
+	return err
 }
 
 // notFound says what a file holds instead of what was wanted.
@@ -75,10 +92,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 
 // parseCertificates returns the certificates of a PEM file; at least one, or an error.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {
-	blocks, err := pemBlocks(data)
-	if err != nil {
-		return nil, err
-	}
+	blocks, damage := pemBlocks(data)
 	var certs []*x509.Certificate
 	for _, block := range blocks {
 		if block.Type != certBlock {
@@ -91,21 +105,15 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 		certs = append(certs, c)
 	}
 	if len(certs) == 0 {
-		return nil, notFound("certificate", data, blocks)
+		return nil, cmp.Or(damage, notFound("certificate", data, blocks))
 	}
 	return certs, nil
 }
 
 // parseKey returns the first private key of a PEM file. Its errors leave out the parsers' texts, which may quote the secret.
 func parseKey(data []byte) (crypto.Signer, error) {
-	blocks, err := pemBlocks(data)
-	if err != nil {
-		return nil, err
-	}
+	blocks, damage := pemBlocks(data)
 	for _, block := range blocks {
-		if !strings.HasSuffix(block.Type, keyBlock) {
-			continue
-		}
 		if strings.Contains(block.Type+block.Headers["Proc-Type"], "ENCRYPTED") {
 			return nil, errors.New("the key has a passphrase, remove it with `openssl pkey`")
 		}
@@ -119,13 +127,17 @@ func parseKey(data []byte) (crypto.Signer, error) {
 		if signer, ok := key.(crypto.Signer); ok && err == nil {
 			return signer, nil
 		}
-		return nil, fmt.Errorf("the %.40q is no RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
+		if strings.HasSuffix(block.Type, keyBlock) {
+			return nil, fmt.Errorf("the %.40q is no RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
+		}
 	}
-	return nil, notFound("private key", data, blocks)
+	return nil, cmp.Or(damage, notFound("private key", data, blocks))
 }
 
+func anyMode(fs.FileInfo) error { return nil }
+
 func readCertificates(path string) ([]*x509.Certificate, error) {
-	return readFile(path, func(fs.FileInfo) error { return nil }, parseCertificates)
+	return readFile(path, anyMode, parseCertificates)
 }
 
 func readKey(path string) (crypto.Signer, error) { return readFile(path, secretfile.Check, parseKey) }

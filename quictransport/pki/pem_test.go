@@ -71,9 +71,9 @@ func TestPEMAsSaved(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                         "empty",
 		cert:                       `holds "CERTIFICATE"`,
-		cert[:99] + "\n" + key:     "line 1 is damaged",
-		key + cert[:99]:            "line 6 is damaged",
-		cert[1:] + key:             "no BEGIN line",
+		key[:99] + "\n" + cert:     "line 1 is damaged",
+		"\n" + key[:99]:            "line 2 is damaged",
+		key[1:] + cert:             "no BEGIN line",
 		string(ca.Certificate.Raw): "DER",
 
 		armor("ENCRYPTED PRIVATE KEY", []byte{1}):      "passphrase",
@@ -92,6 +92,7 @@ func TestForeignAuthoritiesSign(t *testing.T) {
 	for text, key := range map[string]crypto.Signer{
 		armor("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r)):                                       r,
 		armor("EC PARAMETERS", []byte{6}) + armor("EC PRIVATE KEY", sure(x509.MarshalECPrivateKey(e))): e,
+		armor("EC KEY", sure(x509.MarshalECPrivateKey(e))):                                             e,
 		armor(keyBlock, sure(x509.MarshalPKCS8PrivateKey(ed))):                                         ed,
 	} {
 		dir := t.TempDir()
@@ -138,4 +139,25 @@ func TestIntermediateAuthority(t *testing.T) {
 			t.Errorf("after the root's end: %v", err)
 		}
 	})
+}
+
+func TestDamagedBlockMattersOnlyIfNeeded(t *testing.T) {
+	ca, other := newCA(t), string(newCA(t).PEM())
+	for name, damage := range map[string]func(string) string{
+		"cut short":  func(s string) string { return s[:99] + "\n" },
+		"no BEGIN":   func(s string) string { return s[1:] },
+		"not base64": func(s string) string { return s[:50] + "!" + s[51:] },
+	} {
+		dir := nodeDir(t, ca)
+		for _, file := range []string{CAFile, NodeFile, NodeKeyFile} {
+			save(t, dir, file, damage(other)+string(sure(os.ReadFile(filepath.Join(dir, file))))+damage(other))
+		}
+		if _, err := LoadNode(dir, "alpha", 1); err != nil {
+			t.Errorf("%s, not needed: %v", name, err)
+		}
+		save(t, dir, CAFile, other+damage(string(ca.PEM())))
+		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultUnknownCA}) || !strings.Contains(err.Error(), "in ca.crt, the PEM block") {
+			t.Errorf("%s, needed: %v", name, err)
+		}
+	}
 }

@@ -147,7 +147,7 @@ func TestLoadFaults(t *testing.T) {
 		{"no key", func(d string) error { return os.Remove(filepath.Join(d, NodeKeyFile)) }, FaultMissing},
 		{"no ca", func(d string) error { return os.Remove(filepath.Join(d, CAFile)) }, FaultMissing},
 		{"no certificate", func(d string) error { return os.Remove(filepath.Join(d, NodeFile)) }, FaultMissing},
-		{"group writes key", func(d string) error { return os.Chmod(filepath.Join(d, NodeKeyFile), 0o660) }, FaultKeyMode},
+		{"group writes key", func(d string) error { return os.Chmod(filepath.Join(d, NodeKeyFile), 0o620) }, FaultKeyMode},
 		{"others read key", func(d string) error { return os.Chmod(filepath.Join(d, NodeKeyFile), 0o604) }, FaultKeyMode},
 		{"directory in place of certificate", func(d string) error {
 			return errors.Join(os.Remove(filepath.Join(d, NodeFile)), os.Mkdir(filepath.Join(d, NodeFile), 0o700))

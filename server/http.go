@@ -153,8 +153,9 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	e := json.NewEncoder(w)
-	e.SetEscapeHTML(false) // so that the address of a next page can be copied
-	_ = e.Encode(v)        // a client that is gone is the only error
+	_, listing := v.(*httpListing)
+	e.SetEscapeHTML(!listing) // so that the address of a next page can be copied
+	_ = e.Encode(v)           // a client that is gone is the only error
 }
 
 // writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for a write that may have happened.

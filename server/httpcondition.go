@@ -94,13 +94,12 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 }
 
 // refuseHeaders answers a write whose headers ask for something that is not done here, and reports whether it did.
+// Range and If-Unmodified-Since pass: RFC 9110 says to ignore them for writes and for resources without a date.
 func (s *Server) refuseHeaders(w http.ResponseWriter, r *http.Request) bool {
 	h := r.Header
 	switch coding := strings.Join(h["Content-Encoding"], ","); {
-	case h.Get("Content-Range") != "", h.Get("Range") != "":
-		s.writeError(w, badRequest("a value is written whole: leave out Content-Range and Range"))
-	case h.Get("If-Unmodified-Since") != "" && h.Get("If-Match") == "":
-		s.writeError(w, badRequest("keys have no dates: use If-Match instead of If-Unmodified-Since"))
+	case h.Get("Content-Range") != "":
+		s.writeError(w, badRequest("a value is written whole: leave out Content-Range"))
 	case r.Method == http.MethodPut && coding != "" && !strings.EqualFold(coding, "identity"):
 		e := badRequest("a value is stored as it is sent: leave out Content-Encoding")
 		s.metrics.request(e)

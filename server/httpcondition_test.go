@@ -30,11 +30,13 @@ func TestHTTPConditions(t *testing.T) {
 		{"PUT a", "If-Match", `"*"`, 412},
 		{"PUT a", "If-Match", "", 400},
 		{"PUT a", "If-None-Match", `"7`, 400},
-		{"PUT a", "If-Unmodified-Since", "Sat, 01 Jan 2000 00:00:00 GMT", 400},
+		{"PUT a", "If-Unmodified-Since", "Sat, 01 Jan 2000 00:00:00 GMT", 200},
+		{"PUT a", "Range", "bytes=0-", 200},
 		{"PUT a", "Content-Range", "bytes 0-0/9", 400},
 		{"PUT a", "Content-Encoding", "gzip", 415},
 		{"PUT a", "Content-Encoding", "identity", 200},
 		{"GET a", "If-None-Match", "TAG", 304},
+		{"GET a", "If-None-Match", "0a1b", 200},
 		{"GET a", "If-Match", `"99"`, 412},
 		{"DELETE a", "If-Match", `"99"`, 412},
 		{"DELETE a", "If-Match", "TAG", 200},
@@ -42,7 +44,7 @@ func TestHTTPConditions(t *testing.T) {
 		method, path, _ := strings.Cut(c.request, " ")
 		status, body, _ := w.do(t, method, kvPrefix+path, "x", c.header, strings.ReplaceAll(c.value, "TAG", tag))
 		_, _, after := w.do(t, "HEAD", kvPrefix+"a", "")
-		if written := after.Get("ETag") != tag; status != c.status || written != (status < 300) {
+		if written := after.Get("ETag") != tag; status != c.status || written != (status < 300 && method != "GET") {
 			t.Errorf("%v: %d %s, written: %v", c, status, body, written)
 		}
 		tag = after.Get("ETag")

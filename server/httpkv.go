@@ -72,6 +72,9 @@ func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire
 		return q, err
 	}
 	q.conditions, err = parseConditions(r.Header)
+	if err != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+		q.conditions, err = conditions{}, nil // a read does no harm without its condition
+	}
 	return q, err
 }
 

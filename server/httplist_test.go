@@ -47,3 +47,16 @@ func TestHTTPListsInPages(t *testing.T) {
 		}
 	}
 }
+
+// The address of the next page can be copied as it stands. Other answers escape ampersands.
+func TestHTTPAmpersands(t *testing.T) {
+	w := newWeb(t, Config{})
+	for _, key := range []string{"a&", "b&"} {
+		if _, body, _ := w.do(t, "PUT", kvPrefix+key, ""); !strings.Contains(body, `\u0026`) {
+			t.Error(body)
+		}
+	}
+	if _, body, _ := w.do(t, "GET", listPath+"?limit=1", ""); !strings.Contains(body, "&limit=1") {
+		t.Error(body)
+	}
+}

@@ -28,21 +28,29 @@ type connKey struct{}
 type limiter struct {
 	limit int
 	mu    sync.Mutex
-	// waiting says of each connection since when it waits for a whole request. The time is zero while one is worked on.
-	waiting map[net.Conn]time.Time
+	conns map[net.Conn]*admitted
+}
+
+type admitted struct {
+	// since is when the connection began to wait for a whole request. It is zero while one is worked on.
+	since time.Time
+	// cancel ends its request. While a body is unread, the server does not notice that the connection was closed.
+	cancel context.CancelFunc
 }
 
 // Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and s.ConnState.
 func Apply(s *http.Server, limit int) {
-	l := &limiter{limit: limit, waiting: make(map[net.Conn]time.Time)}
+	l := &limiter{limit: limit, conns: make(map[net.Conn]*admitted)}
 	s.Handler, s.ConnContext, s.ConnState = l.watch(s.Handler), l.admit, l.changed
 }
 
 // admit runs in the server's accept loop, so further connections wait in the kernel meanwhile.
 func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
-	for began := time.Now(); !l.place(c); {
+	ctx, cancel := context.WithCancel(ctx)
+	for began := time.Now(); !l.place(c, cancel); {
 		if time.Since(began) >= patience || pause.For(ctx, retry) != nil {
 			drop(c)
+			cancel()
 			break
 		}
 	}
@@ -50,25 +58,33 @@ func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 }
 
 // place reports whether it found or made room for c.
-func (l *limiter) place(c net.Conn) bool {
+func (l *limiter) place(c net.Conn, cancel context.CancelFunc) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) >= l.limit {
+	if len(l.conns) >= l.limit {
 		var idlest net.Conn
 		oldest := time.Now().Add(-grace)
-		for other, since := range l.waiting {
-			if !since.IsZero() && since.Before(oldest) {
-				idlest, oldest = other, since
+		for other, a := range l.conns {
+			if !a.since.IsZero() && a.since.Before(oldest) {
+				idlest, oldest = other, a.since
 			}
 		}
 		if idlest == nil {
 			return false
 		}
-		delete(l.waiting, idlest)
 		drop(idlest)
+		l.forget(idlest)
 	}
-	l.waiting[c] = time.Now()
+	l.conns[c] = &admitted{time.Now(), cancel}
 	return true
+}
+
+// forget frees the place of c; l.mu is held.
+func (l *limiter) forget(c net.Conn) {
+	if a := l.conns[c]; a != nil {
+		a.cancel()
+		delete(l.conns, c)
+	}
 }
 
 // drop closes c without TLS's closing alert, which could block.
@@ -83,7 +99,7 @@ func (l *limiter) changed(c net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.waiting, c)
+		l.forget(c)
 	}
 }
 
@@ -91,10 +107,10 @@ func (l *limiter) changed(c net.Conn, state http.ConnState) {
 func (l *limiter) mark(c net.Conn, since time.Time) (full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := l.waiting[c]; ok {
-		l.waiting[c] = since
+	if a := l.conns[c]; a != nil {
+		a.since = since
 	}
-	return len(l.waiting) >= l.limit
+	return len(l.conns) >= l.limit
 }
 
 // watch protects a connection from the end of its request's body until next returns.

@@ -65,3 +65,29 @@ func TestWhoMakesRoom(t *testing.T) {
 		})
 	}
 }
+
+// A handler that waits before it has read the body must end with its connection. Otherwise the limit would not bound handlers.
+func TestDisplacedRequestEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		running := make(chan struct{}, 3)
+		s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			running <- struct{}{}
+			select {
+			case <-r.Context().Done():
+			case <-t.Context().Done():
+			}
+			<-running
+		})}
+		Apply(s, 1)
+		p := make(pipes)
+		go func() { _ = s.Serve(p) }()
+		defer s.Close()
+		for range cap(running) {
+			p.send("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\na")
+			time.Sleep(2 * grace)
+		}
+		if len(running) != 1 {
+			t.Errorf("%d handlers run for one connection", len(running))
+		}
+	})
+}

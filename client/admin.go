@@ -33,7 +33,8 @@ func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	return err
 }
 
-// DrainNode takes leaderships and replicas from a node, which stays a member.
+// DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command "member drain", it does not
+// check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
 	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 	return err

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
@@ -185,10 +184,10 @@ func (sh *shell) certInspect(_ context.Context, s *settings) error {
 		}
 		t := newTable(sh.out, "field", "value")
 		t.row("name", orDash(c.Name))
-		t.row("subject", inert(c.Subject))
-		t.row("issuer", inert(c.Issuer))
+		t.row("subject", c.Subject)
+		t.row("issuer", c.Issuer)
 		t.row("authority", c.CA)
-		t.row("hosts", orDash(inert(strings.Join(c.Hosts, ", "))))
+		t.row("hosts", orDash(strings.Join(c.Hosts, ", ")))
 		t.row("valid", c.NotBefore.Format(time.RFC3339)+" to "+c.NotAfter.Format(time.RFC3339))
 		t.row("expired", c.Expired)
 		t.row("key", c.Algorithm)
@@ -197,14 +196,6 @@ func (sh *shell) certInspect(_ context.Context, s *settings) error {
 		err = errors.Join(err, t.flush())
 	}
 	return err
-}
-
-// inert quotes text that a terminal would act on. Anybody can put such text into a certificate.
-func inert(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
-		return strconv.Quote(text)
-	}
-	return text
 }
 
 // refuseDirectory fails if path is a directory, and suggests the certificates in it.

@@ -18,8 +18,9 @@ import (
 // configFile holds a YAML file's settings by flag name.
 type configFile map[string]setting
 
-// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file.
-func readConfigFile(path string, flags []cli.Flag) (configFile, error) {
+// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file. Values that are overridden
+// are left out unchecked.
+func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) bool) (configFile, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -33,7 +34,7 @@ func readConfigFile(path string, flags []cli.Flag) (configFile, error) {
 		return nil, malformed("configuration file %w", err)
 	}
 	file, known := configFile{}, slices.DeleteFunc(flagNames(flags), func(name string) bool { return name == "config" })
-	for _, e := range entries {
+	for i, e := range entries {
 		at := fmt.Sprintf("%s:%d", path, e.Line)
 		if !slices.Contains(known, e.Key) {
 			hint := "keys are the flags of the command, without dashes before them"
@@ -42,7 +43,11 @@ func readConfigFile(path string, flags []cli.Flag) (configFile, error) {
 			}
 			return nil, usagef("%s", hint)("configuration file %s: unknown key %q", at, e.Key)
 		}
-		if pathKind(describeFlag(flagNamed(flags, e.Key)).placeholder) != nil {
+		f := flagNamed(flags, e.Key)
+		if overridden(f) || slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
+			continue
+		}
+		if pathKind(describeFlag(f).placeholder) != nil {
 			if err := checkPath(e); err != nil {
 				return nil, malformed("configuration file %s: %s: %q %w", at, e.Key, e.Value, err)
 			}

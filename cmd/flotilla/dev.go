@@ -113,14 +113,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 
 // start makes certificates and opens every node.
 func (d *devCluster) start(ctx context.Context) error {
-	ca, err := d.authority()
-	if err != nil {
-		return err
-	}
-	client, err := ca.IssueClient(devClusterName, pki.NodeValidity)
-	if err == nil {
-		err = client.WriteDir(d.tlsDir)
-	}
+	ca, err := d.certify()
 	if err != nil {
 		return err
 	}
@@ -140,6 +133,22 @@ func (d *devCluster) start(ctx context.Context) error {
 
 const devClusterName = "dev"
 
+// certify writes a client's certificate, and returns the authority that signed it.
+func (d *devCluster) certify() (*pki.Authority, error) {
+	ca, err := d.authority()
+	if err != nil {
+		return nil, err
+	}
+	client, err := ca.IssueClient(devClusterName, pki.NodeValidity)
+	if err == nil {
+		err = client.WriteDir(d.tlsDir)
+	}
+	if err == nil {
+		err = markAsDev(d.tlsDir, ca)
+	}
+	return ca, err
+}
+
 // authority loads the certificate authority from the data directory, or creates one.
 func (d *devCluster) authority() (*pki.Authority, error) {
 	dir := filepath.Join(d.dir, "ca")
@@ -150,7 +159,10 @@ func (d *devCluster) authority() (*pki.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ca, ca.WriteDir(dir)
+	if err := ca.WriteDir(dir); err != nil {
+		return nil, err
+	}
+	return ca, markAsDev(dir, ca)
 }
 
 func (d *devCluster) startNode(ctx context.Context, ca *pki.Authority, i int) (*node, error) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 
 	"flotilla/catalog"
+	"flotilla/internal/atomicfile"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -28,6 +30,14 @@ func (d *devCluster) chooseDirs(s *settings) error {
 	}
 	data := s.text("data")
 	d.dir, d.tlsDir = choose("data", exists(data, "node-1") && madeByDev(data)), choose("tls-dir", false)
+	if d.dir != "" {
+		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
+	}
+	return d.refuseForeign()
+}
+
+// refuseForeign fails if dev would write among the data or certificates of others.
+func (d *devCluster) refuseForeign() error {
 	refuse := func(flag, dir, what string) error {
 		return &exitError{exitRefused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --" + flag}
 	}
@@ -35,29 +45,46 @@ func (d *devCluster) chooseDirs(s *settings) error {
 		if exists(d.dir, "catalog.db") || (exists(d.dir, "ca", pki.CAFile) || exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
 			return refuse("data", d.dir, "a node or an authority")
 		}
-		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
 	}
-	if d.tlsDir != "" && foreignCertificates(d.tlsDir) {
+	if d.tlsDir != "" && d.foreignCertificates(d.tlsDir) {
 		return refuse("tls-dir", d.tlsDir, "certificates")
 	}
 	return nil
 }
 
-// madeByDev reports whether dir has dev's authority.
+// devMark is a copy of ca.crt that dev puts beside each one it writes. The name in a certificate proves nothing, because a real
+// cluster may be named dev.
+const devMark = ".made-by-dev"
+
+func markAsDev(dir string, ca *pki.Authority) error {
+	return atomicfile.WriteMode(filepath.Join(dir, devMark), ca.PEM(), 0o644)
+}
+
+func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMark)) }
+
+// trustsOnly reports whether ca.crt in dir equals the file at path.
+func trustsOnly(dir, path string) bool {
+	have, errHave := os.ReadFile(filepath.Join(dir, pki.CAFile))
+	want, errWant := os.ReadFile(path)
+	return errHave == nil && errWant == nil && bytes.Equal(have, want)
+}
+
+// madeByDev reports whether dir is the data of a dev. Release 9afe1c3 left no mark, so its data is known by name and layout.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
-	return err == nil && ca.Cluster() == devClusterName
+	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
+	return err == nil && ca.Cluster() == devClusterName && (markedAsDev(filepath.Join(dir, "ca")) || len(nodes) > 0)
 }
 
 // foreignCertificates reports whether dir has credentials other than those of a client of dev.
-func foreignCertificates(dir string) bool {
-	if exists(dir, pki.NodeFile) || exists(dir, pki.CAKeyFile) {
+func (d *devCluster) foreignCertificates(dir string) bool {
+	switch {
+	case d.dir != "" && trustsOnly(dir, filepath.Join(d.dir, "ca", pki.CAFile)):
+		return false // a node that joined this dev may keep its certificate here
+	case exists(dir, pki.NodeFile) || exists(dir, pki.CAKeyFile):
 		return true
 	}
-	if certs, err := pki.Inspect(filepath.Join(dir, pki.ClientFile)); err == nil {
-		return certs[0].Name != pki.ClientName(devClusterName).String()
-	}
-	return exists(dir, pki.CAFile) || exists(dir, pki.ClientFile) || exists(dir, pki.ClientKeyFile)
+	return !markedAsDev(dir) && (exists(dir, pki.CAFile) || exists(dir, pki.ClientFile) || exists(dir, pki.ClientKeyFile))
 }
 
 // remember takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are

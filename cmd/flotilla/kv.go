@@ -34,8 +34,8 @@ func kvCommand(sh *shell) *cli.Command {
 
 // expected reads --expect-revision.
 func (s *settings) expected() (client.Revision, bool) {
-	if x := s.find("expect-revision"); x.origin == fromFlag && x.value == "" { // an unset variable must not lift the condition
-		s.fault(x, "the revision is blank: give a number, or leave the flag out")
+	if x := s.find("expect-revision"); x.origin == fromFlag && x.value == "" { // often an unset variable
+		fmt.Fprintln(s.context.App.ErrWriter, "flotilla: --expect-revision is blank, so the write has no condition")
 	}
 	return client.Revision(s.number("expect-revision", 0, math.MaxInt64)), s.text("expect-revision") != ""
 }

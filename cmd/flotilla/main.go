@@ -39,13 +39,8 @@ func (sh *shell) progress() *progress.Progress {
 	return progress.New(escape.Writer{To: escape.Bypass(sh.err), Keep: "\r\n"}, sh.live)
 }
 
-// binary returns stdout for bytes that must arrive unchanged. A terminal still gets them escaped.
-func (sh *shell) binary() io.Writer {
-	if sh.terminal {
-		return sh.out
-	}
-	return escape.Bypass(sh.out)
-}
+// binary returns stdout for bytes that must arrive unchanged. That includes a terminal, which scripts get from ssh -t and docker -t.
+func (sh *shell) binary() io.Writer { return escape.Bypass(sh.out) }
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 

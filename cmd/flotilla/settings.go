@@ -123,8 +123,9 @@ func resolve(c *cli.Context) (*settings, error) {
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
 		path := valueOf(c, f, given, nil).value
+		overridden := func(f cli.Flag) bool { return valueOf(c, f, given, nil).origin != fromDefault }
 		var err error
-		if file, err = readConfigFile(path, c.Command.Flags); err != nil {
+		if file, err = readConfigFile(path, c.Command.Flags, overridden); err != nil {
 			return nil, err
 		}
 	}

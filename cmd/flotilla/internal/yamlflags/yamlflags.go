@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
@@ -37,25 +38,40 @@ func Parse(name, text string) ([]Entry, error) {
 	if err == nil {
 		return entries, nil
 	}
-	if entries, again := parse(name, respell(text)); again == nil {
+	spoiled := func(e Entry) bool { return strings.ContainsRune(e.Key+e.Value, utf8.RuneError) }
+	if entries, again := parse(name, respell(strings.Map(legible, text))); again == nil && !slices.ContainsFunc(entries, spoiled) {
 		return entries, nil
 	}
 	return nil, err
 }
 
-// quotedOrList matches a quoted scalar with the indicator before it, or a list in brackets without quotes.
-var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]`)
+// legible replaces what the parser refuses even in a comment. strings.Map does the same to bytes that are not UTF-8.
+func legible(r rune) rune {
+	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
+		return utf8.RuneError
+	}
+	return r
+}
 
-var barePort = regexp.MustCompile(`([\[,]\s*)(:\d+)`)
+// quotedOrList matches a quoted scalar with the indicator before it, or a list or mapping in brackets without quotes.
+var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]|\{[^{}"'#]*\}`)
 
-// respell rewrites two forms of YAML 1.2 that the parser refuses: \/ in double quotes, and [:7400].
+var (
+	barePort    = regexp.MustCompile(`([\[,]\s*|:\s+)(:\d+)`)
+	dashAndTab  = regexp.MustCompile(`(?m)^( *-) *\t[ \t]*`)
+	documentEnd = regexp.MustCompile(`(?m)^\.\.\.(\s)`)
+)
+
+// respell rewrites the forms of YAML 1.2 that the parser refuses: \/ in double quotes, [:7400], a tab after a dash, and a document
+// that follows "..." without "---".
 func respell(text string) string {
+	text = documentEnd.ReplaceAllString(dashAndTab.ReplaceAllString(text, "$1 "), "---$1")
 	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
 	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
 		switch s[len(s)-1] {
 		case '"':
 			return slashes.Replace(s)
-		case ']':
+		case ']', '}':
 			return barePort.ReplaceAllString(s, `$1"$2"`)
 		}
 		return s

@@ -4,7 +4,6 @@
 package diskspace
 
 import (
-	"errors"
 	"fmt"
 	"syscall"
 )
@@ -17,11 +16,6 @@ func Free(dir string) (int64, error) {
 	}
 	// The types of the fields differ between systems. On FreeBSD the count is negative once root has used its reserve.
 	return max(int64(st.Bavail), 0) * int64(st.Bsize), nil
-}
-
-// Exhausted reports whether err comes from a full disk or a used-up quota.
-func Exhausted(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 // Check returns the free space of dir as reported by ask, which is usually Free. Errors: *LowError if it is less than need bytes,

@@ -190,7 +190,7 @@ func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	case err == nil:
 		st := tx.Stats()
 		a.stats.transacted(&st)
-	case untouched && diskspace.Exhausted(err):
+	case untouched && diskspace.Full(err):
 		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return size, err

@@ -143,7 +143,7 @@ func (h *housekeeper) first(s *Store) (*generation, error) {
 		err = h.collect(s, waitForIt)
 	}
 	switch {
-	case diskspace.Exhausted(err):
+	case diskspace.Full(err):
 		return nil, fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	case err != nil:
 		return nil, s.fenceOff(err)

@@ -97,7 +97,7 @@ func (w *Writer) place(n int64) (int64, error) {
 	}
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
-		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !diskspace.Exhausted(err) {
+		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !diskspace.Full(err) {
 			w.err = err
 			return 0, err
 		}

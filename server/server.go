@@ -58,6 +58,7 @@ type Server struct {
 	pool    pool
 	exports *semaphore.Weighted // bounds concurrent exports
 	metrics metrics
+	surveys surveys
 	handler http.Handler
 	born    time.Time
 	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.

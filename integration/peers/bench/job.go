@@ -17,6 +17,9 @@ import (
 // steady is how long the leaders of a new cluster must stay before it is measured.
 const steady = 500 * time.Millisecond
 
+// warmUp runs before the first load of a cluster, so that its files and its heap have grown.
+var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
+
 // settings are the flags that a job needs.
 type settings struct {
 	Time, Idle, Rest, Patience time.Duration
@@ -24,7 +27,7 @@ type settings struct {
 }
 
 // limit bounds a start, and each shape.
-func (s *settings) limit() time.Duration { return s.Patience + s.Rest + max(s.Idle, 2*s.Time) }
+func (s *settings) limit() time.Duration { return s.Patience + s.Rest + max(s.Idle, 3*s.Time) }
 
 // job is the life of one cluster.
 type job struct {
@@ -36,6 +39,7 @@ type job struct {
 	leaders []int
 	birth   time.Duration // until every group had the leader that it kept
 	used    time.Time     // when the last load ended
+	warm    bool          // it has had a load
 }
 
 func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
@@ -93,6 +97,11 @@ func (j *job) measure(s shape) (sample, error) {
 	defer cancel()
 	if s.Kind == kindIdle || s.Kind == kindWake {
 		time.Sleep(j.Rest - time.Since(j.used))
+	} else if !j.warm {
+		j.warm = true
+		if err := drive(ctx, j.clients(warmUp), j.Time, (*client).write); err != nil {
+			return nil, err
+		}
 	}
 	if err := j.findLeaders(ctx); err != nil {
 		return nil, err

@@ -46,6 +46,13 @@ func (j *job) client(s shape, n int) *client {
 	return c
 }
 
+func (j *job) clients(s shape) (clients []*client) {
+	for n := range s.Clients {
+		clients = append(clients, j.client(s, n))
+	}
+	return clients
+}
+
 // write gives the key a new value.
 func (c *client) write(ctx context.Context) error {
 	command := make([]byte, system.CommandBytes)
@@ -102,11 +109,7 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 
 // load warms up, measures, and checks that each client's last write can be read.
 func (j *job) load(ctx context.Context, s shape) (sample, error) {
-	var clients []*client
-	for n := range s.Clients {
-		clients = append(clients, j.client(s, n))
-	}
-	op := (*client).write
+	clients, op := j.clients(s), (*client).write
 	if s.Kind == kindRead {
 		if err := drive(ctx, clients, 0, op); err != nil {
 			return nil, err

@@ -132,12 +132,11 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 			defer cancel()
 			for range 20 {
 				group, err := admin.CreateGroup(ctx, "", nil)
-				if err == nil {
-					err = admin.DeleteGroup(ctx, group)
-				}
 				if err != nil {
 					t.Fatal(err)
 				}
+				// A node that has not applied the creation yet refuses.
+				c.eventually(t, "delete the group", func() error { return admin.DeleteGroup(ctx, group) })
 			}
 		})
 	}

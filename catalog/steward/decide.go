@@ -168,7 +168,7 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}
 	case placement.Transfer:
 		t := groupTask(r.Group, fmt.Sprintf("hand leadership to node %d", step.To), Transfer{step.To})
-		t.rest = restAfterTransfer
+		t.maxRest = restAfterTransfer
 		return []Task{t}
 	}
 	return nil

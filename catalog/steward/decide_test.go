@@ -125,3 +125,17 @@ func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
 		}
 	}
 }
+
+func TestFailingTransfersRestEverLonger(t *testing.T) {
+	s, now, task := NewSchedule(), time.Unix(1, 0), groupTask(1, "")
+	task.maxRest = restAfterTransfer
+	for range 2 {
+		for _, ms := range []time.Duration{500, 1000, 2000, 4000, 8000, 10000, 10000} {
+			s.End(&task, errors.New("declined"), now)
+			if now = now.Add(ms * time.Millisecond); s.Begin(&task, now.Add(-1)) || !s.Begin(&task, now) {
+				t.Fatalf("the rest is not %d ms", ms)
+			}
+		}
+		s.End(&task, nil, now)
+	}
+}

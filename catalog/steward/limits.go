@@ -20,7 +20,7 @@ const (
 	restAfterError = 500 * time.Millisecond
 	// restAfterRefusal is the pause before damage is reported again. The usual obstacle is another repair, which takes a while.
 	restAfterRefusal = 2 * time.Second
-	// restAfterTransfer is longer: a leader that tries to hand over takes no proposals meanwhile.
+	// restAfterTransfer is the pause after transfers that keep failing: a leader takes no proposals while it tries.
 	restAfterTransfer = 10 * time.Second
 	// LookEvery is how often a steward looks at unfinished groups again, and how often a large cluster is planned.
 	LookEvery = 200 * time.Millisecond

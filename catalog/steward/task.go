@@ -16,6 +16,7 @@ type Task struct {
 	Actions []Action
 
 	rest    time.Duration               // how long the key is blocked after a failure
+	maxRest time.Duration               // if set, the rest doubles up to this with each further failure
 	refusal func(catalog.Outcome) error // nil if every refusal is harmless
 }
 
@@ -84,11 +85,12 @@ func (ReplaceDisk) action()   {}
 type Schedule struct {
 	running   map[TaskKey]bool
 	notBefore map[TaskKey]time.Time
+	rested    map[TaskKey]time.Duration // the last rest, while a key keeps failing
 }
 
 // NewSchedule returns an empty schedule.
 func NewSchedule() *Schedule {
-	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}}
+	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}, rested: map[TaskKey]time.Duration{}}
 }
 
 // Begin marks t as running. It returns false if t's key is in use or rests after a failure, or if too many tasks run.
@@ -104,9 +106,12 @@ func (s *Schedule) Begin(t *Task, now time.Time) bool {
 // End records that t has ended with err.
 func (s *Schedule) End(t *Task, err error, now time.Time) {
 	delete(s.running, t.Key)
-	if err != nil {
-		s.notBefore[t.Key] = now.Add(t.rest)
+	if err == nil {
+		delete(s.rested, t.Key)
+		return
 	}
+	rest := max(t.rest, min(2*s.rested[t.Key], t.maxRest))
+	s.notBefore[t.Key], s.rested[t.Key] = now.Add(rest), rest
 }
 
 // Running reports whether a task with key is running.

@@ -12,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"flotilla/internal/diskspace"
+	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
 )
@@ -24,6 +25,7 @@ type active struct {
 	files fileSystem
 	stats *counters
 	db    *bolt.DB
+	pages *os.File        // db's file, for checkMeta
 	file  *os.File        // the journal's
 	ring  *journal.Writer // belongs to the committing goroutine
 
@@ -47,7 +49,7 @@ type backlog struct {
 	cursor      journal.Cursor
 	// fileBytes is what bbolt uses of its file.
 	fileBytes int64
-	// err is the outcome of the last transaction. Unless it is wire.ErrNoSpace, there will be no other.
+	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no transaction follows.
 	err error
 }
 
@@ -66,7 +68,18 @@ func (a *active) size() int64 {
 	return b.fileBytes + b.bytes
 }
 
-func (a *active) close() error { return errors.Join(a.db.Close(), a.file.Close()) }
+func (a *active) close() error { return errors.Join(a.db.Close(), a.pages.Close(), a.file.Close()) }
+
+// checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would panic with its locks held, and
+// every later call would hang. One page is enough, because a transaction may be writing the other.
+func (a *active) checkMeta() (err error) {
+	for page := range int64(2) {
+		if _, err = boltfile.ReadMeta(a.pages, page*boltfile.PageSize); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("read meta pages: %w", err)
+}
 
 // journalFile is the file under a journal.Writer.
 type journalFile struct {
@@ -175,6 +188,9 @@ func (a *active) feed(x extras) error {
 func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	var tx *bolt.Tx
 	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), abandon(tx)) })()
+	if err := a.checkMeta(); err != nil {
+		return 0, err
+	}
 	if tx, err = a.db.Begin(true); err != nil {
 		return 0, err
 	}
@@ -182,7 +198,7 @@ func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 		return 0, errors.Join(err, tx.Rollback())
 	}
 	id, untouched := tx.ID(), false
-	err = errors.Join(a.files.commit(tx), a.db.View(func(now *bolt.Tx) error {
+	err = errors.Join(a.files.commit(tx), a.view("meta", func(now *bolt.Tx) error {
 		size, untouched = now.Size(), now.ID() < id
 		return nil
 	}))
@@ -223,7 +239,9 @@ func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
 	defer onPanic(func(v any) {
 		err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
 	})()
-	err = a.db.View(look)
+	if err = a.checkMeta(); err == nil {
+		err = a.db.View(look)
+	}
 	if _, typed := errors.AsType[*CorruptionError](err); err != nil && !typed {
 		err = &CorruptionError{File: a.path, Key: key, Detail: err.Error()}
 	}

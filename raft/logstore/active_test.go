@@ -3,12 +3,14 @@ package logstore
 import (
 	"bytes"
 	"errors"
+	"os"
 	"syscall"
 	"testing"
 	"testing/synctest"
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
 )
@@ -149,5 +151,76 @@ func TestFailedFeedFences(t *testing.T) {
 			wantEntries(t, s, 8)
 			wantEntries(t, reopen(t, s), 8)
 		})
+	}
+}
+
+// zeroAt overwrites n bytes at off of the active bbolt file.
+func zeroAt(t *testing.T, s *Store, off, n int64) {
+	f, err := os.OpenFile(s.ActivePath(), os.O_WRONLY, 0)
+	must(t, err)
+	_, err = f.WriteAt(make([]byte, n), off)
+	must(t, errors.Join(err, f.Close()))
+}
+
+// TestLostMetaPagesHangNobody: without its meta pages the active file fails reads and commits, and can still be closed.
+func TestLostMetaPagesHangNobody(t *testing.T) {
+	for name, hurt := range map[string]func(*Store){
+		"zeroed": func(s *Store) { zeroAt(t, s, 0, 2*boltfile.PageSize) },
+		"cut":    func(s *Store) { must(t, os.Truncate(s.ActivePath(), 0)) },
+	} {
+		s, _ := hooked(t, (*bolt.Tx).Commit)
+		_, err := appendUpTo(s, 10)
+		must(t, err)
+		hurt(s)
+		for range 2 {
+			_, err := s.Entries(1, nil, 1, 2, 1)
+			if _, is := errors.AsType[*CorruptionError](err); !is {
+				t.Errorf("%s: read: %v", name, err)
+			}
+		}
+		if _, err := appendUpTo(s, 10); !errors.Is(err, wire.ErrFenced) {
+			t.Errorf("%s: commit: %v", name, err)
+		}
+		must(t, s.Close())
+	}
+}
+
+// TestScrubFeedsNoDamagedTree: bbolt's tree is damaged where it holds no live entry. The store leaves the file and loses nothing.
+func TestScrubFeedsNoDamagedTree(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	s = reopen(t, s) // group 1 is now in the state records
+	commit(t, s, create(2), appendUpdate(2, 1, entriesOf(1, 1, 3, 1000)))
+	s.Feed(t)
+	commit(t, s, wire.LogUpdate{Group: 2, Drop: true})
+	must(t, appendOne(s))
+	root, _ := BlobsRoot(t, s.ActivePath())
+	zeroAt(t, s, root, boltfile.PageSize)
+	if res, err := s.Scrub(t.Context(), noPace); err != nil || !res.Renewed {
+		t.Fatalf("%+v, %v", res, err)
+	}
+	s.Quiesce()
+	must(t, appendOne(s))
+	wantEntries(t, reopen(t, s), 2)
+}
+
+// TestDrainOutlastsRefusal: a commit that carried moved entries is refused. A later one moves them, so the old file still goes.
+func TestDrainOutlastsRefusal(t *testing.T) {
+	s, files := hooked(t, (*bolt.Tx).Commit)
+	must(t, appendOne(s))
+	commit(t, s, create(2))
+	s.renew()
+	s.Quiesce()
+	must(t, appendOne(s)) // rotates, and begins the drain
+	s.Quiesce()
+	files.hook = func(tx *bolt.Tx) error { return errors.Join(syscall.EDQUOT, tx.Rollback()) }
+	large := appendUpdate(2, 1, entriesOf(1, 1, 1, int(s.opts.journalBytes())))
+	if err := s.Commit([]wire.LogUpdate{large}); !errors.Is(err, wire.ErrNoSpace) {
+		t.Fatal(err)
+	}
+	files.hook = (*bolt.Tx).Commit
+	_, err := appendUpTo(s, 2)
+	must(t, err)
+	if wantEntries(t, s, 4); s.Stats().Generations != 1 {
+		t.Errorf("%d generations", s.Stats().Generations)
 	}
 }

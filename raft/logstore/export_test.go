@@ -178,10 +178,13 @@ func (s *Store) Quiesce() { s.house.work.Wait() }
 func (s *Store) Feed(t testing.TB) {
 	t.Helper()
 	s.Quiesce()
-	if err := s.writer.gen.source.active.feed(extras{}); err != nil {
+	if err := s.TryFeed(); err != nil {
 		t.Fatal(err)
 	}
 }
+
+// TryFeed moves the backlog to bbolt.
+func (s *Store) TryFeed() error { return s.writer.gen.source.active.feed(extras{}) }
 
 // JournalPath is the journal that commits go to.
 func (s *Store) JournalPath() string { return journalPath(s.ActivePath()) }

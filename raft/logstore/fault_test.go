@@ -62,6 +62,9 @@ func sabotage(t *testing.T, path string) (repair func()) {
 		if target, _ := os.Readlink("/proc/self/fd/" + l.Name()); target != path {
 			continue
 		}
+		if info, err := l.Info(); err != nil || info.Mode()&0o200 == 0 { // not open for writing
+			continue
+		}
 		full, err := os.OpenFile("/dev/full", os.O_RDWR, 0)
 		if err != nil {
 			t.Skip("needs /dev/full")
@@ -438,5 +441,25 @@ func TestFailedWriteScansNothing(t *testing.T) {
 	defer sabotage(t, s.ActivePath())()
 	if err := s.Commit([]wire.LogUpdate{grow(1, 2, 200<<10)}); err == nil {
 		t.Error("a commit too large for the journal did not go to bbolt")
+	}
+}
+
+// TestFeedAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its free pages stay sound.
+func TestFeedAfterFailedWrites(t *testing.T) {
+	dir := t.TempDir()
+	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
+	do(t, s, made(1))
+	for i := range wire.Index(6) {
+		do(t, s, grow(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
+		repair := sabotage(t, s.ActivePath())
+		err := s.TryFeed()
+		if repair(); !errors.Is(err, wire.ErrNoSpace) {
+			t.Fatal(err)
+		}
+	}
+	s.Close()
+	checkFiles(t, dir)
+	if _, last := opened(t, logstore.Options{Dir: dir}).Bounds(1); last != 6 {
+		t.Errorf("last index %d", last)
 	}
 }

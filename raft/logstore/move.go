@@ -59,38 +59,39 @@ func (s *Store) leftovers(recs []record) []record {
 		return recs
 	}
 	budget := moveBytesPerCommit
-	for len(m.groups) > 0 && budget > 0 {
-		id := m.groups[0]
-		g := s.mu.groups[id]
-		done := true
-		if g != nil {
+	for _, id := range m.groups {
+		if g := s.mu.groups[id]; g != nil {
 			var err error
-			if recs, done, err = s.moveGroup(recs, g, m.gen, &budget); err != nil {
+			if recs, err = s.moveGroup(recs, g, m.gen, &budget); err != nil {
 				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
 				s.writer.moving = nil
 				return recs
 			}
 		}
-		if done {
+		if budget <= 0 {
+			break
+		}
+		// A group stays listed until it has nothing left to move, because this commit may be refused.
+		if budget == moveBytesPerCommit {
 			m.groups = m.groups[1:]
 		}
 	}
 	return recs
 }
 
-// moveGroup appends records with g's entries in gen until the budget is used up; done says that none is left.
-func (s *Store) moveGroup(recs []record, g *group, gen *generation, budget *int) (_ []record, done bool, err error) {
+// moveGroup appends records with g's entries in gen until the budget is used up.
+func (s *Store) moveGroup(recs []record, g *group, gen *generation, budget *int) ([]record, error) {
 	for i := range g.spans {
 		sp := g.spans[i]
 		if sp.gen != gen.num {
 			continue
 		}
 		if *budget <= 0 {
-			return recs, false, nil
+			break
 		}
 		entries, err := s.spanEntries(g.id, sp)
 		if err != nil {
-			return recs, false, s.readFault(g.id, sp.first, err)
+			return recs, s.readFault(g.id, sp.first, err)
 		}
 		n := 0
 		for n < len(entries) && (n == 0 || *budget > 0) {
@@ -98,11 +99,8 @@ func (s *Store) moveGroup(recs []record, g *group, gen *generation, budget *int)
 			n++
 		}
 		recs = appendMoved(recs, g.id, entries[:n])
-		if n < len(entries) {
-			return recs, false, nil
-		}
 	}
-	return recs, true, nil
+	return recs, nil
 }
 
 // appendMoved adds a record of moved entries, or extends the last record if the entries continue it.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
@@ -154,4 +155,34 @@ func TestFormat1(t *testing.T) {
 		t.Errorf("%d commits", s.Commits())
 	}
 	wantEntries(t, open(t, Options{Dir: killedAfter(t, s, 3)}), 15)
+}
+
+// tracedFiles notes removals and syncs of the directory.
+type tracedFiles struct {
+	osFiles
+	calls []string
+}
+
+func (f *tracedFiles) remove(path string) error {
+	f.calls = append(f.calls, filepath.Base(path))
+	return f.osFiles.remove(path)
+}
+
+func (f *tracedFiles) syncDir(dir string) error {
+	f.calls = append(f.calls, "sync")
+	return f.osFiles.syncDir(dir)
+}
+
+// TestKillWithinRemoval: a process removed a bbolt file and was killed before it synced the directory. If the next one removed the
+// journal first, a power cut could bring the file back alone, which counts as damage.
+func TestKillWithinRemoval(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	old := killedAfter(t, s, 1)
+	dir := killedAfter(t, open(t, Options{Dir: copyOf(t, old), RotateBytes: 1 << 20}), 1)
+	must(t, os.Rename(filepath.Join(old, firstJournal), filepath.Join(dir, firstJournal)))
+	files := &tracedFiles{}
+	open(t, Options{Dir: dir, files: files}).Quiesce()
+	if slices.Index(files.calls, firstJournal) < slices.Index(files.calls, "sync") {
+		t.Error(files.calls)
+	}
 }

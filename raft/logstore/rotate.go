@@ -59,8 +59,11 @@ func prepareGeneration(o *Options, stats *counters, num uint32) (_ *generation, 
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
-		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err != nil {
-			err = errors.Join(fmt.Errorf("size %s: %w", path, err), a.db.Close())
+		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err == nil {
+			a.pages, err = o.files.open(path, os.O_RDONLY)
+		}
+		if err != nil {
+			err = errors.Join(fmt.Errorf("prepare %s: %w", path, err), a.db.Close())
 		}
 	}
 	if err != nil {

@@ -144,8 +144,6 @@ func (f *frozen) replay(r *replay, i int) error {
 
 // active replays a generation through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
 func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64) error {
-	// Feeding bbolt from memory supersedes whatever has rotted in the journal. The next commit reports a failure.
-	_ = a.feed(extras{})
 	records := map[wire.GroupID][]byte{}
 	var mark []byte
 	_ = r.absorb(a.view("s", func(tx *bolt.Tx) error {
@@ -176,6 +174,11 @@ func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64)
 		}
 	}
 	r.end(gen, end)
+	// Feeding bbolt from memory supersedes whatever has rotted in the journal. The next commit reports a failure.
+	// If the tree is damaged, a feed could fence the store before a rotation repairs it.
+	if r.allSuspect == nil {
+		_ = a.feed(extras{})
+	}
 	return r.absorb(a.view("e", func(tx *bolt.Tx) error {
 		_, err := decodeEnding(tx.Bucket(bucketEnding).Get(endingKey), gen, uint64(tx.ID()))
 		return err

@@ -192,6 +192,8 @@ func (s *Store) load() error {
 
 // settle makes the last writes durable before Open exposes them. A killed process may have left a meta page, or the last record of
 // a journal, only in the page cache. After a failed sync Linux even marks the pages clean, so they are rewritten as well as synced.
+//
+// The directory is synced too. The removal of a bbolt file must be durable before Open removes its journal.
 func (s *Store) settle(gens []*generation) (err error) {
 	for i, g := range gens {
 		p, newest := g.source.file, i == len(gens)-1
@@ -206,7 +208,7 @@ func (s *Store) settle(gens []*generation) (err error) {
 			return fmt.Errorf("sync what the last process wrote: %w", err)
 		}
 	}
-	return nil
+	return s.opts.files.syncDir(s.opts.Dir)
 }
 
 func (s *Store) removeAll(paths []string) error {

@@ -78,8 +78,8 @@ type Stats struct {
 	// with waiting requests. WaitingBytes is the size of all waiting requests.
 	Groups, Led, Quarantined, Pending int
 	WaitingBytes                      int64
-	// Leaderless counts the replicas in service that know no leader.
-	Leaderless int
+	// Leaderless counts the replicas in service that know no leader, Asleep those that sleep.
+	Leaderless, Asleep int
 	// Up is true from Start to Close while the log takes commits.
 	Up bool
 }
@@ -133,7 +133,7 @@ func (e *Engine) Stats() Stats {
 		SnapshotsMade: c.snapshotsMade.Load(), SnapshotsFailed: c.snapshotsFailed.Load(),
 		SnapshotsSent: c.snapshotsSent.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
 		Visits: c.visits.Load(), Sleeps: c.sleeps.Load(), Wakes: c.wakes.Load(), Beacons: c.beacons.Load(),
-		Groups: int(c.groups.Load()), Pending: max(int(c.pending.Load()), 0),
+		Groups: int(c.groups.Load()), Asleep: int(c.asleep.Load()), Pending: max(int(c.pending.Load()), 0),
 		Leaderless: e.Totals().Leaderless, WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
 		Up: e.started.Load() && !e.closing.Load() && !e.fenced.Load(),
 	}

@@ -74,6 +74,7 @@ var (
 	descCommitTime   = describe("commit_seconds", "Time from a proposal at this node until it was applied.")
 	descDiskUsed     = describe("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", "kind")
 	descDiskFree     = describe("disk_free_bytes", "Room left on the file system of the data directory.")
+	descSleeping     = describe("sleeping_groups", "Groups whose replica here sleeps.")
 	descLeaderless   = describe("leaderless_groups", "Groups whose replica here is in service and knows no leader.")
 	descShort        = describe("short_groups", "Groups of the cluster with fewer voters in reach of this node than wanted.")
 	descSnapReceived = describe("snapshot_received_bytes_total", "Bytes of snapshots received.")
@@ -181,6 +182,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge(descPending, float64(s.Pending))
 	gauge(descWaiting, float64(s.WaitingBytes))
 	gauge(descQuarantined, float64(s.Quarantined))
+	gauge(descSleeping, float64(s.Asleep))
 	gauge(descLeaderless, float64(s.Leaderless))
 	for _, code := range wire.Codes() {
 		s.Errors[code] += 0 // rate() misses the first error of a series that begins with it

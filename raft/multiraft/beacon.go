@@ -122,7 +122,7 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 
 // serves reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
 func (e *Engine) serves() bool {
-	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > e.cfg.ElectionTimeout }
+	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout }
 	return !e.fenced.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
 	"flotilla/raft/wire"
 )
@@ -220,13 +221,28 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 	}
 }
 
+func TestOverloadSlowsTheTimeOfACrowd(t *testing.T) {
+	for groups, rounds := range map[int]int{3: 12, crowdedGroups: 4} {
+		d := newDormitory(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
+		d.on(1).workers[0].overload.turned(&d.on(1).cfg, time.Second)
+		if _, frames, _ := d.cost(12); frames != 2*rounds {
+			t.Errorf("%d groups: %d frames in 12 ticks of overload", groups, frames)
+		}
+		d.pass(18)
+		if _, frames, _ := d.cost(3); frames != 2*3 {
+			t.Errorf("%d groups: %d frames in 3 ticks after it", groups, frames)
+		}
+		d.wantTerm(1)
+	}
+}
+
 func TestHungWorkerEndsTheBeacons(t *testing.T) {
 	d := sleeping(t, 1)
 	before := d.on(1).Stats().Beacons
-	for range 30 {
+	for range 50 {
 		d.on(1).tick()
 	}
-	if sent := d.on(1).Stats().Beacons - before; sent != 2*10 {
+	if sent := d.on(1).Stats().Beacons - before; sent != 2*30 {
 		t.Errorf("%d beacons without a turn", sent)
 	}
 }

@@ -25,7 +25,9 @@ func (w *worker) turn() (again bool) {
 	w.answerReads()
 	w.promoteLearners()
 	again = w.finish()
-	w.e.stats.turn(w.e.cfg.Now().Sub(started))
+	took := w.e.cfg.Now().Sub(started)
+	w.e.stats.turn(took)
+	w.overload.turned(&w.e.cfg, took)
 	return again
 }
 
@@ -49,6 +51,9 @@ func (w *worker) tick() {
 		return
 	}
 	w.watchDisk()
+	if w.overload.skips(&w.e.cfg, len(w.ticking)) {
+		return
+	}
 	w.e.stats.visits.Add(uint64(len(w.ticking)))
 	for _, g := range w.ticking {
 		if g.core != nil {

@@ -28,6 +28,7 @@ func newHand(c *cluster) *hand {
 	h := &hand{c: c, a: map[*Engine]*applier{}}
 	for id := range wire.NodeID(len(c.nodes)) {
 		n := c.prepare(id + 1)
+		n.engine.cfg.Now = func() time.Time { return time.Unix(1, 0) } // a slow test machine is no overload
 		c.connect(n)
 		h.a[n.engine] = &applier{e: n.engine}
 	}

@@ -31,6 +31,7 @@ type worker struct {
 	outstanding int // log batches on their way to the disk
 	stallTicks  int // ticks since one of them was handed over or one became durable
 	crowd       int // the most groups that were ticking since the buffers were last freed
+	overload    overload
 	stalled     bool
 	fenced      bool
 	draining    bool

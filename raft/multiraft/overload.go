@@ -1,0 +1,38 @@
+package multiraft
+
+import "time"
+
+// If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come too late, leaders step down,
+// and the elections keep the groups awake. So an overloaded worker lets its groups' time pass more slowly until they sleep.
+const (
+	// crowdedGroups is how many groups a worker must be ticking before their ticks can be what overloads it.
+	crowdedGroups = 256
+	// overloadElections is for how many election timeouts one slow turn marks a worker as overloaded.
+	overloadElections = 3
+	// maxSlowdown bounds the factor by which an overloaded worker's timeouts grow.
+	maxSlowdown = 3
+)
+
+// overload decides which ticks a worker withholds from its groups.
+type overload struct {
+	left    int // ticks for which the worker counts as overloaded
+	skipped int // ticks in a row
+}
+
+// turned takes note of a turn of length d.
+func (o *overload) turned(cfg *Config, d time.Duration) {
+	if d > cfg.Heartbeat {
+		o.left = overloadElections * cfg.electionTicks()
+	}
+}
+
+// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three heartbeats per election timeout.
+func (o *overload) skips(cfg *Config, ticking int) bool {
+	o.left = max(o.left-1, 0)
+	if o.left == 0 || ticking < crowdedGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
+		o.skipped = 0
+		return false
+	}
+	o.skipped++
+	return true
+}

@@ -364,6 +364,7 @@ func (h *Host) stop(ctx context.Context, undo func(step) func(*Host, context.Con
 				}
 			}
 		}
+		h.disk.wait()
 		h.events.Close()
 		h.views.Close()
 		h.closed = errors.Join(errs...)

@@ -32,12 +32,22 @@ type diskMeter struct {
 	running chan struct{} // closed when the measurement under way ends; nil without one
 }
 
-// DiskUsage measures the data directory. If there are many files or the disk is slow, it returns the previous measurement.
+// wait returns when the measurement under way has ended.
+func (m *diskMeter) wait() {
+	m.mu.Lock()
+	running := m.running
+	m.mu.Unlock()
+	if running != nil {
+		<-running
+	}
+}
+
+// DiskUsage measures the data directory. If files are many, the disk is slow or the node is closed, it returns the previous measurement.
 func (h *Host) DiskUsage() DiskUsage {
 	m := &h.disk
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.running == nil && time.Now().After(m.expires) {
+	if m.running == nil && !h.closing.Load() && time.Now().After(m.expires) {
 		m.running = make(chan struct{})
 		go h.measureDisk()
 	}

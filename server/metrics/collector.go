@@ -75,7 +75,7 @@ var (
 	descDiskUsed     = describe("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", "kind")
 	descDiskFree     = describe("disk_free_bytes", "Room left on the file system of the data directory.")
 	descLeaderless   = describe("leaderless_groups", "Groups whose replica here is in service and knows no leader.")
-	descShort        = describe("short_groups", "Groups of the cluster with fewer voters in reach of this node than wanted.")
+	descShort        = describe("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.")
 	descSnapReceived = describe("snapshot_received_bytes_total", "Bytes of snapshots received.")
 	descSnapResumed  = describe("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.")
 	descSnapMoving   = describe("snapshot_transfers", "Snapshots on their way from and to this node now.", "direction")
@@ -104,7 +104,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	if end := c.host.TLS().Current().Expiry(); end.Authority {
 		gauge(descAuthority, float64(end.At.Unix()))
 	}
-	gauge(descShort, float64(c.short.count(c.host.View(), c.host.Reached())))
+	view, reached := c.host.View(), c.host.Reached()
+	gauge(descShort, float64(c.short.count(view, reached)+shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas())))
 	disk(c.host.DiskUsage(), gauge)
 	ch <- histogram(descCommitTime, &s.CommitTimes)
 	ch <- histogram(descSyncTime, &s.Engine.CommitTimes)

@@ -2,6 +2,7 @@ package metrics_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -12,11 +13,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// null is a state machine that forgets.
+// null is a state machine that forgets. It fails on a command that is not empty.
 type null struct{}
 
-func (null) Apply(batch []flotilla.Command) ([][]byte, error) { return make([][]byte, len(batch)), nil }
-func (null) Query([]byte) ([]byte, error)                     { return nil, nil }
+func (null) Apply(batch []flotilla.Command) ([][]byte, error) {
+	if len(batch[0].Data) > 0 {
+		return nil, errors.New("broken")
+	}
+	return make([][]byte, len(batch)), nil
+}
+
+func (null) Query([]byte) ([]byte, error) { return nil, nil }
 
 // TestNamesScriptsRelyOn: the metrics of docs/INTERFACES.md exist, count, and none has a label per group.
 func TestNamesScriptsRelyOn(t *testing.T) {
@@ -86,6 +93,25 @@ func TestUnregisterAfterErrorsAndClose(t *testing.T) {
 	fatal(t, host.Close(t.Context()))
 	if !registry.Unregister(c) {
 		t.Error("the collector stays registered")
+	}
+}
+
+func TestReplicaOutOfServiceMakesItsGroupShort(t *testing.T) {
+	host, registry := openNode(t), prometheus.NewRegistry()
+	registry.MustRegister(metrics.New(host))
+	for host.Stats().Engine.Quarantined == 0 {
+		if _, err := host.Group(1).Propose(t.Context(), []byte("x")); err == nil {
+			t.Fatal("the machine did not fail")
+		}
+	}
+	families, err := registry.Gather()
+	fatal(t, err)
+	got := map[string]float64{}
+	for _, f := range families {
+		got[f.GetName()] = f.Metric[0].GetGauge().GetValue()
+	}
+	if n := got["flotilla_short_groups"]; n != 1 {
+		t.Errorf("%v groups are short, want 1", n)
 	}
 }
 

@@ -26,15 +26,37 @@ func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
 	s.view, s.reached, s.n = view, reached, 0
 	due := view.VotersDue()
 	for g := range view.Live() {
-		votes := 0
-		for _, id := range g.Members.Voters {
-			if slices.Contains(reached, id) && !slices.Contains(g.Lost, id) {
-				votes++
-			}
-		}
-		if votes < due(g) {
+		if votes(g, reached, nil) < due(g) {
 			s.n++
 		}
 	}
 	return s.n
+}
+
+// shortByFaults counts the groups that have enough voters in reach, but not in service. Node self knows that of its own replicas,
+// and of the followers in the groups that it leads.
+func shortByFaults(view *catalog.View, reached []flotilla.NodeID, self flotilla.NodeID, replicas []flotilla.GroupStatus) (n int) {
+	due := view.VotersDue()
+	for _, r := range replicas {
+		out := r.Refusing
+		if r.Err != nil {
+			out = []flotilla.NodeID{self}
+		} else if r.Leader != self || len(out) == 0 {
+			continue
+		}
+		if g, found := view.FindGroup(r.ID); found && votes(&g, reached, nil) >= due(&g) && votes(&g, reached, out) < due(&g) {
+			n++
+		}
+	}
+	return n
+}
+
+// votes counts the voters of g that are reached, and neither lost nor out.
+func votes(g *catalog.Group, reached, out []flotilla.NodeID) (n int) {
+	for _, id := range g.Members.Voters {
+		if slices.Contains(reached, id) && !slices.Contains(g.Lost, id) && !slices.Contains(out, id) {
+			n++
+		}
+	}
+	return n
 }

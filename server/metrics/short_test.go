@@ -3,6 +3,7 @@ package metrics
 import (
 	"testing"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
@@ -31,5 +32,10 @@ func TestShortGroups(t *testing.T) {
 		if got := s.count(c.view, c.reached); got != c.want {
 			t.Errorf("node 3 is %s: %d short, want %d", c.name, got, c.want)
 		}
+	}
+	refused := []flotilla.GroupStatus{{ID: 1, Leader: 1, Refusing: []wire.NodeID{2}}}
+	got := [3]int{shortByFaults(whole, all, 1, refused), shortByFaults(whole, all, 3, refused), shortByFaults(whole, all[:2], 1, refused)}
+	if got != [3]int{1, 0, 0} {
+		t.Errorf("a refusal at the leader, at a former leader, and in a group that is short already: %v", got)
 	}
 }

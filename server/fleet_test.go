@@ -214,26 +214,42 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5", "no leader in groups 0,", "node 2 is out of service")
 }
 
-// handingOver is a single node whose group has no leader in its first report.
-type handingOver struct {
+// settling is a single node whose group has a leader from its second report on.
+type settling struct {
 	Host
 	reporter
+	term   wire.Term
 	leader wire.NodeID
 }
 
-func (h *handingOver) report() *protocol.Status {
-	defer func() { h.leader = 1 }()
-	return &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: 1, Leader: h.leader, Voters: []wire.NodeID{1}}}}
+func (h *settling) report() *protocol.Status {
+	defer func() { h.term, h.leader = 1, 1 }()
+	return &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: h.term, Leader: h.leader, Voters: []wire.NodeID{1}, VotersDue: 1}}}
 }
 
-func TestHandOverIsNoFault(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := Over(&handingOver{}, Config{})
-		if st := s.survey(); st.Verdict != protocol.Healthy {
-			t.Errorf("%s: %v", st.Verdict, st.Findings)
+func TestRoutineChangesAreNoFault(t *testing.T) {
+	for name, host := range map[string]*settling{"a hand-over": {term: 1}, "a new group": {}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := Over(host, Config{})
+			if st := s.survey(); st.Verdict != protocol.Healthy {
+				t.Errorf("%s: %s: %v", name, st.Verdict, st.Findings)
+			}
+			orFatal(t, s.Close(t.Context()))
+		})
+	}
+}
+
+func TestLowDiskIsAWarning(t *testing.T) {
+	var now time.Time
+	for free, want := range map[int64]string{-1: "", 0: "warning disk_low", lowDiskBytes - 1: "warning disk_low", lowDiskBytes: ""} {
+		got := ""
+		for _, f := range findingsOf(1, flotilla.Health{}, free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
+			got += f.Level + " " + f.Code
 		}
-		orFatal(t, s.Close(t.Context()))
-	})
+		if got != want {
+			t.Errorf("%d bytes free: got %q, want %q", free, got, want)
+		}
+	}
 }
 
 func TestHTTPAddress(t *testing.T) {

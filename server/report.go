@@ -86,7 +86,7 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 			"start every node of the initial cluster with the same list")
 	}
 	if h.Alive != nil {
-		find(protocol.LevelFault, "node_failed", fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
+		find(protocol.LevelFault, survey.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
 	if h.Disk != nil {
 		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), "")

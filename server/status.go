@@ -20,7 +20,7 @@ import (
 // reportPatience bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
 const reportPatience = 2 * time.Second
 
-// secondLook is the pause before a survey that met an election is repeated. A routine hand-over ends sooner, and is no fault.
+// secondLook is the pause before a survey that met an unsettled group is repeated. Routine changes end sooner, and are no fault.
 const secondLook = 200 * time.Millisecond
 
 var errStranger = errors.New("another node answers at its address")
@@ -87,12 +87,17 @@ func (s *Server) survey() *protocol.Status {
 	}
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.look(host)
-		electing := slices.ContainsFunc(view.Groups, func(g protocol.GroupStatus) bool { return g.State == protocol.GroupElecting })
-		if electing && time.Since(began) < reportPatience/4 && pause.For(s.life, secondLook) == nil {
+		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportPatience/4 && pause.For(s.life, secondLook) == nil {
 			return s.look(host)
 		}
 		return view
 	})
+}
+
+// unsettled reports whether g may be handing its leadership over, or may be so new that voters have yet to start.
+func unsettled(g protocol.GroupStatus) bool {
+	empty := func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaEmpty }
+	return g.State == protocol.GroupElecting || g.Short > 0 && slices.ContainsFunc(g.Replicas, empty)
 }
 
 // look collects and merges the reports once.

@@ -16,6 +16,9 @@ import (
 // ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is none, because a node need not serve clients.
 var ErrNoAnswer = errors.New("no answer in time")
 
+// NodeFailed is the code of the finding by which a node says that its loop or its log has stopped. None of its replicas votes then.
+const NodeFailed = "node_failed"
+
 // groupFindings has the finding for groups in a state. Their names follow the text.
 var groupFindings = []protocol.Finding{
 	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},

@@ -108,6 +108,8 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protoc
 	switch {
 	case !m.up[node]:
 		r.State, r.Reason = protocol.ReplicaDown, ""
+	case report != nil && slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool { return f.Code == NodeFailed }):
+		r.State = protocol.ReplicaOutOfService
 	case r.State != "":
 	case report == nil:
 		r.State = protocol.ReplicaUnknown

@@ -93,6 +93,10 @@ func TestMerge(t *testing.T) {
 		"one link is down":         {func(w world) { w.cut(4, 5); w.cut(5, 4) }, "degraded ok 1 0 link_down"},
 		"an upgrade is under way":  {func(w world) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
 		"one catalog is old":       {func(w world) { w[4].Groups[0].Applied--; w[4].Groups = w[4].Groups[:1] }, "healthy ok 1 0"},
+		"two voters have failed": {func(w world) {
+			w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
+			w[3].Findings = w[2].Findings
+		}, "unavailable leaderless 0 2 group_leaderless node_failed replica_out_of_service replica_out_of_service group_short"},
 		"a node was drained": {func(w world) {
 			for id := range w {
 				w.group(id).Voters, w.group(id).WantedVoters = []wire.NodeID{1, 2}, []wire.NodeID{1, 2}

@@ -56,15 +56,29 @@ func eachOr[T any](sh *shell, c connection, rows []T, table func() error) error 
 	return nil
 }
 
+// printStatus gives a terminal the verdict first. Elsewhere the verdict comes last, because scripts count the lines above the tables.
 func printStatus(sh *shell, st *client.Status) error {
+	fmt.Fprintf(sh.out, "cluster %s (%s), epoch %d, as node %d sees it\n", st.Cluster, st.ClusterID, st.Epoch, st.Node)
+	if sh.terminal {
+		printVerdict(sh, st)
+		return printTables(sh, st)
+	}
+	if err := printTables(sh, st); err != nil {
+		return err
+	}
+	fmt.Fprintln(sh.out)
 	printVerdict(sh, st)
+	return nil
+}
+
+func printTables(sh *shell, st *client.Status) error {
 	fmt.Fprintln(sh.out)
 	if err := printNodes(sh, st.Nodes); err != nil {
 		return err
 	}
 	fmt.Fprintln(sh.out)
 	groups := st.Groups
-	if len(groups) > groupsShown {
+	if sh.terminal && st.Verdict != "" && len(groups) > groupsShown {
 		groups = survey.WorstFirst(groups, groupsShown)
 	}
 	if err := printGroups(sh, st.Node, groups); err != nil {
@@ -76,17 +90,16 @@ func printStatus(sh *shell, st *client.Status) error {
 	return printTransfers(sh, st)
 }
 
-// groupsShown bounds the table of groups in status, so that the verdict stays in sight.
+// groupsShown bounds the table of groups on a terminal, so that the verdict stays in sight.
 const groupsShown = 100
 
 func printVerdict(sh *shell, st *client.Status) {
-	fmt.Fprintf(sh.out, "cluster %s (%s), epoch %d", st.Cluster, st.ClusterID, st.Epoch)
 	if st.Verdict == "" {
-		fmt.Fprintf(sh.out, ", as node %d sees it\n", st.Node)
+		fmt.Fprintf(sh.out, "no verdict: node %d is too old to survey the cluster, or did not finish in time\n", st.Node)
 		return
 	}
 	n := st.Summary
-	fmt.Fprintf(sh.out, "\n%s: %d of %d nodes up, %d of %d groups led, %d short of replicas\n", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
+	fmt.Fprintf(sh.out, "%s: %d of %d nodes up, %d of %d groups led, %d short of replicas\n", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
 	for _, f := range st.Findings {
 		fmt.Fprintf(sh.out, "  %-8s %s\n", f.Level, f.Text)
 		if f.Next != "" {
@@ -95,8 +108,16 @@ func printVerdict(sh *shell, st *client.Status) {
 	}
 }
 
+// columns returns the cells of a row. Only a terminal gets the extra ones, because scripts read the last column to the end of the line.
+func columns[T any](sh *shell, cells []T, extra ...T) []T {
+	if sh.terminal {
+		return append(cells, extra...)
+	}
+	return cells
+}
+
 func printNodes(sh *shell, nodes []client.NodeStatus) error {
-	t := newTable(sh.out, "node", "address", "state", "replicas", "leads", "version", "disk used", "disk free", "certificate until")
+	t := newTable(sh.out, columns(sh, []string{"node", "address", "state", "replicas", "leads", "version"}, "disk used", "disk free", "certificate until")...)
 	for _, n := range nodes {
 		used, free, until := "-", "-", "-"
 		if r := n.Report; r != nil {
@@ -105,14 +126,14 @@ func printNodes(sh *shell, nodes []client.NodeStatus) error {
 				free = progress.Size(r.DiskFreeBytes)
 			}
 		}
-		t.row(n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version), used, free, until)
+		t.row(columns[any](sh, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version)}, used, free, until)...)
 	}
 	return t.flush()
 }
 
 // printGroups prints the groups in the answer of node self. What no replica has reported is a dash.
 func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error {
-	t := newTable(sh.out, "group", "leader", "term", "commit", "applied", "voters", "learners", "moving to", "lag", "state")
+	t := newTable(sh.out, columns(sh, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")...)
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
@@ -129,7 +150,7 @@ func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
-		t.row(g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g), list(lags(g)), state)
+		t.row(columns[any](sh, []any{g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g)}, list(lags(g)), state)...)
 	}
 	return t.flush()
 }
@@ -146,25 +167,44 @@ func lags(g client.GroupStatus) (cells []any) {
 	return cells
 }
 
+// printTransfers prints the transfers of the node that answered, then those between other nodes.
 func printTransfers(sh *shell, st *client.Status) error {
-	all := st.AllTransfers
-	if st.Verdict == "" {
-		for _, x := range st.Transfers {
-			all = append(all, protocol.NodeTransfer{Node: st.Node, TransferStatus: x})
+	var own, others [][]any
+	for _, x := range st.Transfers {
+		way := "from node "
+		if x.Direction == "out" {
+			way = "to node "
 		}
+		own = append(own, transferRow(x, way+x.Peer.String()))
 	}
-	if len(all) == 0 {
-		return nil
-	}
-	fmt.Fprint(sh.out, "\nsnapshots that nodes send and receive\n\n")
-	t := newTable(sh.out, "group", "snapshot", "way", "progress")
-	for _, x := range all {
+	for _, x := range st.AllTransfers {
 		from, to := x.Peer, x.Node
 		if x.Direction == "out" {
 			from, to = to, from
 		}
-		moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
-		t.row(x.Group, x.Index, fmt.Sprintf("from node %d to %d", from, to), progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
+		if from != st.Node && to != st.Node {
+			others = append(others, transferRow(x.TransferStatus, fmt.Sprintf("node %d to %d", from, to)))
+		}
+	}
+	if err := printTransferRows(sh, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), own); err != nil {
+		return err
+	}
+	return printTransferRows(sh, "snapshots between other nodes", others)
+}
+
+func transferRow(x client.TransferStatus, way string) []any {
+	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
+	return []any{x.Group, x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took)}
+}
+
+func printTransferRows(sh *shell, title string, rows [][]any) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	fmt.Fprintf(sh.out, "\n%s\n\n", title)
+	t := newTable(sh.out, "group", "snapshot", "way", "progress")
+	for _, cells := range rows {
+		t.row(cells...)
 	}
 	return t.flush()
 }

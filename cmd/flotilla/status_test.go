@@ -3,9 +3,11 @@ package main
 import (
 	"bytes"
 	"regexp"
+	"strings"
 	"testing"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
 
@@ -29,4 +31,39 @@ func TestGroupsElsewhere(t *testing.T) {
 			t.Errorf("no row like %q in\n%s", row, out.String())
 		}
 	}
+}
+
+// TestStatusTables: scripts get every group, in the released lines and columns. A terminal gets the verdict first, and more columns.
+func TestStatusTables(t *testing.T) {
+	own := client.TransferStatus{Group: 7, Index: 9, Peer: 2, Direction: "in"}
+	st := client.Status{
+		Cluster: "c", ClusterID: "id", Epoch: 4, Node: 1, Verdict: protocol.Healthy,
+		Nodes:        []client.NodeStatus{{ID: 1, Address: "a:1", State: "up", Version: "v1"}},
+		Transfers:    []client.TransferStatus{own},
+		AllTransfers: []protocol.NodeTransfer{{Node: 1, TransferStatus: own}, {Node: 3, TransferStatus: own}},
+	}
+	for id := range wire.GroupID(groupsShown + 1) {
+		st.Groups = append(st.Groups, client.GroupStatus{ID: id, Leader: 1, Voters: []wire.NodeID{1}, State: protocol.GroupOK})
+	}
+	shows := func(terminal bool, parts ...string) {
+		t.Helper()
+		var out strings.Builder
+		if err := printStatus(&shell{out: &out, terminal: terminal}, &st); err != nil {
+			t.Fatal(err)
+		}
+		got := regexp.MustCompile(" +").ReplaceAllString(out.String(), " ")
+		for _, part := range parts {
+			if !strings.Contains(got, part) {
+				t.Errorf("terminal %v: no %q", terminal, part)
+			}
+		}
+	}
+	shows(false,
+		"cluster c (id), epoch 4, as node 1 sees it\n\nNODE ADDRESS STATE REPLICAS LEADS VERSION\n1 a:1 up 0 0 v1\n\n",
+		"MOVING TO\n", "\n100 1 0 0 0 1 - -\n", "\n\nhealthy: ",
+		"\nsnapshots that node 1 sends and receives\n\nGROUP SNAPSHOT WAY PROGRESS\n7 9 from node 2 ",
+		"\nsnapshots between other nodes\n\nGROUP SNAPSHOT WAY PROGRESS\n7 9 node 2 to 3 ")
+	shows(true, "sees it\nhealthy: ", "CERTIFICATE UNTIL\n", "LAG STATE\n", "\n99 1 0 0 0 1 - - - ok\nand 1 more")
+	st.Verdict = ""
+	shows(true, "\nno verdict: ", "\n100 1 ")
 }

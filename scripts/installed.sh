@@ -218,7 +218,7 @@ check_deb() {
 	eventually says 'certificate ok: ' on node1 flotilla health --config $config
 	says 'keeps its old version' on node1 dpkg --install "$deb"
 	says "^$pid\$" unit node1 MainPID
-	on node1 sh -c "kill -KILL $pid"
+	on node1 sh -c "kill -QUIT $pid" # the Go runtime ends as it does after a panic
 	eventually says '^1$' unit node1 NRestarts
 	eventually on node1 systemctl is-active flotilla
 
@@ -226,7 +226,9 @@ check_deb() {
 	lost_disk_and_restore
 
 	echo "a purge stops the node and keeps its data"
+	on node3 install -D -m 644 /dev/null /lib/systemd/system/flotilla.service.d/other.conf
 	on node3 dpkg --purge flotilla >/dev/null
+	says '^other.conf$' on node3 ls /lib/systemd/system/flotilla.service.d
 	says '^inactive$' unit node3 ActiveState
 	on node3 test -s /var/lib/flotilla/catalog.db
 	says '^hello$' on node2 flotilla kv get greeting -o raw "${client[@]}"

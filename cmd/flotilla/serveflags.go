@@ -32,7 +32,7 @@ func serveFlags() []cli.Flag {
 		text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
 		text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
 		text("initial-cluster", "", "first start of a fixed set: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
-		toggle("bootstrap", "first start of a one-node cluster"),
+		toggle("bootstrap", "first start of a one-node cluster; remove it afterwards"),
 		text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
 		text("join-token-file", "", "`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
 		text("groups", "4", "`N` data groups, when the cluster is born"),

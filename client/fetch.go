@@ -56,9 +56,7 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	}
 	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
 	if len(v.Groups) > aheadFrom && id > f.through {
-		if err := f.fetchAhead(ctx, v.Groups[at:min(at+aheadGroups, len(v.Groups))]); err != nil {
-			return err
-		}
+		f.fetchAhead(ctx, v.Groups[at:min(at+aheadGroups, len(v.Groups))])
 	}
 	if b, ok := f.ahead.LoadAndDelete(id); ok {
 		return take(bytes.NewReader(b.([]byte)))
@@ -67,12 +65,10 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 }
 
 // fetchAhead fetches the small snapshots of groups. A lane stops at its first large one, which has to be made a second time.
-func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) error {
+// It also stops at an error, which the other lanes may have caused by keeping a node busy. The group is then exported in its turn.
+func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
-	var (
-		running sync.WaitGroup
-		errs    [aheadLanes]error
-	)
+	var running sync.WaitGroup
 	for lane := range f.lanes {
 		running.Go(func() {
 			var err error
@@ -81,13 +77,9 @@ func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) error 
 					err = f.c.export(ctx, f.lanes[lane], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
 				}
 			}
-			if !errors.Is(err, errTooLarge) {
-				errs[lane] = err
-			}
 		})
 	}
 	running.Wait()
-	return cmp.Or(errs[:]...)
 }
 
 func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {

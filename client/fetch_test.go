@@ -1,0 +1,45 @@
+package client
+
+import (
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// Lanes may meet at one node and keep each other out for longer than an export waits. That must not fail the Save.
+func TestGroupThatWasNotFetchedAheadGetsItsTurn(t *testing.T) {
+	var free atomic.Bool
+	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+		switch {
+		case q.Kind != protocol.KindExport:
+			return success(node, 1, q)
+		case q.Group == 2 && !free.Load():
+			return refusal(wire.CodeOverloaded)
+		}
+		return &protocol.Reply{Kind: protocol.ReplyExport, Value: make([]byte, aheadBytes+1)}
+	}
+	staged(t, "busy node", 1, answer, func(s *stage) {
+		v := &catalog.View{}
+		for id := range wire.GroupID(aheadFrom + 1) {
+			v.Groups = append(v.Groups, catalog.Group{ID: id, Leader: wire.NodeID(id), Deleted: id > 2})
+		}
+		f := newFetcher(s.dial(1))
+		defer f.close()
+		for id := wire.GroupID(1); id <= 2; id++ {
+			var size int64
+			err := f.export(s.within(time.Hour), v, id, func(r io.Reader) (err error) {
+				size, err = io.Copy(io.Discard, r)
+				return err
+			})
+			if err != nil || size != aheadBytes+1 {
+				s.Fatalf("group %d: %d bytes, %v", id, size, err)
+			}
+			free.Store(true)
+		}
+	})
+}

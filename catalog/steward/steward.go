@@ -87,7 +87,7 @@ func (s *Steward) Wake() {
 	}
 }
 
-// touch is Wake, and has the steward look at a group.
+// touch has the steward look at a group soon.
 func (s *Steward) touch(id wire.GroupID) {
 	s.mu.Lock()
 	s.mu.touched[id] = true
@@ -168,10 +168,11 @@ func (s *Steward) observe() *Observation {
 	return o
 }
 
-// start runs t in a new goroutine, if the schedule allows it.
+// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the look began, t may repeat
+// its work, so the group is left to the next look.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
-	begun := s.mu.schedule.Begin(t, time.Now())
+	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())
 	s.mu.Unlock()
 	if !begun {
 		return
@@ -180,8 +181,9 @@ func (s *Steward) start(ctx context.Context, t *Task) {
 		err := s.runTask(ctx, t)
 		s.mu.Lock()
 		s.mu.schedule.End(t, err, time.Now())
+		s.mu.touched[t.Key.Group] = true // the next step may be possible now
 		s.mu.Unlock()
-		s.touch(t.Key.Group) // the next step may be possible now
+		s.Wake()
 		if err != nil && ctx.Err() == nil && s.cfg.Events != nil {
 			s.cfg.Events(StepFailed{Group: t.Key.Group, Step: t.What, Err: err})
 		}

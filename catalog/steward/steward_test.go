@@ -3,8 +3,12 @@ package steward
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
 )
 
 // A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
@@ -30,4 +34,44 @@ func TestStuckStepsAreTold(t *testing.T) {
 			t.Errorf("told of the node's end, too: %+v", told)
 		}
 	})
+}
+
+// slowBirth is a node that needs a replica of group 1. Creating it lasts until finish is closed.
+type slowBirth struct {
+	Engine
+	finish   chan struct{}
+	observed func() // called when Replica has its answer
+	created  atomic.Int32
+}
+
+func (n *slowBirth) Changed() []wire.GroupID       { return []wire.GroupID{1} }
+func (n *slowBirth) HasSnapshot(wire.GroupID) bool { return false }
+
+func (n *slowBirth) Replica(id wire.GroupID) (Replica, bool) {
+	if id == 1 {
+		defer n.observed()
+	}
+	return Replica{Group: id}, n.created.Load() > 0
+}
+
+func (n *slowBirth) Create(context.Context, *catalog.Group) error {
+	<-n.finish
+	n.created.Add(1)
+	return nil
+}
+
+// Each Create makes a state machine. A second one would open the files of the first, and never be closed.
+func TestTaskThatEndsDuringALookIsNotRepeated(t *testing.T) {
+	n := &slowBirth{finish: make(chan struct{}), observed: func() {}}
+	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}
+	s := New(Config{Self: 1, Engine: n, Lookup: n, Meta: oneView{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
+	s.look(t.Context())
+	n.observed = func() {
+		close(n.finish)
+		s.tasks.Wait()
+	}
+	s.look(t.Context())
+	if s.tasks.Wait(); n.created.Load() != 1 {
+		t.Errorf("the replica was created %d times", n.created.Load())
+	}
 }

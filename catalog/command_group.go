@@ -191,7 +191,7 @@ func (s *View) placeable(g *Group) (Result, bool) {
 
 // freeGroup returns the lowest id that no group, tombstone or import has.
 func (s *View) freeGroup() wire.GroupID {
-	// Ids are distinct, so all up to n are taken exactly if n+1 of them are below n+1.
+	// Ids are distinct, so one of 0 to n is free exactly if at most n are in that range.
 	return wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
 		groups, _ := s.searchGroup(wire.GroupID(n + 1))
 		imports, _ := s.searchImport(wire.GroupID(n + 1))

@@ -11,7 +11,8 @@ import (
 type draft struct {
 	*View
 	owned bool // no other view shares Groups
-	// table, if it begins with Groups, is their array. No view reaches beyond Groups in it, so a group is appended without a copy.
+	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next group is appended in place.
+	// That is safe because no published view is longer than Groups.
 	table []Group
 }
 
@@ -41,7 +42,7 @@ func (s *draft) putGroup(g Group) {
 	s.Topology.Version++
 }
 
-// ChangedSince yields the groups of s that was lacks or has otherwise, by id. It skips a table that the views share.
+// ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table that the views share.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
@@ -75,5 +76,5 @@ func equalLists[T comparable](a, b []T) bool {
 	return len(a) == len(b) && (extends(a, b) || slices.Equal(a, b))
 }
 
-// extends reports whether a begins with the very memory of b.
+// extends reports whether b is a prefix of a in the same array.
 func extends[T any](a, b []T) bool { return len(a) >= len(b) && (len(b) == 0 || &a[0] == &b[0]) }

@@ -1,10 +1,12 @@
 package catalog
 
 import (
+	"errors"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/bbolt"
 
@@ -47,13 +49,21 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	}
 }
 
-// TestLedger pins the bytes that this test writes.
+// Neither a failed change nor Inspect converts the file. TestLedger pins the bytes that this test writes.
 func TestFormat3IsConverted(t *testing.T) {
 	old, path := someBirth().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
 	db, err := bbolt.Open(path, 0o600, nil)
 	must(t, err)
 	must(t, db.Update(func(tx *bbolt.Tx) error { return stateRecords(&old).store(tx, nil) }))
 	must(t, db.Close())
+	cut := open(t, path, Options{beforeCommit: func() error { return errors.New("cut off") }})
+	if _, err := cut.NextIncarnation(); !errors.Is(err, ErrFenced) {
+		t.Fatalf("a conversion that is cut off: %v", err)
+	}
+	must(t, cut.Close())
+	if v, err := Inspect(path, time.Second); err != nil || v.Digest() != old.Digest() {
+		t.Fatalf("inspected %+v: %v", v, err)
+	}
 	c := open(t, path, Options{})
 	for _, format := range []uint64{3, 4} {
 		if v := c.View(); v.Format != format || v.Digest() != old.Digest() || v.Identity != old.Identity || v.Applied != old.Applied {

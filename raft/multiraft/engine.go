@@ -33,6 +33,7 @@ type Engine struct {
 	sortings  sync.Pool // of *sorting
 	bytes     atomic.Int64
 	sends     atomic.Int64 // outgoing snapshot transfers
+	reserved  atomic.Int64 // the tick until which a slot is kept for urgent transfers
 	ticks     atomic.Int64 // since the start
 	stats     counters
 

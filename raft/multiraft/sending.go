@@ -44,7 +44,8 @@ func (w *worker) answerNeeds(g *group) {
 				x.cancel(errSilent)
 			}
 		}
-		if w.e.beginSend() {
+		urgent := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
+		if w.e.beginSend(urgent) {
 			w.send(g, need, state)
 		}
 	}
@@ -142,9 +143,19 @@ func useless(err error) bool {
 }
 
 // beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
-func (e *Engine) beginSend() bool {
-	if e.sends.Add(1) > int64(e.cfg.SnapshotSends) {
+//
+// A transfer is urgent if it goes to a voter or is of group 0. While one waits, the others leave a slot free, unless there is
+// only one. Otherwise it would compete with the learners of hundreds of moving groups.
+func (e *Engine) beginSend(urgent bool) bool {
+	slots, now := int64(e.cfg.SnapshotSends), e.ticks.Load()
+	if !urgent && now < e.reserved.Load() {
+		slots = max(slots-1, 1)
+	}
+	if e.sends.Add(1) > slots {
 		e.endSend()
+		if urgent { // the core asks again within one election timeout
+			e.reserved.Store(now + 2*int64(e.cfg.electionTicks()))
+		}
 		return false
 	}
 	return true

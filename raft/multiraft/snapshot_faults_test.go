@@ -239,7 +239,7 @@ func TestInstallOfACoreThatFails(t *testing.T) {
 func TestPlaceOfATransferThatIsNotBegun(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
-	if !n.engine.beginSend() {
+	if !n.engine.beginSend(true) {
 		t.Fatal("no place")
 	}
 	g.w.call(g, func(*raft.Core) {

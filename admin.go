@@ -74,6 +74,10 @@ const settledElections = 3
 
 // Create implements steward.Engine.
 func (l loop) Create(ctx context.Context, g *catalog.Group) error {
+	// An earlier call may have timed out while its work goes on. The group must not get a second machine then.
+	if has, err := l.engine.HasGroup(g.ID); has || err != nil {
+		return err
+	}
 	c, err := l.fresh(g)
 	if err != nil {
 		return err

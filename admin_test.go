@@ -354,3 +354,19 @@ func TestGroupsInBulk(t *testing.T) {
 		}
 	})
 }
+
+// A creation that timed out goes on, and is tried again. A second machine would open the files of the first.
+func TestRepeatedCreationMakesNoMachine(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		var made atomic.Int32
+		c.change = func(cfg *flotilla.Config) {
+			newMachine := cfg.NewMachine
+			cfg.NewMachine = func(id flotilla.GroupID) flotilla.StateMachine { made.Add(1); return newMachine(id) }
+		}
+		c.openAll()
+		made.Store(0)
+		if err := c.hosts[1].CreateReplica(t.Context(), 1); err != nil || made.Load() != 0 {
+			t.Errorf("%d more machines: %v", made.Load(), err)
+		}
+	})
+}

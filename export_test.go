@@ -27,3 +27,9 @@ func (h *Host) RestoreMetadata(at Index, s *catalog.View) error {
 
 // ScrubPass reads all files of this node once.
 func (h *Host) ScrubPass(ctx context.Context) { h.scrub.Pass(ctx) }
+
+// CreateReplica does what the steward does for a missing replica.
+func (h *Host) CreateReplica(ctx context.Context, id GroupID) error {
+	g, _ := h.View().FindGroup(id)
+	return loop{h}.Create(ctx, &g)
+}

@@ -17,6 +17,14 @@ func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.M
 	return e.await(ctx, cfg.ID, func(then func(error)) { e.createGroup(cfg, origin, then) })
 }
 
+// HasGroup reports whether a group has a replica here. While one is being created or removed, the error is CodeOverloaded.
+func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
+	if _, claimed := e.moving.Load(id); claimed {
+		return false, busy(id)
+	}
+	return e.lookup(id) != nil, nil
+}
+
 // createGroup is CreateGroup with a callback, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
 	if !e.claim(cfg.ID) {

@@ -287,6 +287,8 @@ func TestCreationGoesOn(t *testing.T) {
 		cfg := GroupConfig{ID: 2, Machine: &recorder{}}
 		wantCode(t, n.engine.CreateGroup(within(time.Second), cfg, wire.Membership{Voters: []wire.NodeID{1}}), wire.CodeTimeout)
 		wantCode(t, n.engine.RemoveGroup(within(time.Second), 2), wire.CodeOverloaded)
+		_, err := n.engine.HasGroup(2)
+		wantCode(t, err, wire.CodeOverloaded)
 		n.log.hook(nil)
 		mustProposeSoon(t, n.engine, 2)
 		if err := n.engine.RemoveGroup(within(time.Second), 2); err != nil {

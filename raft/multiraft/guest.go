@@ -23,7 +23,7 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 		return nil
 	}
 	g := e.lookup(req.group)
-	if g == nil || g.clogged() || g.vet != nil && !e.cfg.NoGoexit {
+	if g == nil || g.clogged() || g.vet != nil { // a Vet that blocks would hold up the peer's requests for all groups
 		return nil
 	}
 	s := &guest{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}

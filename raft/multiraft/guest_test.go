@@ -49,3 +49,14 @@ func TestGuestLeaves(t *testing.T) {
 		t.Errorf("applied %+v, and %d bytes stay reserved", got, n.engine.bytes.Load())
 	}
 }
+
+// The caller of StartForward reads a peer's requests and replies for all groups, so a Vet that blocks must not hold it.
+func TestStartForwardCallsNoVet(t *testing.T) {
+	c := newCluster(t, 1, 1)
+	c.config = func(cfg *Config) { cfg.NoGoexit = true }
+	c.vet = func([]byte) error { t.Error("Vet was called"); return nil }
+	encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte("x")}).append(nil)
+	if c.prepare(1).engine.StartForward(2, encoded, func([]byte, error) {}) != nil {
+		t.Error("the request was not left to HandleForward")
+	}
+}

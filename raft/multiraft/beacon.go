@@ -104,12 +104,13 @@ func (b *beacons) tick() {
 }
 
 // appendBeacons appends p's unsent alarms, or else a plain beacon.
+// A peer that sends beacons gets them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	beacon := wire.Beacon{Boot: b.boot, Alarms: p.raised - uint64(len(p.unsent))}
 	if p.silent <= b.e.cfg.electionTicks() {
 		beacon.Hears = p.boot
 	}
-	if len(p.unsent) == 0 && p.shared > 0 {
+	if len(p.unsent) == 0 && (p.shared > 0 || beacon.Hears != 0) {
 		return append(out, beacon.Message(b.e.cfg.Self, p.id))
 	}
 	for _, beacon.Wake = range p.unsent {

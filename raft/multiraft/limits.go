@@ -58,8 +58,8 @@ const (
 	// share the next one.
 	maxReadRounds = 2
 
-	// lingerElections is for how many election timeouts a group stays awake after a request.
-	lingerElections = 2
+	// awakeElections is for how many election timeouts a group stays awake after a request.
+	awakeElections = 2
 	// shedFactor: a worker frees its buffers when the number of its groups awake has fallen by this factor.
 	shedFactor = 16
 	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.

@@ -9,18 +9,18 @@ import (
 
 // restState is the worker's state for a group's sleep. ADR 0010 lists what wakes a group.
 type restState struct {
-	ticking bool          // it is in worker.ticking
-	slept   bool          // since its view last changed, so other replicas may sleep in reliance on that view
-	linger  int           // ticks for which it stays awake after a request
-	watched int           // ticks since it woke or a member came into doubt; a follower must have answered within them
-	members []wire.NodeID // the other members, as the beacons count them
+	ticking  bool          // it is in worker.ticking
+	slept    bool          // since its view last changed, so other replicas may sleep in reliance on that view
+	awakeFor int           // ticks for which it stays awake after a request
+	watched  int           // ticks since it woke or a member came into doubt; a follower must have answered within them
+	members  []wire.NodeID // the other members, as the beacons count them
 }
 
 // maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
 // used keeps g awake for the next request.
-func (g *group) used() { g.rest.linger = lingerElections * g.e.cfg.electionTicks() }
+func (g *group) used() { g.rest.awakeFor = awakeElections * g.e.cfg.electionTicks() }
 
 // startTicking has g ticked until it rests again.
 func (w *worker) startTicking(g *group) {
@@ -44,11 +44,11 @@ func (w *worker) tickSleep(g *group) {
 		}
 	case w.draining || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
 		g.core.Wake()
-	case r.linger == 0 && !w.stalled && g.idle() && g.core.SleepAmong(g.presence):
+	case r.awakeFor == 0 && !w.stalled && g.idle() && g.core.SleepAmong(g.presence):
 		r.slept = true
 	}
 	g.noteWake()
-	r.linger = max(r.linger-1, 0)
+	r.awakeFor = max(r.awakeFor-1, 0)
 	if r.watched++; g.core.Asleep() {
 		r.watched = 0
 	}
@@ -63,7 +63,7 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.of(n); {
-	case p.alive && !refuses && quiet < g.rest.watched:
+	case p.alive && !p.mute && !refuses && quiet < g.rest.watched:
 		return raft.Present
 	case !p.alive && !p.mute:
 		return raft.Absent

@@ -322,6 +322,46 @@ func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
 	d.wantTerm(1)
 }
 
+// The beacons of its earlier process are still fresh, but the new one would not notice the loss of a sleeping leader.
+func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
+	d := sleeping(t, 1)
+	d.write(1)
+	d.pass(15)
+	d.c.config = func(cfg *Config) { cfg.NoSleep = true }
+	d.restart(3)
+	d.on(1).HandlePeer(3, wire.PeerUp)
+	sleeps := 0
+	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+		if m.Type == wire.MsgSleep {
+			sleeps++
+		}
+		return false
+	})
+	if d.pass(20); sleeps != 0 {
+		t.Errorf("MsgSleep was sent %d times", sleeps)
+	}
+}
+
+// A new replica starts from the group's first membership, which need not include the present leader.
+func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	c.nodes[3].log = newMemLog()
+	for _, id := range []wire.NodeID{1, 2} {
+		c.nodes[id].log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}})
+	}
+	c.config = func(cfg *Config) { cfg.Promote = func(wire.GroupID, wire.NodeID) bool { return false } }
+	d := dormitory{newHand(c), t}
+	d.lead(c.nodes[1])
+	d.write(1)
+	d.pass(40)
+	c.net.isolate(3, true) // two of its refusals are missing
+	d.pass(2)
+	c.net.isolate(3, false)
+	machine := &recorder{}
+	d.on(3).createGroup(GroupConfig{ID: 1, Machine: machine}, wire.Membership{Voters: []wire.NodeID{2}}, func(error) {})
+	d.within(100, "the learner gets the write", func() bool { return len(machine.commands()) == 1 })
+}
+
 func TestSleepingLeaderPromotes(t *testing.T) {
 	promote := false
 	c := newCluster(t, 3, 1)

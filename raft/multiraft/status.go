@@ -55,7 +55,7 @@ func (e *Engine) Status() []GroupStatus {
 }
 
 // Awake is Status without the replicas that sleep, and spends no time on those. It includes every replica that is quarantined,
-// stuck or leaderless, or whose indexes move.
+// stuck or leaderless, or whose indexes move. A full log wakes no replica; DiskErr reports it.
 func (e *Engine) Awake() []GroupStatus {
 	var all []GroupStatus
 	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica

@@ -242,12 +242,12 @@ func TestRoutineChangesAreNoFault(t *testing.T) {
 func TestLowDiskIsAWarning(t *testing.T) {
 	var now time.Time
 	for free, want := range map[int64]string{-1: "", 0: "warning disk_low", lowDiskBytes - 1: "warning disk_low", lowDiskBytes: ""} {
-		got := ""
+		var got strings.Builder
 		for _, f := range findingsOf(1, flotilla.Health{}, free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
-			got += f.Level + " " + f.Code
+			got.WriteString(f.Level + " " + f.Code)
 		}
-		if got != want {
-			t.Errorf("%d bytes free: got %q, want %q", free, got, want)
+		if got.String() != want {
+			t.Errorf("%d bytes free: got %q, want %q", free, got.String(), want)
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 var (
 	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale; scripts/scale.sh sets it")
 	scaleIdle   = flag.Duration("scale-idle", 10*time.Second, "how long TestScale watches the idle cluster")
+	scaleStages = flag.String("scale-stages", "idle,crash,restart,kill,join,save", "what TestScale does after creating the groups")
 )
 
 const (
@@ -44,22 +45,39 @@ func TestScale(t *testing.T) {
 	empty := f.memory()
 	f.stage("create", f.create)
 	f.stage("  then at rest", func() { f.await(1, atRest) })
-	f.idle(empty)
-	f.check(f.Kill())
-	f.stage("kill all, start until ready", func() { f.startAll(t) })
+	stages := map[string]func(){
+		"idle": func() { f.idle(empty) }, "crash": f.crash, "restart": f.restart, "kill": f.kill, "join": f.join, "save": f.save,
+	}
+	for name := range strings.SplitSeq(*scaleStages, ",") {
+		if stages[name] == nil {
+			t.Fatalf("no stage %q", name)
+		}
+		stages[name]()
+	}
+}
+
+// resume starts the nodes that are down.
+func (f fleet) resume(stage string) {
+	f.stage(stage, func() { f.startAll(f.t) })
 	f.stage("  then at rest", func() { f.await(1, atRest) })
+}
+
+func (f fleet) crash() {
+	f.check(f.Kill())
+	f.resume("kill all, start until ready")
+}
+
+func (f fleet) restart() {
 	f.stage("stop, one by one", func() {
 		for _, id := range f.Running() {
-			_, err := f.Stop(t.Context(), id)
+			_, err := f.Stop(f.t.Context(), id)
 			f.check(err)
 		}
 	})
-	f.stage("start until ready", func() { f.startAll(t) })
-	f.stage("  then at rest", func() { f.await(1, atRest) })
-	f.kill()
-	f.stage("restart it until ready", func() { f.startAll(t) })
-	f.stage("  then at rest", func() { f.await(1, atRest) })
-	f.join()
+	f.resume("start until ready")
+}
+
+func (f fleet) save() {
 	f.stage("snapshot save", func() {
 		_, err := f.Command("snapshot", "save", f.path("saved"))
 		f.check(err)
@@ -181,6 +199,7 @@ func (f fleet) kill() {
 	cancel()
 	writing.Wait()
 	fmt.Printf("  it led %d groups; longest write to another group: %v\n", s.Nodes[2].Leads, stall.Round(time.Millisecond))
+	f.resume("restart it until ready")
 }
 
 func (f fleet) join() {

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/internal/eventlog"
 	"flotilla/internal/fanout"
 	"flotilla/internal/latency"
 	"flotilla/internal/pause"
@@ -55,6 +56,7 @@ type Host struct {
 	engine    *multiraft.Engine
 	steward   *steward.Steward
 	scrub     *scrub.Scrubber
+	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
 
@@ -365,6 +367,7 @@ func (h *Host) stop(ctx context.Context, undo func(step) func(*Host, context.Con
 			}
 		}
 		h.disk.wait()
+		h.bursts.Flush()
 		h.events.Close()
 		h.views.Close()
 		h.closed = errors.Join(errs...)

@@ -291,7 +291,7 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, levelOf(e), "log", e) }
 
 func (h *Host) engineEvent(e multiraft.Event) {
-	eventlog.Write(h.log, levelOf(e), "raft", e)
+	h.bursts.Write(h.log, levelOf(e), "raft", uint64(burstGroup(e)), e)
 	h.events.Tell(e)
 	switch e.(type) {
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
@@ -299,6 +299,23 @@ func (h *Host) engineEvent(e multiraft.Event) {
 			h.steward.Wake()
 		}
 	}
+}
+
+// burstGroup returns the group of an event that thousands of healthy groups may have at once, and 0 for other events.
+func burstGroup(e multiraft.Event) GroupID {
+	switch e := e.(type) {
+	case multiraft.LeaderChanged:
+		return e.Group
+	case multiraft.MembershipChanged:
+		return e.Group
+	case multiraft.GroupRefused:
+		return e.Group
+	case multiraft.SnapshotMade:
+		return e.Group
+	case multiraft.SnapshotInstalled:
+		return e.Group
+	}
+	return 0
 }
 
 func (h *Host) stepEvent(e steward.StepFailed) {

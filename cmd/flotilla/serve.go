@@ -42,6 +42,9 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go returnMemory(ctx)
 
 	manager := systemd{log: log}
 	manager.waiting()

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"flotilla/internal/pause"
+)
+
+// The process is at rest after restLooks looks in a row that each found less than restBytes newly allocated.
+const (
+	memoryLook = time.Second
+	restLooks  = 2
+	restBytes  = 1 << 20
+	// minGarbage is the least allocation that is worth a collection.
+	minGarbage = 16 << 20
+)
+
+// returnMemory gives unused memory to the system whenever the process comes to rest, until ctx ends. By itself the runtime keeps
+// twice the live heap. The library does not do this, because the heap belongs to its caller.
+func returnMemory(ctx context.Context) {
+	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	var watch restWatch
+	for pause.For(ctx, memoryLook) == nil {
+		if metrics.Read(heap); watch.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
+			runtime.GC() // a sync.Pool keeps its contents through one collection
+			debug.FreeOSMemory()
+		}
+	}
+}
+
+// restWatch decides when to return memory.
+type restWatch struct {
+	looked, returned uint64 // bytes ever allocated, as of the last look and the last return
+	quiet            int    // looks in a row
+}
+
+// due takes one look. A collection costs in proportion to the live heap, so half as much must have been allocated since the last.
+func (w *restWatch) due(allocated, live uint64) bool {
+	if w.quiet++; allocated-w.looked >= restBytes {
+		w.quiet = 0
+	}
+	w.looked = allocated
+	if w.quiet < restLooks || allocated-w.returned < max(minGarbage, live/2) {
+		return false
+	}
+	w.returned = allocated
+	return true
+}

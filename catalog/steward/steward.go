@@ -101,15 +101,17 @@ func (s *Steward) Run(ctx context.Context) {
 	defer close(s.ended)
 	every := time.NewTicker(LookEvery)
 	defer every.Stop()
-	for ctx.Err() == nil {
+	for woken := true; ctx.Err() == nil; {
 		s.look(ctx)
-		if v := s.agenda.view; placement.Large(v) && pause.For(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
+		if v := s.agenda.view; woken && placement.Large(v) && pause.For(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
 			return
 		}
 		select {
 		case <-ctx.Done():
 		case <-s.woken:
+			woken = true
 		case now := <-every.C:
+			woken = false
 			s.agenda.Tick()
 			s.planned = false
 			s.mu.Lock()

@@ -1,6 +1,11 @@
 package multiraft
 
-import "time"
+import (
+	"time"
+
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
 
 // If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come too late, leaders step down,
 // and the elections keep the groups awake. So an overloaded worker lets its groups' time pass more slowly until they sleep.
@@ -35,4 +40,16 @@ func (o *overload) skips(cfg *Config, ticking int) bool {
 	}
 	o.skipped++
 	return true
+}
+
+// tickLeaderlessMetadata gives group 0 a withheld tick if it has no leader to lose, because readiness waits for its election.
+// A candidate keeps the longer time for its votes.
+func (w *worker) tickLeaderlessMetadata() {
+	g := w.e.lookup(wire.MetadataGroup)
+	if g == nil || g.w != w || g.core == nil || !g.rest.ticking {
+		return
+	}
+	if v := g.view.Load(); v.leader == wire.NoNode && v.role != raft.Candidate {
+		w.tickGroup(g)
+	}
 }

@@ -221,6 +221,25 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 	}
 }
 
+func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
+	var ids []wire.GroupID
+	for g := range wire.GroupID(crowdedGroups) {
+		ids = append(ids, g)
+	}
+	c := newCluster(t, 3, ids...)
+	c.config = func(cfg *Config) { cfg.Workers = 1 }
+	d := dormitory{newHand(c), t}
+	e := d.on(1)
+	e.workers[0].overload.turned(&e.cfg, time.Second)
+	for range 2 * e.cfg.electionTicks() {
+		e.tick()
+		d.settle()
+	}
+	if s, _ := e.GroupStatus(wire.MetadataGroup); s.Leader != 1 || e.Totals().Led != 1 {
+		t.Errorf("group 0 has leader %d, and %d groups are led; want it alone to be led", s.Leader, e.Totals().Led)
+	}
+}
+
 func TestOverloadSlowsTheTimeOfACrowd(t *testing.T) {
 	for groups, rounds := range map[int]int{3: 12, crowdedGroups: 4} {
 		d := newDormitory(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })

@@ -52,6 +52,7 @@ func (w *worker) tick() {
 	}
 	w.watchDisk()
 	if w.overload.skips(&w.e.cfg, len(w.ticking)) {
+		w.tickLeaderlessMetadata()
 		return
 	}
 	w.e.stats.visits.Add(uint64(len(w.ticking)))

@@ -113,3 +113,21 @@ func (c Config) Validate() error {
 	}
 	return errors.Join(faults...)
 }
+
+// settings is the part of a Config that a Core keeps.
+type settings struct {
+	ElectionTicks, HeartbeatTicks                         int
+	MaxAppendBytes, MaxInflightBytes, MaxInflightMessages int
+	MaxCommittedBytes, MaxUncommittedBytes                int
+	Log                                                   LogReader
+	Since, Applied                                        wire.Index
+}
+
+func (c Config) settings() settings {
+	return settings{
+		ElectionTicks: c.ElectionTicks, HeartbeatTicks: c.HeartbeatTicks,
+		MaxAppendBytes: c.MaxAppendBytes, MaxInflightBytes: c.MaxInflightBytes, MaxInflightMessages: c.MaxInflightMessages,
+		MaxCommittedBytes: c.MaxCommittedBytes, MaxUncommittedBytes: c.MaxUncommittedBytes,
+		Log: c.Log, Since: c.Since, Applied: c.Applied,
+	}
+}

@@ -15,7 +15,7 @@ import (
 //
 // A Core is not safe for concurrent use; successive calls may come from different goroutines.
 type Core struct {
-	cfg   Config // with defaults
+	cfg   settings
 	group wire.GroupID
 	self  wire.NodeID
 	err   error // sticky: the log cannot be trusted
@@ -28,10 +28,10 @@ type Core struct {
 
 	// State that is learned from peers and from the log.
 	role       Role
+	assured    bool // a leader has shown that it knows what made this replica a member (anew.go)
 	leader     wire.NodeID
 	life       uint64 // our life as the last leader heard counts it (progress.Follower.Life)
 	membership wire.Membership
-	assured    bool // a leader has shown that it knows what made this replica a member (anew.go)
 	commit     wire.Index
 	verified   wire.Index // our log equals that of the present term's leader up to here, as far as we know
 
@@ -79,20 +79,19 @@ func New(cfg Config) (*Core, error) {
 		return nil, fmt.Errorf("restore group %d on node %d: %w", cfg.Group, cfg.Self, err)
 	}
 	c := &Core{
-		cfg: cfg, group: cfg.Group, self: cfg.Self, log: log,
+		cfg: cfg.settings(), group: cfg.Group, self: cfg.Self, log: log,
 		term: cfg.HardState.Term, vote: cfg.HardState.Vote, membership: cfg.Membership,
 	}
 	c.rng.Seed(cfg.Seed, uint64(cfg.Group)*0x9e3779b97f4a7c15+uint64(cfg.Self))
-	if err := c.restore(); err != nil {
+	if err := c.restore(cfg.HardState.Commit); err != nil {
 		return nil, fmt.Errorf("restore group %d on node %d: %w", cfg.Group, cfg.Self, err)
 	}
 	return c, nil
 }
 
-// restore checks what came from disk and starts from it.
-func (c *Core) restore() error {
+// restore checks what came from disk and starts from it. known is the stored commit index.
+func (c *Core) restore(known wire.Index) error {
 	first, last := c.cfg.Log.Bounds()
-	known := c.cfg.HardState.Commit
 	switch {
 	case known > last, c.cfg.Applied > last, c.membership.Index > last:
 		return fmt.Errorf("%w: last index %d is below commit %d, applied %d or membership %d: log entries are missing",

@@ -36,7 +36,7 @@ type install struct {
 	announced wire.Index
 	// active: snap is being installed.
 	active bool
-	snap   wire.Snapshot
+	snap   *wire.Snapshot
 }
 
 // followSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
@@ -89,7 +89,7 @@ func (c *Core) BeginInstall(s wire.Snapshot) error {
 	if err := c.installable(&s); err != nil {
 		return fmt.Errorf("install snapshot %d of group %d: %w", s.Index, c.group, err)
 	}
-	c.install.active, c.install.snap = true, s
+	c.install.active, c.install.snap = true, &s
 	c.Wake()
 	if c.role != Follower {
 		c.setRole(Follower, wire.NoNode)
@@ -122,13 +122,13 @@ func (c *Core) installable(s *wire.Snapshot) error {
 }
 
 // AbandonInstall tells the core that the machine has not loaded the snapshot and is unchanged.
-func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, wire.Snapshot{} }
+func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil }
 
 // Installed tells the core that the machine holds the snapshot's state. If the log lacks the snapshot's last entry, the whole log
 // is discarded; otherwise it stays. Applied index and membership move in either case.
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
-	s := c.install.snap
+	s := *c.install.snap
 	c.AbandonInstall()
 	if c.err != nil {
 		return

@@ -47,9 +47,9 @@ type group struct {
 	snapshot    atomic.Uint64
 	fault       atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
 	stuck       atomic.Bool                // by the applier: the machine has no space
+	asleep      atomic.Bool                // by the worker
 	still       atomic.Int64               // by the worker: ticks without progress
 	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
-	asleep      atomic.Bool                // by the worker
 	// refusing are the keys of refused; by the worker, nil before the first.
 	refusing atomic.Pointer[[]wire.NodeID]
 	bytes    atomic.Int64 // waiting commands and requests

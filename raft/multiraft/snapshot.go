@@ -23,11 +23,11 @@ type snapshots struct {
 
 	// making is set while a snapshot is frozen and written. wanted asks for one as soon as free allows.
 	making, wanted bool
-	beyond         wire.Index // if not 0, only a snapshot after this index satisfies wanted
 	// missed is set if a snapshot came due when free was false. It turns into wanted when the group is idle.
 	missed  bool
-	lull    int // ticks since the machine was last given an entry
-	pause   int // ticks until the next try after a failure
+	beyond  wire.Index // if not 0, only a snapshot after this index satisfies wanted
+	lull    int        // ticks since the machine was last given an entry
+	pause   int        // ticks until the next try after a failure
 	asked   []snapshotAsk
 	compact bool // try to compact the log in the next turn
 	again   int  // ticks until compact is set again, 0 for never

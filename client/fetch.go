@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
@@ -20,8 +21,10 @@ const (
 	aheadFrom   = 64
 	aheadGroups = 256
 	aheadBytes  = 64 << 10
-	// aheadLanes bounds the exports that run at once. The groups of one leader share a lane, as a node writes one snapshot at a time.
-	aheadLanes = 8
+	// aheadLanes bounds the exports that run at once. The groups of one leader share two lanes: while the node writes one
+	// snapshot, it commits the barrier for the next.
+	aheadLanes   = 2 * aheadLeaders
+	aheadLeaders = 8
 )
 
 var errTooLarge = errors.New("too large to fetch ahead")
@@ -68,12 +71,13 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 // It also stops at an error, which the other lanes may have caused by keeping a node busy. The group is then exported in its turn.
 func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
+	taken := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
 	for lane := range f.lanes {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if g := &groups[i]; !g.Deleted && int(g.Leader%aheadLanes) == lane {
+				if g := &groups[i]; !g.Deleted && int(g.Leader%aheadLeaders) == lane%aheadLeaders && !taken[i].Swap(true) {
 					err = f.c.export(ctx, f.lanes[lane], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
 				}
 			}

@@ -29,7 +29,7 @@ func (h *Host) newSteward() *steward.Steward {
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()},
+		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta,
 	})
 }
 
@@ -224,6 +224,18 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
+
+// CatchUp implements steward.MetaLog.
+func (m *metadata) CatchUp(ctx context.Context) error {
+	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
+	return err
+}
+
+// SubmitHere implements steward.MetaLog.
+func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
+	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
+	return func() error { _, err := wait(); return err }
+}
 
 // ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the command is committed and the
 // wait fails, the error is CodeUnknownOutcome: any other code would claim that nothing was done.

@@ -370,3 +370,18 @@ func TestRepeatedCreationMakesNoMachine(t *testing.T) {
 		}
 	})
 }
+
+// What one node has acknowledged can be administered at any other at once.
+func TestAdministrationAtALaggingNode(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		for id, h := range c.hosts {
+			other := c.hosts[id%3+1].Admin()
+			g, err := h.Admin().CreateGroup(t.Context(), "", nil)
+			check(t, err)
+			check(t, other.DeleteGroup(t.Context(), g))
+			check(t, h.Admin().AddNode(t.Context(), 10+id, "127.0.10.99:7400"))
+			check(t, other.RemoveNode(t.Context(), 10+id, flotilla.Gently))
+		}
+	})
+}

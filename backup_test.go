@@ -225,3 +225,21 @@ func TestSalvagedCluster(t *testing.T) {
 		}
 	})
 }
+
+// Relative paths keep their meaning if the working directory changes during a Restore.
+func TestRestoreWithRelativePaths(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, a *testCluster) {
+		a.change = withDurableCounters
+		a.openAll()
+		path, _ := a.save()
+		elsewhere := t.TempDir()
+		t.Chdir(a.dir)
+		_, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{
+			Archive: filepath.Base(path), Dir: "restored", NodeID: 1, Nodes: a.addrs, TLS: a.source(1),
+			Free: func(string) (int64, error) { return 1 << 40, os.Chdir(elsewhere) },
+		})
+		check(t, err)
+		_, err = os.Stat(filepath.Join(a.dir, "restored", "catalog.db"))
+		check(t, err)
+	})
+}

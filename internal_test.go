@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"flotilla/catalog"
 	"flotilla/internal/guard"
 	"flotilla/quictransport/pki"
@@ -145,5 +147,19 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 		if visits != c.visits || len(missing) != c.missing {
 			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
 		}
+	}
+}
+
+func TestClientConnPanicIsContained(t *testing.T) {
+	var log bytes.Buffer
+	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
+	if err := cfg.detach(); err != nil {
+		t.Fatal(err)
+	}
+	if err := guard.Call(func() error { cfg.ClientConn(nil); return nil }); err != nil {
+		t.Errorf("the panic got out: %v", err)
+	}
+	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {
+		t.Errorf("the log lacks the panic: %q", &log)
 	}
 }

@@ -135,7 +135,7 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				// A node that has not applied the creation yet refuses.
+				// A node of the first release that has not applied the creation yet refuses.
 				c.eventually(t, "delete the group", func() error { return admin.DeleteGroup(ctx, group) })
 			}
 		})

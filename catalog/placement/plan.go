@@ -31,32 +31,42 @@ func Plan(v *catalog.View) []catalog.Change {
 // Large reports whether v has so many groups that PlanBulk applies.
 func Large(v *catalog.View) bool { return len(v.Groups) > bulkGroups }
 
+// Bulk says when PlanBulk plans.
+type Bulk uint8
+
+// The values of Bulk. BulkAlways lets a simulation reach bulk plans with few groups.
+const (
+	BulkNever Bulk = iota
+	BulkIfLarge
+	BulkAlways
+)
+
 // PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number. If it returns nothing, call
 // Plan: there is little to do, or group 0 comes first.
 //
-// Propose the commands all at once. They require no topology version, because each report of a moving group raises it. A late
-// one is safe: it only says where a data group is wanted, and the next plan corrects that.
-func PlanBulk(v *catalog.View) []catalog.Change {
-	if !Large(v) {
+// Propose the commands all at once. They require no topology version, because each report of a moving group raises it. The
+// caller must leave out the groups that were placed since v.
+func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
+	if when == BulkNever || when == BulkIfLarge && !Large(v) {
 		return nil
 	}
 	p := newPlanner(v)
-	if p.eligible == 0 || len(p.data) < bulkGroups {
+	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
 	p.occupy()
 	if p.planMeta(); p.meta.changed {
 		return nil
 	}
-	window := min(len(p.data)/bulkShare, maxBulkMoving)
+	window := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
 	p.limits = limits{moving: window, changes: maxBulkChanges, leaders: window}
 	p.repair()
 	p.balance()
 	p.lead()
-	if len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
+	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
-	var out []catalog.Change
+	var out []catalog.PlaceGroup
 	for _, g := range p.chosen {
 		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader})
 	}

@@ -236,19 +236,19 @@ func TestBulkMovesAreFew(t *testing.T) {
 		t.Fatalf("new groups are planned again: %s", changes(plan))
 	}
 	v = city(3, "1a 2a 3a 4a", v.Groups...)
-	if len(placement.PlanBulk(v)) > 0 {
+	if len(placement.PlanBulk(v, placement.BulkIfLarge)) > 0 {
 		t.Error("data groups move before group 0")
 	}
 	plans, replicas, leaders := 0, 0, 0
 	for ; plans < 100; plans++ {
-		plan := placement.PlanBulk(v)
+		plan := placement.PlanBulk(v, placement.BulkIfLarge)
 		if len(plan) == 0 {
-			if plan = placement.Plan(v); len(plan) == 0 {
+			if plan = placed(placement.Plan(v)); len(plan) == 0 {
 				break
 			}
 		}
 		before := replicas
-		for _, c := range placed(plan) {
+		for _, c := range plan {
 			if c.ID != 0 && !slices.Equal(c.Voters, v.Groups[c.ID].Voters) {
 				replicas++
 			}

@@ -208,8 +208,8 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (cat
 		return err
 	}
 	var result catalog.Result
-	for range attempts + len(a.s.cfg.Meta.View().Groups)/groupsPerAttempt {
-		change, err := decide(a.s.cfg.Meta.View())
+	for range attempts + len(a.s.cfg.Meta.View().Groups) { // each report of a moving group can cost one
+		change, err := a.decideCurrent(ctx, decide)
 		if err != nil || change == nil {
 			return err
 		}
@@ -226,6 +226,24 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (cat
 	use(result)
 	a.s.Wake()
 	return nil
+}
+
+// decideCurrent calls decide. Group 0 checks a change when it applies it, but nothing checks a refusal or "nothing to do". So
+// these are decided again after this node has caught up.
+func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) (catalog.Change, error) {
+	change, err := decide(a.s.cfg.Meta.View())
+	if err == nil && change != nil || a.s.cfg.Log == nil {
+		return change, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpSilences*a.s.cfg.Silence)
+	defer cancel()
+	behind := a.s.cfg.Log.CatchUp(ctx)
+	change, err = decide(a.s.cfg.Meta.View())
+	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than a timeout.
+	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
+		return nil, &wire.Error{Code: wire.CodeOf(behind), Cause: behind, Detail: fmt.Sprintf("this node may be behind and cannot confirm its refusal (%v)", err)}
+	}
+	return change, err
 }
 
 // known returns node id, or an error that says that there is none.

@@ -28,6 +28,8 @@ type Observation struct {
 	CanReplaceDisk bool
 	// Planning says that no plan is wanted now, for example because the task with PlanKey is running.
 	Planning bool
+	// Bulk says when to plan in bulk.
+	Bulk placement.Bulk
 	// Balanced is the previous Decision.Balanced.
 	Balanced uint64
 }
@@ -62,8 +64,8 @@ func Decide(o *Observation) Decision {
 		if r.Group != wire.MetadataGroup || o.Planning || o.View.Topology.Version == o.Balanced {
 			continue
 		}
-		if bulk := placement.PlanBulk(o.View); len(bulk) > 0 {
-			d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: "plan placements", Actions: []Action{ProposeAll{bulk}}, rest: restAfterError})
+		if bulk := placement.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
+			d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: "plan placements", Actions: []Action{PlaceAll{o.View, bulk}}, rest: restAfterError})
 		} else if changes := placement.Plan(o.View); len(changes) > 0 {
 			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
 		} else {

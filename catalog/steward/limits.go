@@ -10,7 +10,7 @@ const MaxNodes = 128
 const (
 	// maxTasks bounds the running tasks. Tasks that run together share commits and messages.
 	maxTasks = 512
-	// maxProposing bounds the commands of one ProposeAll or CreateGroups that are under way.
+	// maxProposing bounds the commands of one PlaceAll or CreateGroups that are under way.
 	maxProposing = 512
 	// maxPlanned bounds the commands of one plan that are proposed before the plan is made anew.
 	maxPlanned = 64
@@ -37,10 +37,12 @@ const (
 	joinPoll = LookEvery / 10
 	// aliveSilences is how many times Config.Silence a connection must last to show that its process lives.
 	aliveSilences = 3
-	// attempts bounds how often a command is decided anew because the topology changed meanwhile.
+	// attempts bounds how often a command is decided anew because the topology changed meanwhile. Each group adds one.
 	attempts = 16
-	// groupsPerAttempt groups allow one more attempt, because the topology changes all the time while many move.
-	groupsPerAttempt = 8
+	// catchUpSilences is how many times Config.Silence a node tries to catch up before it refuses a call: enough for an election.
+	catchUpSilences = 3
+	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that command's next attempt.
+	yieldFor = time.Second
 
 	// tokenLife is how long a join token is good for, long enough to carry it from one terminal to another.
 	tokenLife = 10 * time.Minute

@@ -54,6 +54,14 @@ type Meta interface {
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
+// MetaLog orders a steward's work against the log of group 0.
+type MetaLog interface {
+	// CatchUp returns once this node has applied all that was committed before the call.
+	CatchUp(ctx context.Context) error
+	// SubmitHere queues a command for the log without blocking. If this node does not lead, wait fails.
+	SubmitHere(ctx context.Context, command []byte) (wait func() error)
+}
+
 // Base says where the log of a joiner's group 0 begins.
 type Base struct {
 	Index wire.Index

@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures a steward. All fields but the last five are required.
+// Config configures a steward. All fields but the last six are required.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -39,6 +39,9 @@ type Config struct {
 	Events func(StepFailed)
 	// Lookup lets the steward look only at groups that changed. If it is nil, each look covers all groups.
 	Lookup Lookup
+	// Log requires that Steward.Vet is the Vet of group 0. If it is nil, nothing is planned in bulk, and Admin refuses by the
+	// catalog as applied here.
+	Log MetaLog
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -51,11 +54,12 @@ type StepFailed struct {
 
 // Steward runs the tasks of one node. Its methods are safe for concurrent use.
 type Steward struct {
-	cfg    Config
-	woken  chan struct{}
-	ended  chan struct{} // closed when Run ends
-	tasks  sync.WaitGroup
-	births births
+	cfg        Config
+	woken      chan struct{}
+	ended      chan struct{} // closed when Run ends
+	tasks      sync.WaitGroup
+	births     births
+	precedence precedence
 	// balanced is the last Decision.Balanced. Only Run uses it.
 	balanced uint64
 	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.
@@ -75,6 +79,7 @@ type Steward struct {
 func New(cfg Config) *Steward {
 	s := &Steward{cfg: cfg, agenda: NewAgenda(), woken: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
+	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
 	return s
 }
@@ -142,6 +147,9 @@ func (s *Steward) look(ctx context.Context) {
 // observe returns what the node knows of the next groups that are due.
 func (s *Steward) observe() *Observation {
 	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Balanced: s.balanced}
+	if s.cfg.Log != nil {
+		o.Bulk = placement.BulkIfLarge
+	}
 	s.mu.Lock()
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	room := s.mu.schedule.Room()
@@ -215,8 +223,8 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 		err = s.cfg.Engine.Transfer(ctx, id, a.To)
 	case Propose:
 		r, err = s.propose(ctx, a.Command)
-	case ProposeAll:
-		_, err = s.proposeAll(ctx, a.Commands)
+	case PlaceAll:
+		err = s.placeAll(ctx, a)
 	case ReplaceDisk:
 		err = s.cfg.Replace(ctx)
 	}

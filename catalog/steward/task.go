@@ -65,8 +65,11 @@ type (
 	Transfer struct{ To wire.NodeID }
 	// Propose calls Meta.ProposeMeta.
 	Propose struct{ Command catalog.Change }
-	// ProposeAll proposes commands at once, so that they share entries and commits. Their order and refusals do not matter.
-	ProposeAll struct{ Commands []catalog.Change }
+	// PlaceAll proposes placements at once, so that they share entries and commits. Their order and refusals do not matter.
+	PlaceAll struct {
+		From     *catalog.View // what they were planned on
+		Commands []catalog.PlaceGroup
+	}
 	// ReplaceDisk calls Config.Replace.
 	ReplaceDisk struct{}
 )
@@ -77,7 +80,7 @@ func (Barrier) action()       {}
 func (ChangeMembers) action() {}
 func (Transfer) action()      {}
 func (Propose) action()       {}
-func (ProposeAll) action()    {}
+func (PlaceAll) action()      {}
 func (ReplaceDisk) action()   {}
 
 // Schedule decides which tasks may start. It queues nothing, because Decide returns a task again for as long as it is needed.

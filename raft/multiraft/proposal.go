@@ -42,6 +42,13 @@ func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait
 	return func() (Result, error) { return r.wait(ctx) }
 }
 
+// SubmitHere is Submit without forwarding. If this node does not lead the group, wait fails.
+func (e *Engine) SubmitHere(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
+	r := &request{group: id, op: opPropose, data: data, onlyHere: true}
+	r.begin(e, context.Cause(ctx))
+	return func() (Result, error) { return r.wait(ctx) }
+}
+
 // Barrier commits an empty entry in a group that this node leads, waits until it is applied here, and returns its index.
 // A majority has then recorded on disk that all earlier entries are committed. On other nodes it fails with CodeNotLeader.
 func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, error) {

@@ -263,3 +263,29 @@ func TestInboxIsBounded(t *testing.T) {
 		t.Errorf("dropped after the inbox was emptied")
 	}
 }
+
+func TestSubmitHereIsNotForwarded(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		_, err := c.other(c.leader(1)).engine.SubmitHere(within(time.Minute), 1, []byte("x"))()
+		wantCode(t, err, wire.CodeNotLeader)
+	})
+}
+
+// A caller that has left may reuse its slice while the change is still queued.
+func TestChangeSetIsCopied(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.startAll()
+		defer c.killAll()
+		mine := []wire.Change{{Kind: wire.ChangeAddLearner, Node: 2}}
+		r := &request{group: 1, op: opChange, change: &wire.ChangeSet{Changes: mine}}
+		r.begin(c.leader(1).engine, nil)
+		mine[0].Node = 3
+		if got := r.proposal.change.Changes[0].Node; got != 2 {
+			t.Errorf("the queued change adds node %d", got)
+		}
+	})
+}

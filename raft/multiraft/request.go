@@ -25,6 +25,7 @@ type request struct {
 	target   wire.NodeID     // for opTransfer
 	index    wire.Index      // for opWait
 	fromPeer bool            // another node forwarded it
+	onlyHere bool            // it must not be forwarded
 	tell     func(outcome)   // the callback of a Call or a guest for the local answer; nil if wait is used
 
 	g        *group
@@ -68,7 +69,7 @@ func (r *request) begin(e *Engine, expired error) {
 // mayHop reports whether r may be forwarded to the leader. A request takes one hop at most, because two nodes can each
 // take the other for the leader.
 func (r *request) mayHop() bool {
-	return !r.fromPeer && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
+	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
 
 // fail makes err the outcome and counts it in Stats, unless it is nil. A failed wait is not counted.

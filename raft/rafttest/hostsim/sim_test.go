@@ -17,7 +17,7 @@ func neverHappened(sum *Stats) (missing []string) {
 		"snapshot made": sum.SnapshotsMade, "snapshot requested": sum.Asked, "snapshot sent": sum.SnapshotsSent,
 		"transfer resumed": sum.Resumed, "snapshot received": sum.Received, "snapshot restored": sum.Restored,
 		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot rotten": sum.Rotten,
-		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.Powerless,
+		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.Powerless, "bulk placement": sum.BulkPlaced,
 		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.TakenBack, "import given up": sum.GivenUp,
 	} {
 		if times == 0 {

@@ -15,6 +15,9 @@ import (
 // settledElections is the root package's constant of that name: the election timeouts after which a leader counts as settled.
 const settledElections = 3
 
+// One in bulkSeeds seeds plans in bulk, as a large cluster does.
+const bulkSeeds = 3
+
 // stewardState is what a process keeps between calls of steward.Decide.
 type stewardState struct {
 	schedule *steward.Schedule
@@ -57,6 +60,9 @@ func (s *Sim) observe(h *host) *steward.Observation {
 	o := &steward.Observation{
 		Self: h.id, View: &view, Planning: h.steward.schedule.Running(steward.PlanKey()), Balanced: h.steward.balanced,
 		Alive: func(n wire.NodeID) bool { return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up },
+	}
+	if s.plan.Seed%bulkSeeds == 0 {
+		o.Bulk = placement.BulkAlways
 	}
 	h.steward.agenda.Follow(o.View, o.Alive, h.steward.feed.Take())
 	o.Groups = h.steward.agenda.Take(h.steward.schedule.Room())
@@ -121,9 +127,37 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 		}
 		s.tell("node %d proposes %T %+v", h.id, a.Command, a.Command)
 		s.propose(h, a.Command, then)
+	case steward.PlaceAll:
+		s.perform(h, wire.MetadataGroup, steward.Barrier{}, func(_ catalog.Result, err error) {
+			if err != nil {
+				ended(err)
+				return
+			}
+			s.placeAll(h, a, ended)
+		})
 	default:
 		s.broken("steward", fmt.Errorf("%T is not simulated", a))
 	}
+}
+
+// placeAll proposes a bulk plan at once. Unlike the product it may forward a placement, which then comes late.
+func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
+	var failed error
+	open := 1
+	answered := func(_ catalog.Result, err error) {
+		failed = errors.Join(failed, err)
+		if open--; open == 0 {
+			done(failed)
+		}
+	}
+	for _, c := range a.Commands {
+		if !a.Outdated(&h.catalog, c.ID) {
+			open++
+			s.stats.BulkPlaced++
+			s.perform(h, c.ID, steward.Propose{Command: c}, answered)
+		}
+	}
+	answered(catalog.Result{}, nil)
 }
 
 // later runs do on h after the current task, unless the process ends first.

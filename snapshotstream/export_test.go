@@ -15,3 +15,6 @@ func EncodeHeaderOfVersion(h Header, version uint32) []byte {
 
 // Struck is how many snapshots of a group have strikes.
 func (s *Store) Struck(id wire.GroupID) int { return len(s.group(id).struck) }
+
+// Records is how many groups take memory.
+func (s *Store) Records() int { return len(s.groups) }

@@ -145,6 +145,13 @@ func (s *Store) group(id wire.GroupID) *group {
 	return g
 }
 
+// known returns the record of a group, nil if it has none.
+func (s *Store) known(id wire.GroupID) *group {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.groups[id]
+}
+
 // List returns the whole snapshots of a group, the newest first.
 func (s *Store) List(id wire.GroupID) []Header {
 	g := s.group(id)
@@ -160,9 +167,7 @@ func (s *Store) List(id wire.GroupID) []Header {
 // Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not be installed yet: the host
 // must compare it with the group's log and state machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
-	s.mu.Lock()
-	g := s.groups[id]
-	s.mu.Unlock()
+	g := s.known(id)
 	if g == nil {
 		return Header{}, false
 	}
@@ -175,6 +180,11 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 // Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
 // snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
+	if s.known(id) == nil { // as before each birth of a replica, which should not cost a record
+		if _, err := s.files.List(s.at.group(id)); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()

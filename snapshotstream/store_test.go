@@ -416,3 +416,10 @@ func TestNoSpaceToMake(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestDropOfNothingKeepsNoRecord(t *testing.T) {
+	s := open(t, snapshottest.NewDisk())
+	if err := s.Drop(4); err != nil || s.Records() != 0 {
+		t.Errorf("%d records, %v", s.Records(), err)
+	}
+}

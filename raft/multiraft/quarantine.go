@@ -65,6 +65,9 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 // tellRefusing publishes g.refused for Status.
 func (g *group) tellRefusing() {
 	peers := slices.Sorted(maps.Keys(g.refused))
+	if len(peers) == 0 {
+		g.refused = nil // an empty map keeps its memory
+	}
 	g.refusing.Store(&peers)
 	g.changed()
 }

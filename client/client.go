@@ -28,6 +28,12 @@ type Client struct {
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 
+	// cluster holds the id of the client's cluster. strangers is signalled when a node of another one is refused.
+	cluster   atomic.Value
+	strangers chan struct{}
+	// anyCluster turns that check off, for a caller that compares the ids itself.
+	anyCluster bool
+
 	routes atomic.Pointer[routes]
 	turn   atomic.Uint64
 	stale  chan struct{}
@@ -58,6 +64,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	c.adopt(newRoutes(r.Routes, c.endpoints))
 	c.spawn(c.keepRoutes)
 	c.spawn(c.watch)
+	c.spawn(c.followRestores)
 	return c, nil
 }
 
@@ -78,7 +85,7 @@ func newClient(cfg Config) (*Client, error) {
 	}
 	c := &Client{
 		endpoints: cfg.Endpoints, tls: clientTLS(cfg.TLS), socket: socket, transport: &quic.Transport{Conn: socket},
-		stale: make(chan struct{}, 1),
+		stale: make(chan struct{}, 1), strangers: make(chan struct{}, 1),
 	}
 	c.life, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)

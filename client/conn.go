@@ -46,6 +46,7 @@ type conn struct {
 	qc      *quic.Conn
 	version protocol.Version
 	node    wire.NodeID
+	cluster string
 	out     *protocol.Writer
 	done    chan struct{} // closed when the connection has failed
 	// silent is set while calls wait and no reply arrives. Other nodes are preferred then.
@@ -90,12 +91,15 @@ func (l *link) handshake(ctx context.Context) error {
 	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
 		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
-	l.stream, l.frames, l.version, l.node = stream, frames, welcome.Version, welcome.Node
+	l.stream, l.frames, l.version, l.node, l.cluster = stream, frames, welcome.Version, welcome.Node, welcome.ClusterID
 	return stream.SetDeadline(time.Time{})
 }
 
 func newConn(addr string, l *link) *conn {
-	c := &conn{addr: addr, qc: l.qc, version: l.version, node: l.node, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
+	c := &conn{
+		addr: addr, qc: l.qc, version: l.version, node: l.node, cluster: l.cluster,
+		out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{}),
+	}
 	c.mu.calls = make(map[uint64]*call)
 	return c
 }

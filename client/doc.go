@@ -5,6 +5,9 @@
 // once. Any other failed write has no effect, now or later. Calls are retried with jittered back-off until their context ends;
 // sessions make it safe to retry a write.
 //
+// A Client keeps to the cluster of the first node that it reaches. It moves to a restored cluster only when no node of its own
+// answers any more, and never back. A Scan or Save that spans the move fails with ErrOtherCluster.
+//
 // A Client owns one UDP socket, one connection to each node it talks to, and one session in each group it writes to. Export and
 // Save use separate connections. Share one Client among goroutines: concurrent requests to a node are sent together. Close
 // waits for all goroutines of the client. Example:

@@ -84,13 +84,14 @@ func (e *Error) Ambiguous() bool { return e.Class == protocol.ClassOutcomeUnknow
 
 // The codes that have no wire code.
 const (
-	codeNotFound   = "not_found"
-	codeConflict   = "conflict"
-	codeClosed     = "closed"
-	codeTLS        = "tls"
-	codeCanceled   = "canceled"
-	codeTimeout    = "timeout"
-	codeOverloaded = "overloaded"
+	codeNotFound     = "not_found"
+	codeConflict     = "conflict"
+	codeClosed       = "closed"
+	codeTLS          = "tls"
+	codeCanceled     = "canceled"
+	codeTimeout      = "timeout"
+	codeOtherCluster = "other_cluster"
+	codeOverloaded   = "overloaded"
 )
 
 // certain makes the error of an operation that had no effect; err is its last failure.
@@ -107,6 +108,8 @@ func certain(op string, key []byte, err error) *Error {
 		e.Code = codeClosed
 	case errors.Is(err, context.Canceled):
 		e.Code = codeCanceled
+	case errors.Is(err, ErrOtherCluster):
+		e.Code, e.Hint = codeOtherCluster, "after a restore, stop every node of the old cluster; give only endpoints of one cluster"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
 		if w.Ambiguous() { // harmless: this was a read, or opened a session that will not be used

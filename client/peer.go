@@ -203,18 +203,34 @@ type link struct {
 	frames  *protocol.FrameReader
 	version protocol.Version
 	node    wire.NodeID
+	cluster string // its id; empty if unknown
 }
 
 // close ends the connection.
 func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
 
-// connect makes one connection within ctx, to whichever address of HOST:PORT answers first.
+// connect makes one connection within ctx, to whichever address of HOST:PORT answers first for the client's cluster.
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
+	return c.race(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
+		l, err := c.connectTo(ctx, to)
+		if err != nil {
+			return nil, err
+		}
+		if err := c.admit(to.String(), l.cluster); err != nil {
+			l.close()
+			return nil, err
+		}
+		return l, nil
+	})
+}
+
+// race dials the addresses of HOST:PORT and keeps the first link.
+func (c *Client) race(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
 	addrs, err := udpaddr.Resolve(ctx, c.socket.LocalAddr(), addr)
 	if err != nil {
 		return nil, err
 	}
-	return udpaddr.Race(ctx, addrs, c.connectTo, (*link).close)
+	return udpaddr.Race(ctx, addrs, dial, (*link).close)
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {
@@ -226,7 +242,10 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 		return nil, err
 	}
 	l := &link{qc: qc}
-	if err := l.handshake(ctx); err != nil {
+	if err = l.handshake(ctx); err == nil && !c.anyCluster {
+		err = l.identify(ctx)
+	}
+	if err != nil {
 		err = cmp.Or(context.Cause(qc.Context()), err) // a refused certificate shows only now: TLS 1.3 clients finish first
 		l.close()
 		return nil, err

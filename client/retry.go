@@ -44,6 +44,10 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 	if err != nil {
 		return notSent, err
 	}
+	if err := c.admit(p.addr, cn.cluster); err != nil { // the client may have moved since the dial
+		cn.fail(err)
+		return notSent, err
+	}
 	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) {
 		detail := "the node at " + p.addr + " is too old for this operation: upgrade it"
 		return notSent, &wire.Error{Code: wire.CodeBadRequest, Group: q.Admin.Group, Detail: detail}
@@ -100,7 +104,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.wantRoutes()
 	}
-	return wrapEnd(ctx, p.wait(ctx), err)
+	return c.withConflict(wrapEnd(ctx, p.wait(ctx), err))
 }
 
 // wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended is nil.

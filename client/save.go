@@ -27,7 +27,7 @@ type Saving struct {
 // caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saving{file: f, tell: tell, all: 1}
-	fetch := newFetcher(c)
+	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
 	for g, more := f.Next(); more; g, more = f.Next() {
 		now := s.next()
@@ -36,6 +36,9 @@ func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) (
 		if err := fetch.export(ctx, f.Catalog(), g, s.take); err != nil {
 			return nil, err
 		}
+	}
+	if err := c.stillIn(cluster); err != nil {
+		return nil, certain("save", nil, err)
 	}
 	return s.groups, f.Commit()
 }

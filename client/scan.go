@@ -55,6 +55,7 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 // cursor walks through one group.
 type cursor struct {
 	client  *Client
+	cluster string // in which the scan began
 	group   wire.GroupID
 	request protocol.Request
 	page    protocol.Reply
@@ -64,7 +65,7 @@ type cursor struct {
 
 // cursors returns a cursor at the first item of each group.
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
-	groups := c.routes.Load().groups
+	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -75,7 +76,7 @@ func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*
 	places := make(chan struct{}, firstPages)
 	var wg sync.WaitGroup
 	for i, g := range groups {
-		cursors[i] = &cursor{client: c, group: g, timeout: o.PageTimeout, request: protocol.Request{
+		cursors[i] = &cursor{client: c, cluster: cluster, group: g, timeout: o.PageTimeout, request: protocol.Request{
 			Kind: protocol.KindScan, Group: g, Consistency: o.Consistency, Key: prefix, After: o.After,
 			Limit: min(max(o.Limit, 0), protocol.MaxPageItems),
 		}}
@@ -102,6 +103,9 @@ func (k *cursor) fetch(ctx context.Context) error {
 	w := newCall()
 	defer w.release()
 	if err := k.client.read(ctx, nil, &k.request, w); err != nil {
+		return err
+	}
+	if err := k.client.stillIn(k.cluster); err != nil {
 		return err
 	}
 	if w.reply.Kind != protocol.ReplyPage || w.reply.More && len(w.reply.Items) == 0 {

@@ -51,6 +51,11 @@ func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*
 }
 
 func (s *stage) start(id wire.NodeID, version protocol.Version, answer script) {
+	s.startAs(protocol.Welcome{Version: version, Node: id}, answer)
+}
+
+func (s *stage) startAs(welcome protocol.Welcome, answer script) (stop func()) {
+	id := welcome.Node
 	credentials := must(must(s.ca.IssueNode("test", id, nil, time.Hour)).Credentials())
 	transport := &quic.Transport{Conn: s.net.Listen(s, addressOf(id))}
 	listener := must(transport.Listen(pki.NewSource(credentials).ServerConfig(), nil))
@@ -61,16 +66,18 @@ func (s *stage) start(id wire.NodeID, version protocol.Version, answer script) {
 			if err != nil {
 				return
 			}
-			conns.Go(func() { answer.serve(id, version, qc) })
+			conns.Go(func() { answer.serve(welcome, qc) })
 		}
 	})
-	s.Cleanup(func() {
+	stop = sync.OnceFunc(func() {
 		_ = transport.Close()
 		conns.Wait()
 	})
+	s.Cleanup(stop)
+	return stop
 }
 
-func (answer script) serve(id wire.NodeID, version protocol.Version, qc *quic.Conn) {
+func (answer script) serve(welcome protocol.Welcome, qc *quic.Conn) {
 	stream, err := qc.AcceptStream(qc.Context())
 	if err != nil {
 		return
@@ -79,14 +86,14 @@ func (answer script) serve(id wire.NodeID, version protocol.Version, qc *quic.Co
 	send := func(body func([]byte) []byte) { _, _ = stream.Write(protocol.AppendFrame(nil, body)) }
 	_, _ = frames.Next() // the hello
 	send(func(b []byte) []byte {
-		return protocol.AppendWelcome(b, protocol.Welcome{Version: version, Node: id})
+		return protocol.AppendWelcome(b, welcome)
 	})
 	for {
 		var q protocol.Request
 		if body, err := frames.Next(); err != nil || protocol.DecodeRequest(body, &q) != nil {
 			return
 		}
-		if r := answer(id, &q); r != nil {
+		if r := answer(welcome.Node, &q); r != nil {
 			r.ID = q.ID
 			send(func(b []byte) []byte { return protocol.AppendReply(b, r) })
 		}

@@ -20,6 +20,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.anyCluster = true
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
 	for i, addr := range cfg.Endpoints {

@@ -88,7 +88,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 			c.warm(c.peer(addr))
 		}
 		if w := wrapEnd(ctx, pause.wait(ctx), err); w != nil {
-			return r, c.blame(w)
+			return r, c.withConflict(c.blame(w))
 		}
 	}
 }

@@ -138,8 +138,8 @@ func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
 	if err != nil {
 		return nil, nil, badFrame(err)
 	}
-	node, cluster := c.server.identity()
-	welcome := protocol.Welcome{Version: hello.Choose(), Node: node, Cluster: cluster}
+	welcome := c.server.identity()
+	welcome.Version = hello.Choose()
 	frame := protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendWelcome(dst, welcome) })
 	if _, err := stream.Write(frame); err != nil {
 		return nil, nil, err

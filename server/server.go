@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
-	"flotilla/raft/wire"
 )
 
 // Config says how a Server behaves. The zero value is fine.
@@ -64,7 +63,7 @@ type Server struct {
 	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.
 	uploads, downloads *semaphore.Weighted
 	// identity returns the node and its cluster, which never change.
-	identity func() (wire.NodeID, string)
+	identity func() protocol.Welcome
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -89,9 +88,9 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.uploads, s.downloads = semaphore.NewWeighted(bodyBytes), semaphore.NewWeighted(bodyBytes)
 	s.born = time.Now()
 	s.pool = newPool(l.workers, s.life.Done())
-	s.identity = sync.OnceValues(func() (wire.NodeID, string) {
+	s.identity = sync.OnceValue(func() protocol.Welcome {
 		status := host.Status()
-		return status.Node, status.Cluster
+		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
 	})
 	s.handler = s.routes()
 	return s

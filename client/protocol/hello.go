@@ -11,6 +11,8 @@ type Welcome struct {
 	Version Version
 	Node    wire.NodeID
 	Cluster string
+	// ClusterID is as in Status. It is sent from VersionSurvey on, unless it is empty.
+	ClusterID string
 }
 
 // Choose returns the highest version that both h and this package speak, 0 if there is none.
@@ -38,16 +40,30 @@ func DecodeHello(body []byte) (Hello, error) {
 
 // AppendWelcome appends the body of a frame with w.
 func AppendWelcome(dst []byte, w Welcome) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, 4), 0)
+	fields := 4
+	if w.Version >= VersionSurvey && w.ClusterID != "" {
+		fields++
+	}
+	dst = wire.AppendUint(wire.AppendArray(dst, fields), 0)
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(w.Version)), uint64(w.Node))
-	return wire.AppendString(dst, cut(w.Cluster))
+	dst = wire.AppendString(dst, cut(w.Cluster))
+	if fields > 4 {
+		dst = wire.AppendString(dst, cut(w.ClusterID))
+	}
+	return dst
 }
 
 // DecodeWelcome reads the body of a server's first frame. Errors are *wire.DecodeError.
 func DecodeWelcome(body []byte) (Welcome, error) {
 	r := wire.NewReader(body)
-	r.Array(4)
+	fields := r.ArrayLen(5)
+	if fields < 4 {
+		r.Fail("welcome", wire.ErrInvalid)
+	}
 	r.UintMax(0)
 	w := Welcome{Version: Version(r.UintMax(1<<16 - 1)), Node: wire.NodeID(r.Uint()), Cluster: r.String(MaxTextBytes)}
+	if fields > 4 {
+		w.ClusterID = r.String(MaxTextBytes)
+	}
 	return w, r.Done()
 }

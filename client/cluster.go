@@ -1,0 +1,168 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/pause"
+)
+
+// A client belongs to the cluster of the first node that it reaches. Certificates and addresses do not tell clusters apart,
+// because a restored cluster may reuse both while old nodes still run.
+
+// ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
+var ErrOtherCluster = errors.New("two clusters")
+
+// restoredLead is the lead in the version of the routes that marks a restored cluster. A restore adds at least twice as much.
+const restoredLead = 500_000
+
+// clusterID returns the id of the client's cluster, "" until a node has named one.
+func (c *Client) clusterID() string {
+	id, _ := c.cluster.Load().(string)
+	return id
+}
+
+// admit refuses the node at addr if it has named another cluster than the client's.
+func (c *Client) admit(addr, cluster string) error {
+	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
+		return nil
+	}
+	if c.cluster.CompareAndSwap(nil, cluster); cluster == c.clusterID() {
+		return nil
+	}
+	select {
+	case c.strangers <- struct{}{}:
+	default:
+	}
+	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
+}
+
+// stillIn fails an operation of several requests that began in a cluster which the client has left.
+func (c *Client) stillIn(began string) error {
+	if now := c.clusterID(); began != "" && now != began {
+		return fmt.Errorf("%w: %s was replaced by %s meanwhile", ErrOtherCluster, began, now)
+	}
+	return nil
+}
+
+// withConflict adds to err, unless it is nil, that a known address belongs to another cluster.
+func (c *Client) withConflict(err error) error {
+	if err == nil || errors.Is(err, ErrOtherCluster) {
+		return err
+	}
+	for _, addr := range c.routes.Load().every {
+		if p := c.peer(addr); p != nil {
+			if why := p.failure(); errors.Is(why, ErrOtherCluster) {
+				return fmt.Errorf("%w; %w", err, why)
+			}
+		}
+	}
+	return err
+}
+
+// followRestores is the goroutine that moves the client to a restored cluster once its own is gone.
+func (c *Client) followRestores() {
+	for {
+		select {
+		case <-c.life.Done():
+			return
+		case <-c.strangers:
+		}
+		if next := c.successor(); next.routes != nil {
+			c.cluster.Store(next.cluster)
+			c.adopt(newRoutes(next.routes, c.endpoints))
+		}
+		_ = pause.For(c.life, maxBackoff) // life is checked above
+	}
+}
+
+// sighting is the cluster that answers at an address. routes is nil unless the node serves.
+type sighting struct {
+	cluster string
+	routes  *protocol.Routes
+}
+
+// successor asks all known addresses. If exactly one cluster answers, and that is a later restore than the client's, it returns it.
+// So a client never goes back to nodes that have outlived a restore.
+func (c *Client) successor() (next sighting) {
+	known := c.routes.Load()
+	if slices.ContainsFunc(known.every, c.connected) {
+		return sighting{}
+	}
+	seen := make([]sighting, len(known.every))
+	var asking sync.WaitGroup
+	for i, addr := range known.every {
+		asking.Go(func() { seen[i] = c.sight(addr) })
+	}
+	asking.Wait()
+	seen = slices.DeleteFunc(seen, func(s sighting) bool { return s.cluster == "" })
+	for _, s := range seen {
+		if s.cluster != seen[0].cluster {
+			return sighting{}
+		}
+		if s.routes != nil && s.routes.Version >= known.version+restoredLead {
+			next = s
+		}
+	}
+	return next
+}
+
+// connected reports whether a connection to addr stands.
+func (c *Client) connected(addr string) bool {
+	p := c.peer(addr)
+	if p == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.live() != nil
+}
+
+// sight asks addr on a connection of its own. If nobody answers, it returns the zero value.
+func (c *Client) sight(addr string) sighting {
+	ctx, cancel := context.WithTimeout(c.life, dialTimeout)
+	defer cancel()
+	l, err := c.race(ctx, addr, c.connectTo)
+	if err != nil {
+		return sighting{}
+	}
+	defer l.close()
+	r, _ := l.ask(ctx, protocol.KindRoutes) // a node that gives no routes still shows that its cluster runs
+	return sighting{l.cluster, r.Routes}
+}
+
+// identify learns the cluster of a node whose welcome does not name it. If the node refuses its status, the cluster stays unknown.
+func (l *link) identify(ctx context.Context) error {
+	if l.version >= protocol.VersionSurvey {
+		return nil
+	}
+	r, err := l.ask(ctx, protocol.KindStatus)
+	if r.Status != nil {
+		l.cluster = r.Status.ClusterID
+	}
+	return err
+}
+
+// ask makes one request on a link that nobody else reads. If ctx ends first, the link is closed.
+func (l *link) ask(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
+	defer context.AfterFunc(ctx, l.close)()
+	request := protocol.AppendFrame(nil, func(dst []byte) []byte {
+		return protocol.AppendRequest(dst, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout})
+	})
+	if _, err := l.stream.Write(request); err != nil {
+		return protocol.Reply{}, err
+	}
+	var r protocol.Reply
+	body, err := l.frames.Next()
+	if err == nil {
+		err = protocol.DecodeReply(body, &r)
+	}
+	if err != nil {
+		return protocol.Reply{}, err
+	}
+	return r, nil
+}

@@ -1,0 +1,67 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// member starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
+func (s *stage) member(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
+	return s.startAs(protocol.Welcome{Version: version, Node: id, ClusterID: cluster}, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		r := success(n, 2, q)
+		switch q.Kind {
+		case protocol.KindRoutes:
+			r.Routes.Version = restores*1_000_000 + uint64(id)
+		case protocol.KindStatus:
+			r.Status.ClusterID = cluster
+		case protocol.KindGet:
+			r.Value = []byte(cluster)
+		case protocol.KindScan:
+			r = &protocol.Reply{Kind: protocol.ReplyPage, More: true, Items: []protocol.Item{{Key: []byte("k"), Value: []byte(cluster)}}}
+		}
+		return r
+	})
+}
+
+func (s *stage) wantCluster(c *Client, want string) {
+	s.Helper()
+	for range 5 {
+		if it, err := c.Get(s.within(20*time.Second), []byte("k")); err != nil || string(it.Value) != want {
+			s.Fatalf("read from %q, want %q: %v", it.Value, want, err)
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func TestOneClusterAtATime(t *testing.T) {
+	for _, version := range []protocol.Version{protocol.VersionSurvey - 1, protocol.VersionMax} {
+		staged(t, fmt.Sprint("a restore is followed once the old nodes are gone, version ", version), 0, nil, func(s *stage) {
+			stop := s.member(1, version, "old", 0)
+			s.member(2, protocol.VersionMax, "restored", 1)
+			c := s.dial(1)
+			s.wantCluster(c, "old")
+			for it, err := range c.Scan(s.within(time.Minute), nil, ScanOptions{}) {
+				if stop(); string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
+					s.Fatalf("the scan went on in %q: %v", it.Value, err)
+				}
+			}
+			s.wantCluster(c, "restored")
+		})
+	}
+	for name, restores := range map[string]uint64{"old": 0, "unrelated": 1} {
+		staged(t, "no move to the "+name+" cluster", 0, nil, func(s *stage) {
+			stop := s.member(1, protocol.VersionMax, "own", 1)
+			s.member(2, protocol.VersionMax, name, restores)
+			c := s.dial(1)
+			stop()
+			if it, err := c.Get(s.within(15*time.Second), []byte("k")); !errors.Is(err, ErrOtherCluster) || !errors.Is(err, ErrUnavailable) {
+				s.Fatalf("read from %q: %v", it.Value, err)
+			}
+		})
+	}
+}

@@ -71,6 +71,9 @@ type Host struct {
 	closing atomic.Bool
 	// founding is set while a newborn node waits for the other listed nodes.
 	founding atomic.Bool
+	// founder is set if this start has founded the cluster. split carries the evidence of an earlier one.
+	founder bool
+	split   chan quictransport.Event
 	// readiness closes ready.
 	readiness readiness
 	// proposals made here, by outcome.
@@ -165,6 +168,7 @@ func steps() []step {
 	return []step{
 		{name: "first start", open: (*Host).rehearse},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
+		{name: "founding", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "second birth", open: (*Host).startOver},
 		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
@@ -207,7 +211,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
-	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{})}
+	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
 	for _, s := range steps() {
@@ -330,7 +334,7 @@ func (h *Host) startUp(context.Context) error {
 		h.tasks.Go(h.awaitFounders)
 	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
-	h.tasks.Go(h.settle)
+	h.tasks.Go(h.watchSplit)
 	return nil
 }
 

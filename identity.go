@@ -108,7 +108,7 @@ func (h *Host) bear(ctx context.Context) error {
 	if err := birth.CreateLogs(h.store, h.cfg.NodeID, b.Groups); err != nil {
 		return err
 	}
-	h.identity = b.Identity
+	h.identity, h.founder = b.Identity, true
 	return h.catalog.Bootstrap(b)
 }
 

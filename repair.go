@@ -172,6 +172,9 @@ func (h *Host) standStill(why error) {
 
 // heedRefusal acts on refusals that concern this node's identity: it was removed, replaced or cloned.
 func (h *Host) heedRefusal(e quictransport.Event) {
+	if h.noteSplit(e) {
+		return
+	}
 	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.giveUp(birth.RefusedGeneration(self))

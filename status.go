@@ -150,11 +150,16 @@ type Health struct {
 	Leaderless []GroupID
 	// Awaited are the nodes of the initial cluster that a first start still waits for.
 	Awaited []NodeID
+	// Foreign are the members at whose address a node of another cluster answers.
+	Foreign []NodeID
+	// Reverted are the peers that run but take no part, because their data directory went back in time.
+	Reverted []NodeID
 }
 
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	health.Foreign, health.Reverted = h.estranged()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

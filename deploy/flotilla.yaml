@@ -14,7 +14,7 @@ tls-dir: /etc/flotilla/tls
 # The first start needs one of these three.
 #initial-cluster: 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400
 #join: 10.0.0.2:7400,10.0.0.3:7400
-# Remove bootstrap after the first start. After a lost disk it would found a second, empty cluster.
+# Remove bootstrap after the first start. After a lost disk it founds a second, empty cluster, which runs until a member dials it.
 #bootstrap: true
 
 # By default the HTTP API, metrics and the dashboard are open to every local user, at 127.0.0.1:7480.

@@ -85,6 +85,12 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelOutage, "founders_awaited", "the first start waits for "+survey.Names("node", h.Awaited),
 			"start every node of the initial cluster with the same list")
 	}
+	for _, id := range h.Foreign {
+		list = append(list, survey.Foreign(id))
+	}
+	for _, id := range h.Reverted {
+		list = append(list, survey.Reverted(id))
+	}
 	if h.Alive != nil {
 		find(protocol.LevelFault, survey.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}

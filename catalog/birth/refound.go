@@ -20,7 +20,7 @@ type Refounding struct {
 }
 
 // versionMargin is added to the saved versions of topology and routing. The old cluster may have gone on after the save, and
-// clients ignore versions below one that they have seen.
+// clients ignore versions below one that they have seen. They also recognize a restored cluster by this lead.
 const versionMargin = 1_000_000
 
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -47,6 +48,22 @@ func (d *systemd) reload(fn func() error) {
 		status += "; reload failed: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	d.send("READY=1\nSTATUS=" + status)
+}
+
+// ended puts the error that ends the process into the status, and returns it. Under systemd a denied file gets an exit code after
+// which the unit does not restart, because it needs an operator.
+func (d *systemd) ended(err error) error {
+	if err == nil || os.Getenv("NOTIFY_SOCKET") == "" {
+		return err
+	}
+	e := classify(err)
+	if e.name == "file" && errors.Is(err, fs.ErrPermission) {
+		e = &exitError{exitUsage, e.name, err, "the service's user must own its files; after a restore as root, run chown -R on the data directory"}
+		err = e
+	}
+	d.status = strings.ReplaceAll(strings.TrimSpace("stopped: "+e.Error()+"\n"+e.hint), "\n", "; ")
+	d.send("STATUS=" + d.status)
+	return err
 }
 
 func (d *systemd) stopping() { d.send("STOPPING=1\nSTATUS=") }

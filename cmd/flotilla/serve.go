@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"flotilla"
 
@@ -29,8 +30,14 @@ func serveCommand(sh *shell) *cli.Command {
 	}
 }
 
+// A peer notices a dead node within an election timeout, and dials it within redialPause. maxFoundingWait bounds the wait for that.
+const (
+	redialPause     = 1500 * time.Millisecond
+	maxFoundingWait = 10 * time.Second
+)
+
 // serve runs a node until a signal or its failure.
-func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
+func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) (err error) {
 	outliveReaders()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
@@ -45,6 +52,8 @@ func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) error {
 
 	manager := systemd{log: log}
 	manager.waiting()
+	defer func() { err = manager.ended(err) }()
+	o.node.FoundingWait = min(o.node.ElectionTimeout+redialPause, maxFoundingWait)
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err

@@ -19,6 +19,22 @@ var ErrNoAnswer = errors.New("no answer in time")
 // NodeFailed is the code of the finding by which a node says that its loop or its log has stopped. None of its replicas votes then.
 const NodeFailed = "node_failed"
 
+// Foreign is the finding for a member at whose address a node of another cluster answers.
+func Foreign(id wire.NodeID) protocol.Finding {
+	return protocol.Finding{
+		Level: protocol.LevelFault, Code: "node_foreign", Text: fmt.Sprintf("node %d runs, but belongs to another cluster", id),
+		Next: "after a restore, stop every node of the old cluster; at a first start, give all nodes the same list",
+	}
+}
+
+// Reverted is the finding for a member that has withdrawn because its data directory went back in time.
+func Reverted(id wire.NodeID) protocol.Finding {
+	return protocol.Finding{
+		Level: protocol.LevelFault, Code: "node_reverted", Text: fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
+		Next: "keep all nodes running: it joins anew once every group has a majority without it",
+	}
+}
+
 // groupFindings has the finding for groups in a state. Their names follow the text.
 var groupFindings = []protocol.Finding{
 	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},
@@ -93,6 +109,7 @@ func (m *merger) judgeNodes() {
 		switch {
 		case n.State == "removed":
 			continue
+		case slices.Contains(m.view.Findings, Foreign(n.ID)), slices.Contains(m.view.Findings, Reverted(n.ID)): // it has not stopped
 		case !n.Reached && n.State == "listed":
 			listed = append(listed, n.ID)
 		case !n.Reached:

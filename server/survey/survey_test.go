@@ -97,6 +97,11 @@ func TestMerge(t *testing.T) {
 			w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
 			w[3].Findings = w[2].Findings
 		}, "unavailable leaderless 0 2 group_leaderless node_failed replica_out_of_service replica_out_of_service group_short"},
+		"absent nodes run": {func(w world) {
+			w.stop(3)
+			w.stop(5)
+			w[1].Findings = []protocol.Finding{Foreign(3), Reverted(5)}
+		}, "degraded short 1 1 node_foreign node_reverted group_short"},
 		"a node was drained": {func(w world) {
 			for id := range w {
 				w.group(id).Voters, w.group(id).WantedVoters = []wire.NodeID{1, 2}, []wire.NodeID{1, 2}

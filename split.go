@@ -1,0 +1,74 @@
+package flotilla
+
+import (
+	"errors"
+	"time"
+
+	"flotilla/catalog/birth"
+	"flotilla/quictransport"
+)
+
+// A node that founds a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
+// of that cluster dials it. Once the new cluster has a second node, such a caller is taken for stale and stops nothing.
+
+// alone reports whether the cluster has never had another node.
+func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
+
+// noteSplit passes e to watchSplit if it shows an earlier cluster, and reports whether it does. A caller with another cluster id
+// counts only until a newborn node serves, because the old nodes also dial a node that was restored at its address.
+func (h *Host) noteSplit(e quictransport.Event) bool {
+	foreign := closedFor(e.Err).Reason == quictransport.ReasonWrongCluster && h.founder && !h.readiness.serves()
+	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
+		return false
+	}
+	select {
+	case h.split <- e:
+	default:
+	}
+	return true
+}
+
+// watchSplit lets the node settle, after Config.FoundingWait if that applies. It fails the node when an earlier cluster shows.
+func (h *Host) watchSplit() {
+	var waited <-chan time.Time
+	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
+		waited = time.After(h.cfg.FoundingWait)
+	} else {
+		h.tasks.Go(h.settle)
+	}
+	for {
+		select {
+		case <-waited:
+			h.tasks.Go(h.settle)
+		case e := <-h.split:
+			why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
+			h.standStill(why)
+			h.fail(why)
+			return
+		case <-h.life.Done():
+			return
+		}
+	}
+}
+
+// estranged returns the unconnected members at whose address a node of another cluster answers, and those that say they are reverted.
+func (h *Host) estranged() (foreign, reverted []NodeID) {
+	for _, p := range h.transport.Peers() {
+		switch end := closedFor(p.LastError); {
+		case p.Connected || p.Addr == "":
+		case end.Reason == quictransport.ReasonWrongCluster:
+			foreign = append(foreign, p.ID)
+		case end.Reason == quictransport.ReasonReverted && end.Remote:
+			reverted = append(reverted, p.ID)
+		}
+	}
+	return foreign, reverted
+}
+
+// closedFor returns how a connection ended, or the zero value if err does not say.
+func closedFor(err error) quictransport.CloseError {
+	if end, ok := errors.AsType[*quictransport.CloseError](err); ok {
+		return *end
+	}
+	return quictransport.CloseError{}
+}

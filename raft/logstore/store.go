@@ -61,7 +61,7 @@ func (o Options) populate() Options {
 	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
 	o.ReserveBytes = cmp.Or(o.ReserveBytes, defaultReserveBytes)
 	if o.FreeBytes == nil {
-		o.FreeBytes = diskspace.Free
+		o.FreeBytes = diskspace.Cached(diskspace.Free, o.ReserveBytes)
 	}
 	if o.Events == nil {
 		o.Events = func(Event) {}

@@ -69,7 +69,7 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// note remembers where the blob under key is.
+// note remembers where the blob under key is. If rot has made two keys equal, the first counts, as in a replay.
 func (s *sealed) note(key []byte, at boltfile.Place) {
 	if len(key) != 8 {
 		return
@@ -79,7 +79,9 @@ func (s *sealed) note(key []byte, at boltfile.Place) {
 		for uint64(len(s.blobs)) <= i {
 			s.blobs = append(s.blobs, boltfile.Place{})
 		}
-		s.blobs[i] = at
+		if s.blobs[i].N == 0 {
+			s.blobs[i] = at
+		}
 	}
 }
 

@@ -147,7 +147,7 @@ func (s *Sim) misplaced() string {
 	if !s.plan.Managed {
 		return ""
 	}
-	v, replicas := s.living()[0].catalog, map[wire.NodeID][]wire.GroupID{}
+	v, replicas := *s.newest(), map[wire.NodeID][]wire.GroupID{} // a node that was removed by force may not know it
 	for _, h := range s.living() {
 		if n, _ := v.Topology.Find(h.id); n.State == catalog.NodeRemoved {
 			s.switchOff(h)

@@ -236,18 +236,22 @@ func TestTwoHundredRestarts(t *testing.T) {
 	before.CheckJoined(t)
 }
 
-// The number of goroutines does not depend on the number of groups.
+// The number of goroutines does not depend on the number of groups. They are counted at rest, because a burst of work adds appliers.
 func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
-	count := func(groups int) int {
+	count := func(groups int) (n int) {
 		var ids []wire.GroupID
 		for g := range wire.GroupID(groups) {
 			ids = append(ids, g)
 		}
-		c := newCluster(t, 1, ids...)
-		before := leak.Running()
-		c.start(1)
-		defer c.killAll()
-		return len(before.Since())
+		inBubble(t, func(t *testing.T) {
+			c := newCluster(t, 1, ids...)
+			before := leak.Running()
+			c.start(1)
+			defer c.killAll()
+			synctest.Wait()
+			n = len(before.Since())
+		})
+		return n
 	}
 	if few, many := count(1), count(1000); few != many || many > 25 {
 		t.Errorf("%d goroutines for one group, %d for 1000", few, many)

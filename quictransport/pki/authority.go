@@ -116,22 +116,27 @@ func (a *Authority) Cluster() string {
 func (a *Authority) PEM() []byte { return encodeCertificates(a.Certificate) }
 
 // IssueNode makes the certificate and key of one node. Hosts are names and addresses under which its HTTP
-// side is reached; they play no part between nodes.
+// side and its etcd port are reached; they play no part between nodes. A name may be a wildcard, such as *.etcd.example.com.
 func (a *Authority) IssueNode(cluster string, id wire.NodeID, hosts []string, validity time.Duration) (*Bundle, error) {
-	return a.issue(NodeName(cluster, id), hosts, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	return a.issue(NodeName(cluster, id), AllRights(), hosts, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 }
 
-// IssueClient makes the certificate and key of a client.
+// IssueClient makes the certificate and key of a client that may do everything.
 func (a *Authority) IssueClient(cluster string, validity time.Duration) (*Bundle, error) {
-	return a.issue(ClientName(cluster), nil, validity, x509.ExtKeyUsageClientAuth)
+	return a.IssueClientWithRights(cluster, AllRights(), validity)
 }
 
-func (a *Authority) issue(name Name, hosts []string, validity time.Duration, usages ...x509.ExtKeyUsage) (*Bundle, error) {
+// IssueClientWithRights makes the certificate and key of a client that may do what rights say.
+func (a *Authority) IssueClientWithRights(cluster string, rights Rights, validity time.Duration) (*Bundle, error) {
+	return a.issue(ClientName(cluster), rights, nil, validity, x509.ExtKeyUsageClientAuth)
+}
+
+func (a *Authority) issue(name Name, rights Rights, hosts []string, validity time.Duration, usages ...x509.ExtKeyUsage) (*Bundle, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("issue key for %s: %w", name, err)
 	}
-	cert, err := a.issueFor(name, hosts, validity, &key.PublicKey, usages...)
+	cert, err := a.issueFor(name, rights, hosts, validity, &key.PublicKey, usages...)
 	if err != nil {
 		return nil, err
 	}
@@ -139,17 +144,25 @@ func (a *Authority) issue(name Name, hosts []string, validity time.Duration, usa
 }
 
 // issueFor makes a certificate for the given public key.
-func (a *Authority) issueFor(name Name, hosts []string, validity time.Duration, public *ecdsa.PublicKey, usages ...x509.ExtKeyUsage) (*x509.Certificate, error) {
-	if err := name.Validate(); err != nil {
+func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity time.Duration, public *ecdsa.PublicKey, usages ...x509.ExtKeyUsage) (*x509.Certificate, error) {
+	if err := errors.Join(name.Validate(), rights.Validate()); err != nil {
 		return nil, fmt.Errorf("issue certificate: %w", err)
 	}
-	tmpl, err := template(name.String(), validity)
+	common := name.String()
+	if !rights.All() {
+		common = fmt.Sprintf("%.64s", "flotilla "+rights.String()) // X.509 allows a common name 64 characters
+	}
+	tmpl, err := template(common, validity)
 	if err != nil {
 		return nil, err
 	}
-	tmpl.URIs = []*url.URL{name.uri()}
+	tmpl.URIs = []*url.URL{rights.uri(name)}
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature
-	tmpl.ExtKeyUsage = usages
+	if rights.All() {
+		tmpl.ExtKeyUsage = usages
+	} else {
+		tmpl.UnknownExtKeyUsage = append(tmpl.UnknownExtKeyUsage, restrictedUsage)
+	}
 	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if tmpl.NotAfter.After(a.Certificate.NotAfter) {
 		tmpl.NotAfter = a.Certificate.NotAfter

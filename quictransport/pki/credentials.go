@@ -16,6 +16,8 @@ import (
 type Credentials struct {
 	// Name is the identity in the certificate.
 	Name Name
+	// Rights are what the certificate allows.
+	Rights Rights
 	// Certificate is what is shown to others.
 	Certificate tls.Certificate
 	// CAs are the authorities others must be signed by.
@@ -70,7 +72,7 @@ func load(dir string, want Name) (*Credentials, error) {
 // newCredentials validates a certificate, its key and its authorities. The checks with the most helpful errors come first.
 func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas []*x509.Certificate, o origin) (*Credentials, error) {
 	leaf := chain[0]
-	name, err := NameOf(leaf)
+	name, rights, err := RightsOf(leaf)
 	if err != nil {
 		return nil, &Error{Fault: FaultName, Path: o.cert, Cause: err}
 	}
@@ -90,7 +92,7 @@ func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas
 	for _, c := range chain {
 		cert.Certificate = append(cert.Certificate, c.Raw)
 	}
-	c := &Credentials{Name: name, Certificate: cert, CAs: cas, pool: x509.NewCertPool()}
+	c := &Credentials{Name: name, Rights: rights, Certificate: cert, CAs: cas, pool: x509.NewCertPool()}
 	for _, ca := range cas {
 		c.pool.AddCert(ca)
 	}

@@ -7,6 +7,9 @@
 // A name is one URI in the certificate: flotilla://CLUSTER/node/ID or flotilla://CLUSTER/client. Host names play no
 // part in who a node is; they are in a node's certificate for browsers and HTTP clients only.
 //
+// A restricted client's URI goes on with its Rights: /read-only, /metrics, /keyspace/NAME or /keyspace/NAME/read-only.
+// Only EtcdConfig and the configurations named WithRights admit such a certificate.
+//
 //	ca, err := pki.CreateCA("flotilla")
 //	node, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, pki.NodeValidity)
 //	err = node.WriteDir("data/tls")

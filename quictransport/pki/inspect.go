@@ -9,7 +9,7 @@ import (
 
 // Info is what Inspect tells about one certificate.
 type Info struct {
-	// Name is the flotilla URI; empty for a CA or a foreign certificate.
+	// Name is the flotilla URI, which ParseRights reads; empty for a CA or a foreign certificate.
 	Name    string `json:"name,omitempty"`
 	Subject string `json:"subject"`
 	Issuer  string `json:"issuer"`
@@ -46,8 +46,8 @@ func describe(c *x509.Certificate) Info {
 		NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(), Expired: time.Now().After(c.NotAfter),
 		Algorithm: c.PublicKeyAlgorithm.String(), SHA256: hex.EncodeToString(sum[:]),
 	}
-	if n, err := NameOf(c); err == nil {
-		info.Name = n.String()
+	if n, r, err := RightsOf(c); err == nil {
+		info.Name = r.uri(n).String()
 	}
 	for _, ip := range c.IPAddresses {
 		info.Hosts = append(info.Hosts, ip.String())

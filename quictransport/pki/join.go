@@ -224,7 +224,7 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 	for _, ip := range q.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
-	b, err := a.issueFor(NodeName(cluster, id), hosts, NodeValidity, key, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	b, err := a.issueFor(NodeName(cluster, id), AllRights(), hosts, NodeValidity, key, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return nil, err
 	}

@@ -126,7 +126,17 @@ func parseURI(u *url.URL) (Name, error) {
 }
 
 // NameOf returns the flotilla name in cert. It fails unless there is exactly one.
+// It also fails for a restricted certificate, so that a caller who knows no Rights grants it nothing.
 func NameOf(cert *x509.Certificate) (Name, error) {
+	u, err := uriOf(cert)
+	if err != nil {
+		return Name{}, err
+	}
+	return parseURI(u)
+}
+
+// uriOf returns the only URI of Scheme in cert.
+func uriOf(cert *x509.Certificate) (*url.URL, error) {
 	var found []*url.URL
 	for _, u := range cert.URIs {
 		if u.Scheme == Scheme {
@@ -134,7 +144,7 @@ func NameOf(cert *x509.Certificate) (Name, error) {
 		}
 	}
 	if len(found) != 1 {
-		return Name{}, fmt.Errorf("certificate %q carries %d names of scheme %s, want 1", cert.Subject.CommonName, len(found), Scheme)
+		return nil, fmt.Errorf("certificate %q carries %d names of scheme %s, want 1", cert.Subject.CommonName, len(found), Scheme)
 	}
-	return parseURI(found[0])
+	return found[0], nil
 }

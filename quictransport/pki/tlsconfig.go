@@ -19,7 +19,7 @@ const (
 
 // ServerConfig returns the configuration of a node's listener. PeerProtocol needs a node certificate of this cluster,
 // ClientProtocol a node or client certificate, and JoinProtocol a node certificate or none. Each handshake uses the current
-// credentials.
+// credentials. Restricted certificates are refused.
 func (s *Source) ServerConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -77,7 +77,7 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 }
 
 // HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one that is shown must be
-// of this cluster. Credentials are taken anew for each handshake.
+// of this cluster, and not restricted. Credentials are taken anew for each handshake.
 func (s *Source) HTTPConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -98,32 +98,41 @@ func (s *Source) HTTPConfig() *tls.Config {
 }
 
 // baseConfig is what every configuration between cluster members shares.
-func (c *Credentials) baseConfig(protocol string) *tls.Config {
+func (c *Credentials) baseConfig(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		NextProtos:             []string{protocol},
+		NextProtos:             protocols,
 		Certificates:           []tls.Certificate{c.Certificate},
 		RootCAs:                c.pool,
 		SessionTicketsDisabled: true,
 	}
 }
 
-// verify checks the other side's chain and cluster and returns its name.
+// verify checks the other side's chain and cluster and returns its name. It refuses a restricted certificate.
 func (c *Credentials) verify(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Name, error) {
-	if _, err := c.verifyChain(cs.PeerCertificates, usage); err != nil {
-		return Name{}, remoteChainError(err, cs.PeerCertificates)
+	name, rights, err := c.verifyRights(cs, usage)
+	if err == nil && !rights.All() {
+		return Name{}, &Error{Fault: FaultWrongRole, Detail: rights.Refusal("connect here")}
 	}
-	name, err := NameOf(cs.PeerCertificates[0])
+	return name, err
+}
+
+// verifyRights checks the other side's chain and cluster and returns its name and rights.
+func (c *Credentials) verifyRights(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Name, Rights, error) {
+	if _, err := c.verifyChain(cs.PeerCertificates, usage); err != nil {
+		return Name{}, Rights{}, remoteChainError(err, cs.PeerCertificates)
+	}
+	name, rights, err := RightsOf(cs.PeerCertificates[0])
 	if err != nil {
-		return Name{}, &Error{Fault: FaultName, Cause: err}
+		return Name{}, Rights{}, &Error{Fault: FaultName, Cause: err}
 	}
 	if name.Cluster != c.Name.Cluster {
-		return Name{}, &Error{
+		return Name{}, Rights{}, &Error{
 			Fault:  FaultWrongCluster,
 			Detail: fmt.Sprintf("the other side is %s, this is cluster %s", name, c.Name.Cluster),
 		}
 	}
-	return name, nil
+	return name, rights, nil
 }
 
 func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
@@ -139,7 +148,7 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	for _, i := range chain[1:] {
 		opts.Intermediates.AddCert(i)
 	}
-	return chain[0].Verify(opts)
+	return withClientAuth(chain[0]).Verify(opts)
 }
 
 func faultOf(err error) Fault {
@@ -155,7 +164,7 @@ func faultOf(err error) Fault {
 	return FaultUnknownCA
 }
 
-// PeerName returns the identity of the other side of an established connection.
+// PeerName returns the identity of the other side of an established connection. It fails for a restricted certificate.
 func PeerName(cs tls.ConnectionState) (Name, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Name{}, &Error{Fault: FaultName, Detail: "no certificate shown"}

@@ -1,0 +1,71 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// ServerConfigWithRights is like ServerConfig, but ClientProtocol also admits restricted certificates.
+// The caller must enforce PeerRights.
+func (s *Source) ServerConfigWithRights() *tls.Config {
+	others := s.ServerConfig()
+	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if slices.Contains(hello.SupportedProtos, ClientProtocol) {
+			return s.Current().rightsConfig(tls.RequireAnyClientCert, ClientProtocol), nil
+		}
+		return others.GetConfigForClient(hello)
+	})
+}
+
+// HTTPConfigWithRights is like HTTPConfig, but also admits restricted certificates.
+// The caller must enforce PeerRights, as the handler of package server does.
+func (s *Source) HTTPConfigWithRights() *tls.Config {
+	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return s.Current().rightsConfig(tls.RequestClientCert, "http/1.1"), nil
+	})
+}
+
+// EtcdConfig returns the configuration of the listener for etcd's API. It requires a certificate of this cluster, restricted or not.
+// The caller must enforce PeerRights. The protocols are in order of preference, by default h2 and http/1.1.
+func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
+	if len(protocols) == 0 {
+		protocols = []string{"h2", "http/1.1"}
+	}
+	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return s.Current().rightsConfig(tls.RequireAnyClientCert, protocols...), nil
+	})
+}
+
+func perHandshake(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.Config {
+	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: config}
+}
+
+// rightsConfig admits every certificate of this cluster. The check of crypto/tls would refuse restrictedUsage, so
+// VerifyConnection checks the chain, and the connection has no VerifiedChains.
+func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string) *tls.Config {
+	conf := c.baseConfig(protocols...)
+	conf.ClientAuth, conf.ClientCAs = auth, c.pool
+	conf.VerifyConnection = func(cs tls.ConnectionState) error {
+		if len(cs.PeerCertificates) == 0 && auth == tls.RequestClientCert {
+			return nil
+		}
+		_, _, err := c.verifyRights(cs, x509.ExtKeyUsageClientAuth)
+		return withAlert(err)
+	}
+	return conf
+}
+
+// withAlert adds the TLS alert that tells a QUIC client why its certificate was refused.
+func withAlert(err error) error {
+	const expired, unknownCA tls.AlertError = 45, 48
+	switch {
+	case errors.Is(err, &Error{Fault: FaultExpired}), errors.Is(err, &Error{Fault: FaultNotYetValid}):
+		return fmt.Errorf("%w: %w", expired, err)
+	case errors.Is(err, &Error{Fault: FaultUnknownCA}):
+		return fmt.Errorf("%w: %w", unknownCA, err)
+	}
+	return err
+}

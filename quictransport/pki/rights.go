@@ -1,0 +1,171 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/asn1"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Scope is what a certificate reaches. The zero Scope reaches nothing.
+type Scope uint8
+
+// The scopes.
+const (
+	// ScopeCluster is the whole cluster, with every keyspace.
+	ScopeCluster Scope = 1
+	// ScopeKeyspace is one keyspace, over etcd's API.
+	ScopeKeyspace Scope = 2
+	// ScopeMetrics is the metrics, health and version of nodes.
+	ScopeMetrics Scope = 3
+)
+
+// Rights say what the holder of a certificate may do. The zero value allows nothing.
+// A certificate with less than AllRights is called restricted.
+type Rights struct {
+	Scope Scope
+	// Keyspace is the keyspace's name for ScopeKeyspace, and empty otherwise.
+	Keyspace string
+	// ReadOnly forbids every change. It is false for ScopeMetrics.
+	ReadOnly bool
+}
+
+// AllRights are those of nodes, and of certificates from IssueClient.
+func AllRights() Rights { return Rights{Scope: ScopeCluster} }
+
+// All reports whether r allows everything.
+func (r Rights) All() bool { return r == AllRights() }
+
+// MayRead reports whether r allows reading and watching the keyspace of this name.
+func (r Rights) MayRead(keyspace string) bool {
+	return r.Scope == ScopeCluster || r.Scope == ScopeKeyspace && r.Keyspace == keyspace
+}
+
+// MayWrite reports whether r allows changing the keyspace of this name.
+func (r Rights) MayWrite(keyspace string) bool { return r.MayRead(keyspace) && !r.ReadOnly }
+
+// String returns "all", "read-only", "metrics", "keyspace NAME", "keyspace NAME, read-only" or "none".
+func (r Rights) String() string {
+	switch {
+	case r.Validate() != nil:
+		return "none"
+	case r.Scope == ScopeMetrics:
+		return "metrics"
+	case r.Scope == ScopeKeyspace && r.ReadOnly:
+		return "keyspace " + r.Keyspace + ", read-only"
+	case r.Scope == ScopeKeyspace:
+		return "keyspace " + r.Keyspace
+	case r.ReadOnly:
+		return "read-only"
+	}
+	return "all"
+}
+
+// Refusal returns the sentence that tells a holder of r that an action, such as "write keys", is forbidden.
+func (r Rights) Refusal(action string) string {
+	return fmt.Sprintf("a certificate with the role '%s' may not %s", r, action)
+}
+
+// Validate returns an error if no certificate can have r.
+func (r Rights) Validate() error {
+	switch r {
+	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}:
+		return nil
+	}
+	if r.Scope != ScopeKeyspace {
+		return errors.New("rights: want the cluster or a keyspace, either perhaps read-only, or metrics alone")
+	}
+	if ValidateCluster(r.Keyspace) != nil || strings.Contains(r.Keyspace, ".") {
+		return fmt.Errorf("keyspace name %q: want 1 to 63 of a-z, 0-9 and inner '-'", r.Keyspace)
+	}
+	return nil
+}
+
+// uri returns the URI of a certificate with this name and r.
+func (r Rights) uri(name Name) *url.URL {
+	u := name.uri()
+	switch r.Scope {
+	case ScopeKeyspace:
+		u.Path += "/keyspace/" + r.Keyspace
+	case ScopeMetrics:
+		u.Path += "/metrics"
+	}
+	if r.ReadOnly {
+		u.Path += "/read-only"
+	}
+	return u
+}
+
+// ParseRights is like ParseName, but also accepts the URI of a restricted certificate.
+func ParseRights(uri string) (Name, Rights, error) {
+	u, err := url.Parse(uri)
+	if err != nil {
+		return Name{}, Rights{}, fmt.Errorf("parse name: %w", err)
+	}
+	return parseRights(u)
+}
+
+func parseRights(u *url.URL) (Name, Rights, error) {
+	role, restricted := strings.CutPrefix(u.Path, "/client/")
+	if !restricted {
+		name, err := parseURI(u)
+		if err != nil {
+			return Name{}, Rights{}, err
+		}
+		return name, AllRights(), nil
+	}
+	name, r := ClientName(u.Host), Rights{Scope: ScopeCluster, ReadOnly: true}
+	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
+		r.Scope = ScopeKeyspace
+		r.Keyspace, r.ReadOnly = strings.CutSuffix(rest, "/read-only")
+	} else if role == "metrics" {
+		r = Rights{Scope: ScopeMetrics}
+	}
+	if err := errors.Join(name.Validate(), r.Validate()); err != nil {
+		return Name{}, Rights{}, fmt.Errorf("parse name %q: %w", u, err)
+	}
+	if r.uri(name).String() != u.String() {
+		return Name{}, Rights{}, fmt.Errorf("parse name %q: unknown role", u)
+	}
+	return name, r, nil
+}
+
+// RightsOf is like NameOf, but also accepts a restricted certificate. It does not verify cert.
+func RightsOf(cert *x509.Certificate) (Name, Rights, error) {
+	u, err := uriOf(cert)
+	if err != nil {
+		return Name{}, Rights{}, err
+	}
+	return parseRights(u)
+}
+
+// PeerRights returns the rights of the other side of an established connection. With an error it returns no rights.
+func PeerRights(cs tls.ConnectionState) (Rights, error) {
+	if len(cs.PeerCertificates) == 0 {
+		return Rights{}, &Error{Fault: FaultName, Detail: "no certificate shown"}
+	}
+	_, r, err := RightsOf(cs.PeerCertificates[0])
+	return r, err
+}
+
+// restrictedUsage is the extended key usage that a restricted certificate has instead of clientAuth. A listener that trusts the
+// authority and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
+// The standard arc for UUIDs, 2.25, has components too large for crypto/x509.
+var restrictedUsage = asn1.ObjectIdentifier{1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600}
+
+// withClientAuth returns leaf as it is verified: in a restricted certificate, restrictedUsage counts as clientAuth.
+func withClientAuth(leaf *x509.Certificate) *x509.Certificate {
+	if !slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal) {
+		return leaf
+	}
+	if _, r, err := RightsOf(leaf); err != nil || r.All() {
+		return leaf
+	}
+	client := *leaf
+	client.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
+	return &client
+}

@@ -175,7 +175,7 @@ func (c *Cluster) Start(id int, env ...string) error {
 	default:
 		args = append(args, "--join", strings.Join(c.Endpoints(), ","))
 	}
-	proc, err := startProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
+	proc, err := StartProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
 	n.proc = proc
 	return err
 }

@@ -12,22 +12,30 @@ import (
 // firstKernelPort is the lowest port that Linux gives to sockets that ask for any.
 const firstKernelPort = 32768
 
-// reservePort returns a loopback address that is free for network, "udp" or "tcp". The cluster holds the same port of the other
-// network until releasePorts, so no other cluster takes the address while its node is down. Tests of other packages use lower ports.
-func (c *Cluster) reservePort(network string) (addr string, err error) {
+// ReservePort returns a loopback address that is free for network, "udp" or "tcp". held is the same port of the other network.
+// Until it is closed, no other cluster takes the address while its node is down. Tests of other packages use lower ports.
+func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
-		var free, held io.Closer
+		var free io.Closer
 		if free, held, err = listenBoth(addr); err != nil {
 			continue
 		}
 		if network == "tcp" {
 			free, held = held, free
 		}
-		c.reserved = append(c.reserved, held)
-		return addr, free.Close()
+		return addr, held, free.Close()
 	}
-	return "", fmt.Errorf("find a free port: %w", err)
+	return "", nil, fmt.Errorf("find a free port: %w", err)
+}
+
+// reservePort reserves a port until releasePorts.
+func (c *Cluster) reservePort(network string) (string, error) {
+	addr, held, err := ReservePort(network)
+	if held != nil {
+		c.reserved = append(c.reserved, held)
+	}
+	return addr, err
 }
 
 func (c *Cluster) releasePorts() {

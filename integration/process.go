@@ -16,7 +16,7 @@ import (
 	"flotilla/internal/gobuild"
 )
 
-// Process is one running flotilla. Its methods are safe for concurrent use.
+// Process is one running server. Its methods are safe for concurrent use.
 type Process struct {
 	cmd     *exec.Cmd
 	ready   chan string   // the ready line, once
@@ -28,8 +28,8 @@ type Process struct {
 // ErrNotReady says that a process died or stayed silent before it printed its ready line.
 var ErrNotReady = errors.New("process not ready")
 
-// startProcess runs bin with args and env beside the present environment; standard error is appended to logPath.
-func startProcess(bin, logPath string, env []string, args ...string) (*Process, error) {
+// StartProcess runs bin with args and env beside the present environment; standard error is appended to logPath.
+func StartProcess(bin, logPath string, env []string, args ...string) (*Process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -74,6 +74,9 @@ func (p *Process) WaitReady(ctx context.Context) error {
 		return fmt.Errorf("%w: %w; last words: %s", ErrNotReady, ctx.Err(), p.lastWords())
 	}
 }
+
+// Pid returns the process's id.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
 // Signal sends sig; a process that is gone already is no error.
 func (p *Process) Signal(sig syscall.Signal) error {

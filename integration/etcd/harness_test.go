@@ -1,0 +1,111 @@
+package etcd
+
+import (
+	"context"
+	"flag"
+	"log"
+	"os"
+	"strings"
+	"testing"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testenv"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+)
+
+// subject is the server under test.
+var subject = rig.Flotilla
+
+func TestMain(m *testing.M) {
+	name := flag.String("subject", subject.Name, "the server under test: flotilla, or etcd to test the tests")
+	testenv.Overlap(6)
+	flag.Parse()
+	if *name == rig.Etcd.Name {
+		subject = rig.Etcd
+	}
+	for _, p := range []*rig.Program{subject, rig.Etcd, rig.Etcdctl, rig.Etcdutl} { // no test's deadline includes a build
+		if _, err := p.Path(); err != nil {
+			log.Fatal(err)
+		}
+	}
+	m.Run()
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// patient returns a context that ends a test which hangs.
+func patient(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), rig.Patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// onlyFlotilla skips a test of what etcd does not have.
+func onlyFlotilla(t testing.TB) {
+	if subject != rig.Flotilla {
+		t.Skip("etcd has no keyspaces")
+	}
+}
+
+// start runs a cluster that ends with the test. If the test fails, data and logs are kept.
+func start(t testing.TB, o rig.Options) *rig.Cluster {
+	t.Helper()
+	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")
+	must(t, err)
+	c, err := rig.Start(t.Context(), dir, o)
+	must(t, err)
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+		if t.Failed() {
+			t.Logf("data and logs of %s are kept in %s", o.Server.Name, dir)
+			return
+		}
+		must(t, os.RemoveAll(dir))
+	})
+	return c
+}
+
+// startOne runs a cluster of one node. Its leader never changes, so no call has an unknown outcome.
+func startOne(t testing.TB, server *rig.Program, flags ...string) *rig.Cluster {
+	t.Helper()
+	return start(t, rig.Options{Server: server, Nodes: 1, Flags: flags})
+}
+
+func connect(t testing.TB, keyspace string, endpoints ...string) *clientv3.Client {
+	t.Helper()
+	client, err := rig.Client(keyspace, endpoints...)
+	must(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+func dial(t testing.TB, m *rig.Member) *grpc.ClientConn {
+	t.Helper()
+	conn, err := rig.Dial(rig.Default, m.Addr)
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// etcdctlArgs aims a command of etcdctl at the cluster's default keyspace.
+func etcdctlArgs(c *rig.Cluster, args ...string) []string {
+	wait := rig.Patience.String()
+	return append([]string{"--endpoints", strings.Join(c.Endpoints(), ","), "--dial-timeout", wait, "--command-timeout", wait, "--keepalive-timeout", wait}, args...)
+}
+
+// etcdctl runs a command that must succeed, and returns what it printed.
+func etcdctl(t testing.TB, c *rig.Cluster, args ...string) string {
+	t.Helper()
+	out, err := rig.Etcdctl.Run(patient(t), etcdctlArgs(c, args...)...)
+	must(t, err)
+	return out
+}

@@ -1,0 +1,84 @@
+package rig
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+// domain follows a keyspace's name in a server name. Such names are sent and never looked up.
+const domain = ".etcd.test"
+
+// ServerName is the name by which a client chooses a keyspace.
+func ServerName(keyspace string) string { return keyspace + domain }
+
+// dialOptions choose the keyspace, and find a restarted node soon.
+func dialOptions(keyspace string) []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithAuthority(ServerName(keyspace)),
+		grpc.WithNoProxy(),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond},
+			MinConnectTimeout: Patience,
+		}),
+	}
+}
+
+// Client connects etcd's client to a keyspace, without TLS.
+func Client(keyspace string, endpoints ...string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: dialOptions(keyspace), Logger: zap.NewNop()})
+}
+
+// Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.
+func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+endpoint, append(dialOptions(keyspace),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
+}
+
+// Wait blocks until every node has answered a linearizable read of the keyspace Default.
+func (c *Cluster) Wait(ctx context.Context) error {
+	for _, m := range c.Members {
+		conn, err := Dial(Default, m.Addr)
+		if err != nil {
+			return err
+		}
+		err = Eventually(ctx, func(ctx context.Context) error {
+			_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("health")})
+			return err
+		})
+		_ = conn.Close()
+		if err != nil {
+			return fmt.Errorf("node %s: %w", m.ID, err)
+		}
+	}
+	return nil
+}
+
+// Eventually calls try until it succeeds. After Patience it returns the last error.
+func Eventually(ctx context.Context, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	for {
+		if err := try(ctx); err == nil || !Pause(ctx, 20*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+// Pause waits for d, and reports whether ctx is still live.
+func Pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

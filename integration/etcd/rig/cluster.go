@@ -1,0 +1,239 @@
+// Package rig runs clusters of flotilla and of etcd as processes on loopback, and connects etcd's client to them.
+package rig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/integration"
+)
+
+// Patience bounds every wait. It only ends a run that hangs, so it is far above what a busy machine needs.
+const Patience = 2 * time.Minute
+
+// Default is the keyspace that Start creates. Etcd answers to every name.
+const Default = "default"
+
+// Options describe a cluster.
+type Options struct {
+	Server *Program // Flotilla or Etcd
+	Nodes  int
+	// Brisk shortens elections, for tests that restart nodes.
+	Brisk bool
+	// Flags come last on every node's command line.
+	Flags []string
+}
+
+// Cluster is a set of server processes with their data and logs below one directory.
+type Cluster struct {
+	Options
+	Dir     string
+	Members []*Member
+	ports   []io.Closer
+}
+
+// Member is one node of a cluster. Its methods are for one goroutine.
+type Member struct {
+	ID   string
+	Addr string // of etcd's API
+	Peer string
+	HTTP string // of metrics and profiles
+	Data string
+
+	server *Program
+	args   []string
+	proc   *integration.Process // nil while the node is down
+}
+
+// Start runs a cluster below dir, and waits until every node answers for the keyspace Default.
+func Start(ctx context.Context, dir string, o Options) (*Cluster, error) {
+	c := &Cluster{Options: o, Dir: dir}
+	if err := c.start(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("start %s in %s: %w", o.Server.Name, dir, err), c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context) error {
+	prepare, peerNetwork := c.prepareFlotilla, "udp"
+	if c.Server == Etcd {
+		prepare, peerNetwork = c.prepareEtcd, "tcp"
+	}
+	for i := range c.Nodes {
+		id := strconv.Itoa(i + 1)
+		m := &Member{ID: id, Data: c.path("node-" + id), server: c.Server}
+		if err := errors.Join(c.reserve(&m.Addr, "tcp"), c.reserve(&m.Peer, peerNetwork), c.reserve(&m.HTTP, "tcp")); err != nil {
+			return err
+		}
+		c.Members = append(c.Members, m)
+	}
+	if err := prepare(ctx); err != nil {
+		return err
+	}
+	for _, m := range c.Members {
+		m.args = append(m.args, c.Flags...)
+		if err := m.Start(); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	if c.Server == Flotilla {
+		for _, m := range c.Members {
+			if err := m.proc.WaitReady(ctx); err != nil {
+				return err
+			}
+		}
+		if _, err := c.Admin(ctx, "keyspace", "create", Default); err != nil {
+			return err
+		}
+	}
+	if c.secure() {
+		return nil
+	}
+	return c.Wait(ctx)
+}
+
+func (c *Cluster) secure() bool { return strings.Contains(strings.Join(c.Flags, " "), "tls") }
+
+func (c *Cluster) reserve(addr *string, network string) (err error) {
+	var held io.Closer
+	if *addr, held, err = integration.ReservePort(network); err == nil {
+		c.ports = append(c.ports, held)
+	}
+	return err
+}
+
+func (c *Cluster) path(name string) string { return filepath.Join(c.Dir, name) }
+
+func (c *Cluster) each(f func(*Member) string) (list []string) {
+	for _, m := range c.Members {
+		list = append(list, f(m))
+	}
+	return list
+}
+
+// Endpoints lists the addresses of etcd's API.
+func (c *Cluster) Endpoints() []string { return c.each(func(m *Member) string { return m.Addr }) }
+
+// Peers lists the addresses at which the nodes reach each other. Flotilla's own client uses them too.
+func (c *Cluster) Peers() []string { return c.each(func(m *Member) string { return m.Peer }) }
+
+func (c *Cluster) prepareEtcd(context.Context) error {
+	initial := c.each(func(m *Member) string { return m.ID + "=http://" + m.Peer })
+	for _, m := range c.Members {
+		m.HTTP = m.Addr
+		m.args = []string{
+			"--name", m.ID, "--data-dir", m.Data, "--log-level", "error", "--enable-pprof",
+			"--listen-client-urls", "http://" + m.Addr, "--advertise-client-urls", "http://" + m.Addr,
+			"--listen-peer-urls", "http://" + m.Peer, "--initial-advertise-peer-urls", "http://" + m.Peer,
+			"--initial-cluster", strings.Join(initial, ","),
+		}
+		if c.Brisk {
+			m.args = append(m.args, "--heartbeat-interval", "50", "--election-timeout", "400")
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) prepareFlotilla(ctx context.Context) error {
+	if _, err := Flotilla.Run(ctx, "cert", "init", "--out", c.path("ca")); err != nil {
+		return err
+	}
+	if _, err := c.Certificate(ctx, "admin"); err != nil {
+		return err
+	}
+	initial := c.each(func(m *Member) string { return m.ID + "=" + m.Peer })
+	for _, m := range c.Members {
+		certs := c.path("tls-" + m.ID)
+		if _, err := Flotilla.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", m.ID, "--host", "127.0.0.1,*"+domain, "--out", certs); err != nil {
+			return err
+		}
+		m.args = []string{
+			"serve", "--node-id", m.ID, "--data", m.Data, "--tls-dir", certs, "--groups", "1", "--debug",
+			"--listen", m.Peer, "--http", m.HTTP, "--etcd-listen", m.Addr, "--initial-cluster", strings.Join(initial, ","),
+		}
+		if c.Brisk {
+			m.args = append(m.args, "--heartbeat", "50ms", "--election-timeout", "400ms")
+		}
+	}
+	return nil
+}
+
+// Certificate runs `flotilla cert client` with flags, and returns the certificate's directory.
+func (c *Cluster) Certificate(ctx context.Context, name string, flags ...string) (string, error) {
+	dir := c.path("tls-" + name)
+	_, err := Flotilla.Run(ctx, append([]string{"cert", "client", "--ca", c.path("ca"), "--out", dir}, flags...)...)
+	return dir, err
+}
+
+// AdminCertificate is the directory of a client certificate that may do everything.
+func (c *Cluster) AdminCertificate() string { return c.path("tls-admin") }
+
+// Admin runs a command of flotilla against the cluster and returns what it printed.
+func (c *Cluster) Admin(ctx context.Context, args ...string) (string, error) {
+	return Flotilla.Run(ctx, append(args, "--endpoints", strings.Join(c.Peers(), ","), "--tls-dir", c.AdminCertificate(), "--timeout", Patience.String())...)
+}
+
+// Close kills the nodes. The directory stays.
+func (c *Cluster) Close() error {
+	var errs []error
+	for _, m := range c.Members {
+		errs = append(errs, m.Kill())
+	}
+	for _, held := range c.ports {
+		errs = append(errs, held.Close())
+	}
+	c.ports = nil
+	return errors.Join(errs...)
+}
+
+// Log is the file with the node's standard error.
+func (m *Member) Log() string { return m.Data + ".log" }
+
+// Pid returns the id of the running node's process.
+func (m *Member) Pid() int { return m.proc.Pid() }
+
+// Start runs the node and returns at once.
+func (m *Member) Start() error {
+	bin, err := m.server.Path()
+	if err == nil {
+		m.proc, err = integration.StartProcess(bin, m.Log(), nil, m.args...)
+	}
+	return err
+}
+
+// Kill is kill -9. If the node had ended by itself, that is an error.
+func (m *Member) Kill() error {
+	proc := m.proc
+	if proc == nil {
+		return nil
+	}
+	m.proc = nil
+	if err := proc.Kill(); err != nil {
+		return err
+	}
+	code, err := proc.Exit(context.Background())
+	if code >= 0 {
+		return fmt.Errorf("node %s had ended with code %d: see %s", m.ID, code, m.Log())
+	}
+	return err
+}
+
+// Stop is SIGTERM, and waits for the node's end.
+func (m *Member) Stop(ctx context.Context) error {
+	code, err := m.proc.Stop(ctx)
+	if err != nil {
+		return err
+	}
+	if m.proc = nil; code > 0 {
+		return fmt.Errorf("node %s stopped with code %d: see %s", m.ID, code, m.Log())
+	}
+	return nil
+}

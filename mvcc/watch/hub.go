@@ -1,0 +1,66 @@
+package watch
+
+// Hub hands the new events of one keyspace to the live watches.
+type Hub struct {
+	revision int64
+	live     index
+	watches  int
+	serial   uint64    // of the newest watch
+	waiting  []*Stream // to be woken by the next revision, because they owe an answer to a progress request
+	matches  []*watch  // scratch
+}
+
+// NewHub returns a hub that goes on after a revision that the keyspace has reached.
+func NewHub(revision int64) *Hub { return &Hub{revision: revision} }
+
+// Revision is the last revision that was published.
+func (h *Hub) Revision() int64 { return h.revision }
+
+// Watches counts the watches that are live or behind.
+func (h *Hub) Watches() int { return h.watches }
+
+// Publish queues the events of b for the live watches. If they are gone, it cancels the watches that needed them.
+// It ignores a batch that does not begin right after Revision, and keeps no memory of b.
+func (h *Hub) Publish(b Batch) {
+	if b.From != h.revision+1 || b.Empty() {
+		return
+	}
+	if b.gone() {
+		for _, w := range h.live.all() {
+			if w.next < b.Compacted {
+				w.overtake(b.Compacted)
+			}
+		}
+		h.revision = b.Compacted - 1
+	} else {
+		for i := range b.Events {
+			h.publish(&b.Events[i])
+		}
+		h.revision = b.Through
+	}
+	for _, s := range h.waiting {
+		s.waits = false
+		s.wake()
+	}
+	h.waiting = nil
+}
+
+func (h *Hub) publish(e *Event) {
+	var shared *Event
+	h.matches = h.live.root.appendMatches(h.matches[:0], e.Key)
+	defer clear(h.matches)
+	for _, w := range h.matches {
+		if !w.wants(e) {
+			continue
+		}
+		if !w.stream.admit(e.Revision) {
+			w.next = e.Revision
+			w.moveTo(&w.stream.behind)
+			continue
+		}
+		if shared == nil {
+			shared = e.clone()
+		}
+		w.stream.deliver(w, shared)
+	}
+}

@@ -1,0 +1,84 @@
+package watch
+
+const (
+	// responseBytes is the size from which a response takes no further revision.
+	responseBytes = 256 << 10
+
+	// What a queue counts for its own structures, in bytes.
+	eventCost    = 104
+	responseCost = 128
+	runCost      = 16
+)
+
+// queue holds the responses of a stream. It holds an event once, however many watches get it.
+type queue struct {
+	maxBytes  int
+	wake      func()
+	responses []Response
+	events    []*Event
+	bytes     int
+	taken     int64 // how many responses have left
+	sealed    int64 // the responses up to this number take no more events
+	admitted  int64 // the last revision that Publish began to queue
+}
+
+// admit reports whether Publish may queue an event of a revision. It admits all of a revision or nothing.
+func (q *queue) admit(revision int64) bool {
+	if q.bytes < q.maxBytes {
+		q.admitted = revision
+	}
+	return q.admitted == revision
+}
+
+// push queues r and returns its number.
+func (q *queue) push(r Response) int64 {
+	q.responses = append(q.responses, r)
+	q.bytes += responseCost
+	if len(q.responses) == 1 {
+		q.wake()
+	}
+	return q.taken + int64(len(q.responses))
+}
+
+// pushProgress queues a notification. It seals the responses before it, so that no later event is sent ahead of it.
+func (q *queue) pushProgress(id, revision int64) {
+	q.sealed = q.push(Response{ID: id, Revision: revision})
+}
+
+// openResponse returns the response that may take more events for w, or nil.
+func (q *queue) openResponse(w *watch) *Response {
+	if w.open <= q.sealed {
+		return nil
+	}
+	return &q.responses[w.open-q.taken-1]
+}
+
+func (q *queue) deliver(w *watch, e *Event) {
+	if n := len(q.events); n == 0 || q.events[n-1] != e {
+		q.events = append(q.events, e)
+		q.bytes += eventCost + e.size()
+	}
+	r := q.openResponse(w)
+	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
+		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment})
+		r = q.openResponse(w)
+	}
+	r.Revision, w.busy = e.Revision, true
+	r.bytes += e.size()
+	if at, n := len(q.events)-1, len(r.runs); n > 0 && r.runs[n-1].end == at {
+		r.runs[n-1].end++
+	} else {
+		r.runs = append(r.runs, run{at, at + 1})
+		q.bytes += runCost
+	}
+}
+
+func (q *queue) take() []Response {
+	responses := q.responses
+	for i := range responses {
+		responses[i].events = q.events
+	}
+	q.taken += int64(len(responses))
+	q.responses, q.events, q.bytes, q.sealed = nil, nil, 0, q.taken
+	return responses
+}

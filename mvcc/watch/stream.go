@@ -1,0 +1,172 @@
+package watch
+
+// NoID stands for the watch in a refusal, and for all watches in the answer to a progress request.
+const NoID = -1
+
+// The reasons for a refusal. Clients compare them with etcd's.
+const (
+	reasonNegative  = "etcdserver: mvcc: required revision has been compacted"
+	reasonEmpty     = "mvcc: watcher range is empty"
+	reasonDuplicate = "mvcc: duplicate watch ID provided on the WatchStream"
+)
+
+// Position is the current revision of a keyspace and its compact revision, as well as the caller knows them.
+// It may be ahead of the hub or lag.
+type Position struct{ Revision, Compacted int64 }
+
+// Stream holds the watches of one client's stream and the responses that wait to be sent.
+type Stream struct {
+	queue
+	hub     *Hub
+	watches map[int64]*watch
+	behind  index
+	nextID  int64
+	weight  int
+	owed    int   // progress requests without an answer
+	wanted  int64 // the lowest revision that answers them
+	waits   bool  // the stream is in hub.waiting
+}
+
+// Open begins a stream. Once maxBytes wait in its queue, it takes no further revision from Publish.
+// The hub calls wake when Take may have something new. wake must not call the hub.
+func (h *Hub) Open(maxBytes int, wake func()) *Stream {
+	return &Stream{hub: h, watches: map[int64]*watch{}, queue: queue{maxBytes: maxBytes, wake: wake}}
+}
+
+// Close ends all watches without a response.
+func (s *Stream) Close() {
+	for _, w := range s.watches {
+		w.moveTo(nil)
+	}
+	clear(s.watches)
+	s.weight = 0
+	s.stopWaiting()
+}
+
+// Weight is the sum of Request.Weight over the watches that the client has not canceled.
+func (s *Stream) Weight() int { return s.weight }
+
+// Create begins a watch or refuses it, and queues the answer.
+func (s *Stream) Create(r Request, now Position) {
+	key, end := r.keys()
+	switch {
+	case r.Start < 0:
+		s.Refuse(reasonNegative, now)
+		return
+	case !end.above([]byte(key)):
+		s.Refuse(reasonEmpty, now)
+		return
+	case r.ID == 0:
+		for s.watches[s.nextID] != nil {
+			s.nextID++
+		}
+		r.ID = s.nextID
+		s.nextID++
+	case s.watches[r.ID] != nil:
+		s.Refuse(reasonDuplicate, now)
+		return
+	}
+	s.hub.serial++
+	w := &watch{
+		Options: r.Options, stream: s, id: r.ID, serial: s.hub.serial, weight: r.Weight(),
+		key: key, end: end, start: r.Start, next: r.Start,
+	}
+	if r.Start == 0 {
+		w.next = s.current(now) + 1
+	}
+	s.watches[w.id] = w
+	s.weight += w.weight
+	s.push(Response{ID: w.id, Revision: s.current(now), Created: true})
+	switch {
+	case w.next < now.Compacted:
+		w.overtake(now.Compacted)
+	case w.next <= s.hub.revision || w.next == now.Compacted:
+		w.moveTo(&s.behind)
+	default:
+		w.moveTo(&s.hub.live)
+	}
+}
+
+// Refuse answers a request for a watch that is not created.
+func (s *Stream) Refuse(reason string, now Position) {
+	s.push(Response{ID: NoID, Revision: s.current(now), Created: true, Canceled: true, Reason: reason})
+}
+
+// Cancel ends a watch. An unknown id gets no answer.
+func (s *Stream) Cancel(id int64, now Position) {
+	if w := s.watches[id]; w != nil {
+		w.moveTo(nil)
+		delete(s.watches, id)
+		s.weight -= w.weight
+		s.push(Response{ID: id, Revision: s.current(now), Canceled: true})
+	}
+}
+
+func (s *Stream) current(now Position) int64 { return max(now.Revision, s.hub.revision) }
+
+// Take empties the queue. The responses must be sent in order. They may be read while the hub is in use.
+func (s *Stream) Take() []Response {
+	s.answerProgress()
+	return s.take()
+}
+
+// Behind reports whether a watch is behind, and from which revision CatchUp needs the history.
+func (s *Stream) Behind() (from int64, behind bool) {
+	for _, w := range s.behind.all() {
+		if !behind || w.next < from {
+			from, behind = w.next, true
+		}
+	}
+	return from, behind
+}
+
+// CatchUp queues events of b for the watches that are behind: whole revisions, until it has added the stream's maxBytes.
+// A watch that reaches the hub becomes live. One that needs a compacted revision is canceled.
+func (s *Stream) CatchUp(b Batch) {
+	for _, w := range s.behind.all() {
+		if w.next < b.Compacted {
+			w.overtake(b.Compacted)
+		}
+	}
+	through, before := b.Through, s.bytes
+	for rest := b.Events; len(rest) > 0; {
+		if s.bytes-before >= s.maxBytes {
+			through = rest[0].Revision - 1
+			break
+		}
+		var events []Event
+		events, rest = firstRevision(rest)
+		for _, e := range events {
+			if e.Revision <= b.Compacted {
+				e.Prev = nil // the answer must not depend on what a replica still has in memory
+			}
+			s.replay(&e, b.From)
+		}
+	}
+	for _, w := range s.behind.all() {
+		if w.next < b.From || w.next > through {
+			continue
+		}
+		if r := s.openResponse(w); r != nil {
+			r.Revision = through
+		}
+		if w.next = through + 1; w.next > s.hub.revision {
+			w.moveTo(&s.hub.live)
+		}
+	}
+}
+
+// replay queues e for the watches that are behind and need nothing before revision from.
+func (s *Stream) replay(e *Event, from int64) {
+	var shared *Event
+	s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], e.Key)
+	defer clear(s.hub.matches)
+	for _, w := range s.hub.matches {
+		if w.next >= from && w.wants(e) {
+			if shared == nil {
+				shared = e.clone()
+			}
+			s.deliver(w, shared)
+		}
+	}
+}

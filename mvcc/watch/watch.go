@@ -1,0 +1,78 @@
+package watch
+
+// Request is etcd's WatchCreateRequest.
+type Request struct {
+	// ID 0 lets the stream choose.
+	ID int64
+	// An empty End means Key alone. End "\x00" means all keys from Key on.
+	Key, End []byte
+	// Start is the first revision. 0 means the one after the current revision.
+	Start int64
+	Options
+}
+
+// Options say what a watch is sent.
+type Options struct {
+	NoPut, NoDelete, PrevKV, Fragment, ProgressNotify bool
+}
+
+// Weight is what the watch counts towards a limit on watches: one, and one more for each KiB of its keys.
+func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
+
+func (r Request) keys() (key string, end bound) {
+	if key = string(r.Key); key == "" {
+		key = "\x00"
+	}
+	switch string(r.End) {
+	case "":
+		return key, bound(key + "\x00")
+	case "\x00":
+		return key, ""
+	}
+	return key, bound(r.End)
+}
+
+type watch struct {
+	Options
+	stream *Stream
+	id     int64
+	serial uint64
+	weight int
+	key    string
+	end    bound
+	start  int64
+	// next is the lowest revision that the watch still takes. A live watch also has all up to the hub's revision.
+	next int64
+	// in is the hub's live watches or the stream's that are behind. It is nil once the watch is canceled.
+	in *index
+	// open is the number of the watch's last response with events, counted from 1 on its stream.
+	open int64
+	// busy is set if the watch had an event since the last Tick.
+	busy bool
+}
+
+func (w *watch) wants(e *Event) bool {
+	filtered := w.NoPut
+	if e.Deleted {
+		filtered = w.NoDelete
+	}
+	return e.Revision >= w.next && !filtered
+}
+
+func (w *watch) moveTo(to *index) {
+	if w.in != nil {
+		w.in.remove(w)
+		w.stream.hub.watches--
+	}
+	if w.in = to; to != nil {
+		to.add(w)
+		w.stream.hub.watches++
+	}
+}
+
+// overtake cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id stays taken
+// until the client cancels too.
+func (w *watch) overtake(compacted int64) {
+	w.moveTo(nil)
+	w.stream.push(Response{ID: w.id, Canceled: true, Compacted: compacted})
+}

@@ -40,6 +40,7 @@ var storeys = map[string]int{
 	"internal/udpaddr":    0,
 
 	"kv/kvwire":              1,
+	"mvcc/watch":             2,
 	"raft/quorum":            1,
 	"raft/progress":          1,
 	"raft/membership":        1,
@@ -206,7 +207,7 @@ func ourPackage(imp string) (string, bool) {
 // TestPurePackages keeps the wall between correctness and luck: what must be a pure function
 // of its inputs imports no clock, no scheduler, no I/O.
 func TestPurePackages(t *testing.T) {
-	pure := []string{"raft", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert"}
+	pure := []string{"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert"}
 	forbidden := []string{"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand"}
 	for _, f := range sources(t) {
 		if f.isTest() || !slices.Contains(pure, f.pkg()) {

@@ -40,6 +40,7 @@ var storeys = map[string]int{
 	"internal/udpaddr":    0,
 
 	"kv/kvwire":              1,
+	"mvcc/expiry":            1,
 	"mvcc/watch":             2,
 	"raft/quorum":            1,
 	"raft/progress":          1,

@@ -1,0 +1,219 @@
+// Package expiry decides when the leases of a node's keyspaces are due. It has no clock, goroutine or lock: the caller passes the
+// time, as a duration since a moment of its choice.
+//
+// Every replica counts a lease's time from the moment at which it applied the last grant or renewal. That moment comes after
+// the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. ADR 0014 has the reasons.
+package expiry
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/tidwall/btree"
+
+	"flotilla/raft/wire"
+)
+
+const (
+	// Grace is the least time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
+	Grace = time.Minute
+	// MaxBatch is the most leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
+	MaxBatch = 128
+	// retryPause is the wait after a Batch that failed.
+	retryPause = 500 * time.Millisecond
+)
+
+// Lease is a lease as its last grant or renewal left it.
+type Lease struct {
+	ID    int64
+	TTL   int64 // in seconds
+	Stamp uint64
+}
+
+// Batch is leases of one group that its leader in Term found due.
+type Batch struct {
+	Group  wire.GroupID
+	Term   wire.Term
+	Leases []Lease
+	from   *group
+}
+
+// Queue holds the deadlines of one node. It is not safe for concurrent use.
+type Queue struct {
+	groups map[wire.GroupID]*group    // only groups with leases
+	terms  map[wire.GroupID]wire.Term // only groups that this node leads
+	// turns orders the groups that this node leads and that have no Batch under way.
+	turns *btree.BTreeG[slot[wire.GroupID]]
+}
+
+type group struct {
+	leases    map[int64]timed
+	deadlines *btree.BTreeG[slot[int64]]
+	turn      time.Duration // its place in Queue.turns
+	notBefore time.Duration
+	busy      bool // a Batch is under way
+}
+
+type timed struct {
+	Lease
+	deadline time.Duration
+}
+
+// slot is a place in a schedule.
+type slot[ID cmp.Ordered] struct {
+	at time.Duration
+	id ID
+}
+
+func newSchedule[ID cmp.Ordered]() *btree.BTreeG[slot[ID]] {
+	less := func(a, b slot[ID]) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
+	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
+}
+
+// New returns an empty queue.
+func New() *Queue {
+	return &Queue{groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, turns: newSchedule[wire.GroupID]()}
+}
+
+// Renew gives a lease its full time. Call it when a grant or a renewal was applied.
+func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
+	g := q.groups[id]
+	if g == nil {
+		g = &group{leases: map[int64]timed{}, deadlines: newSchedule[int64]()}
+		q.groups[id] = g
+	}
+	g.set(l, fullTime(l, now))
+	q.schedule(id, g)
+}
+
+// Adopt is Renew for a lease that was read from the machine after Forget. If Renew has named the lease since, Adopt does nothing.
+func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
+	if _, known := q.Remaining(id, l.ID, now); !known {
+		q.Renew(id, l, now)
+	}
+}
+
+// End removes a lease.
+func (q *Queue) End(id wire.GroupID, lease int64) {
+	if g := q.groups[id]; g != nil {
+		g.remove(lease)
+		q.schedule(id, g)
+	}
+}
+
+// Forget removes all leases of a group.
+func (q *Queue) Forget(id wire.GroupID) {
+	if g := q.groups[id]; g != nil {
+		clear(g.leases)
+		q.schedule(id, g)
+	}
+}
+
+// Lead notes the term in which this node leads a group, or 0 if it does not. A new term gives the leases their Grace.
+func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
+	if q.terms[id] == term {
+		return
+	}
+	if q.terms[id] = term; term == 0 {
+		delete(q.terms, id)
+	}
+	if g := q.groups[id]; g != nil {
+		if term != 0 {
+			g.spare(now)
+		}
+		q.schedule(id, g)
+	}
+}
+
+// Remaining returns the time that a lease has left, and whether the queue knows the lease.
+func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time.Duration, bool) {
+	g := q.groups[id]
+	if g == nil {
+		return 0, false
+	}
+	l, known := g.leases[lease]
+	return max(l.deadline-now, 0), known
+}
+
+// Due returns leases whose expiry this node should propose, if there are any. Their group yields no further Batch until Done.
+func (q *Queue) Due(now time.Duration) (Batch, bool) {
+	turn, found := q.turns.Min()
+	if !found || turn.at > now {
+		return Batch{}, false
+	}
+	g := q.groups[turn.id]
+	g.busy = true
+	q.schedule(turn.id, g)
+	return Batch{Group: turn.id, Term: q.terms[turn.id], Leases: g.dueBy(now, MaxBatch), from: g}, true
+}
+
+// Done ends a Batch. appliedIn is the term of the entry that carried it, or 0 if the proposal failed.
+// The group goes behind all that are due already, so many expiries in one group starve no other.
+func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
+	g := q.groups[b.Group]
+	if g != b.from {
+		return
+	}
+	g.busy, g.notBefore = false, now+retryPause
+	if appliedIn == b.Term {
+		g.notBefore = now
+		for _, l := range b.Leases {
+			if g.leases[l.ID].Lease == l { // it had ended before it was adopted
+				g.remove(l.ID)
+			}
+		}
+	}
+	q.schedule(b.Group, g)
+}
+
+// schedule gives g its place among the turns after any change.
+func (q *Queue) schedule(id wire.GroupID, g *group) {
+	q.turns.Delete(slot[wire.GroupID]{g.turn, id})
+	switch {
+	case len(g.leases) == 0:
+		delete(q.groups, id)
+	case q.terms[id] != 0 && !g.busy:
+		first, _ := g.deadlines.Min()
+		g.turn = max(first.at, g.notBefore)
+		q.turns.Set(slot[wire.GroupID]{g.turn, id})
+	}
+}
+
+func (g *group) set(l Lease, deadline time.Duration) {
+	g.remove(l.ID)
+	g.leases[l.ID] = timed{l, deadline}
+	g.deadlines.Set(slot[int64]{deadline, l.ID})
+}
+
+func (g *group) remove(lease int64) {
+	if l, known := g.leases[lease]; known {
+		g.deadlines.Delete(slot[int64]{l.deadline, lease})
+		delete(g.leases, lease)
+	}
+}
+
+// dueBy returns up to limit leases whose deadline is not after t, the earliest first.
+func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
+	g.deadlines.Scan(func(s slot[int64]) bool {
+		if s.at > t {
+			return false
+		}
+		due = append(due, g.leases[s.id].Lease)
+		return len(due) < limit
+	})
+	return due
+}
+
+// spare gives every lease its Grace.
+func (g *group) spare(now time.Duration) {
+	for _, l := range g.dueBy(now+Grace, len(g.leases)) {
+		g.set(l, min(fullTime(l, now), now+Grace))
+	}
+}
+
+// fullTime returns the deadline of a lease that begins now. It saturates, because an imported lease may have any TTL.
+func fullTime(l Lease, now time.Duration) time.Duration {
+	seconds := min(max(l.TTL, 0), int64((math.MaxInt64-now)/time.Second))
+	return now + time.Duration(seconds)*time.Second
+}

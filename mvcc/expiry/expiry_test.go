@@ -1,0 +1,92 @@
+package expiry
+
+import (
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// dueAt checks that nothing is due before at, and exactly these leases then.
+func dueAt(t *testing.T, q *Queue, at time.Duration, want ...Lease) Batch {
+	t.Helper()
+	if b, due := q.Due(at - 1); due {
+		t.Fatalf("%v is due before %v", b.Leases, at)
+	}
+	b, _ := q.Due(at)
+	if !slices.Equal(b.Leases, want) {
+		t.Fatalf("due at %v: %v, want %v", at, b.Leases, want)
+	}
+	return b
+}
+
+func TestALeaseCountsFromItsLastRenewal(t *testing.T) {
+	q := New()
+	q.Lead(1, 1, 0)
+	q.Renew(1, Lease{7, 10, 1}, 0)
+	q.Renew(1, Lease{8, 5, 2}, 0)
+	q.Renew(1, Lease{9, math.MaxInt64, 3}, time.Second)
+	q.Renew(1, Lease{7, 10, 4}, 3*time.Second)
+	q.Adopt(1, Lease{7, 10, 1}, 4*time.Second)
+	q.End(1, 8)
+	if left, _ := q.Remaining(1, 7, 5*time.Second); left != 8*time.Second {
+		t.Errorf("%v left, want 8s", left)
+	}
+	b := dueAt(t, q, 13*time.Second, Lease{7, 10, 4})
+	q.Renew(1, Lease{7, 10, 5}, 14*time.Second) // it overtakes the expiry
+	q.Done(b, 1, 14*time.Second)
+	dueAt(t, q, 24*time.Second, Lease{7, 10, 5})
+}
+
+func TestANewLeaderGivesGrace(t *testing.T) {
+	q, short, long := New(), Lease{1, 10, 1}, Lease{2, 600, 2}
+	q.Renew(1, short, 0)
+	q.Renew(1, long, 0)
+	dueAt(t, q, time.Hour) // a follower proposes nothing
+	q.Lead(1, 2, time.Hour)
+	q.Lead(1, 2, time.Hour+time.Second)
+	q.Done(dueAt(t, q, time.Hour+10*time.Second, short), 2, time.Hour+10*time.Second)
+	dueAt(t, q, time.Hour+Grace, long)
+}
+
+func TestALongLeaseExpiresThoughLeadersChange(t *testing.T) {
+	q, l := New(), Lease{1, 3600, 1}
+	q.Renew(1, l, 0)
+	for i := range 12 {
+		q.Lead(1, wire.Term(i%2*i), time.Duration(i)*5*time.Minute)
+	}
+	dueAt(t, q, time.Hour, l)
+}
+
+func TestAFailedExpiryIsRepeated(t *testing.T) {
+	q, l, now := New(), Lease{1, 1, 1}, time.Second
+	q.Lead(1, 3, 0)
+	q.Renew(1, l, 0)
+	for _, appliedIn := range []wire.Term{0, 4, 3} {
+		q.Done(dueAt(t, q, now, l), appliedIn, now)
+		now += retryPause
+	}
+	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.turns.Len() > 0 {
+		t.Errorf("an empty queue keeps %v and %v", q.groups, q.terms)
+	}
+}
+
+func TestManyExpiriesStarveNoOtherGroup(t *testing.T) {
+	q := New()
+	q.Lead(1, 1, 0)
+	q.Lead(2, 1, 0)
+	for id := range int64(3 * MaxBatch) {
+		q.Renew(1, Lease{id, 1, 1}, 0)
+	}
+	q.Renew(2, Lease{1, 2, 1}, 0)
+	var order []wire.GroupID
+	for b, due := q.Due(time.Hour); due; b, due = q.Due(time.Hour) {
+		order = append(order, b.Group)
+		q.Done(b, 1, time.Hour)
+	}
+	if want := []wire.GroupID{1, 2, 1, 1}; !slices.Equal(order, want) {
+		t.Errorf("batches of groups %v, want %v", order, want)
+	}
+}

@@ -32,6 +32,7 @@ var storeys = map[string]int{
 	"internal/pace":       0,
 	"epoch":               0,
 	"raft/wire":           0,
+	"mvcc/mvccwire":       0,
 	"internal/abspath":    0,
 	"internal/guard":      0,
 	"internal/sized":      0,
@@ -40,6 +41,7 @@ var storeys = map[string]int{
 	"internal/udpaddr":    0,
 
 	"kv/kvwire":              1,
+	"mvcc/state":             1,
 	"mvcc/expiry":            1,
 	"mvcc/watch":             2,
 	"raft/quorum":            1,
@@ -83,6 +85,7 @@ var storeys = map[string]int{
 
 	"kv":             6,
 	"kv/ledger":      6,
+	"mvcc":           6,
 	"salvage":        6,
 	"client":         6,
 	"server/survey":  6,

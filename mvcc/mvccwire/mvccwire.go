@@ -1,0 +1,102 @@
+// Package mvccwire has the requests and answers of a keyspace's state machine.
+//
+// A request is one Op byte and the protobuf bytes of etcd's request. An answer is a status byte, the keyspace's revision and the
+// protobuf bytes of etcd's response without its header. The package needs only the standard library.
+package mvccwire
+
+import (
+	"encoding/binary"
+	"errors"
+)
+
+// Kind is the kind of group that a keyspace is.
+const Kind = "keyspace"
+
+// DefaultQuota is the quota of a keyspace that was given none, in bytes.
+const DefaultQuota int64 = 2 << 30
+
+// Op says what a request asks for. The numbers are stored in logs.
+type Op byte
+
+// The ops. Unless a comment says otherwise, the messages are etcd's of the same name.
+const (
+	OpRange       Op = iota + 1 // query
+	OpPut                       // command
+	OpDeleteRange               // command
+	OpTxn                       // command, or query if it has no put and no delete
+	OpCompact                   // command
+	OpLeaseGrant                // command; the caller picks the id and applies the least TTL
+	OpLeaseRevoke               // command
+	OpLeaseRenew                // command; LeaseKeepAlive, with TTL 0 for an unknown lease
+	OpLeaseExpire               // command; see Expire
+	OpLeaseInfo                 // query; LeaseTimeToLive, with the granted TTL as TTL, or -1 for an unknown lease
+	OpLeases                    // query; LeaseLeases
+	OpAlarm                     // command, or query if the action is GET
+	OpHash                      // query
+	OpHashKV                    // query
+	OpSetQuota                  // command; see SetQuota
+	OpSummary                   // query without a message; see ReadSummary
+	OpRangeChunk                // query; a Range that ends after about 1 MiB, and whose count is that of its pairs
+)
+
+// Request returns the command or query for op and its message.
+func Request(op Op, message []byte) []byte {
+	return append(append(make([]byte, 0, 1+len(message)), byte(op)), message...)
+}
+
+// Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
+func Expire(id int64, stamp uint64) []byte {
+	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, 1, id), 2, int64(stamp))
+}
+
+// SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
+func SetQuota(quota int64) []byte { return AppendInt([]byte{byte(OpSetQuota)}, 1, quota) }
+
+// Answer is what a keyspace says to a request.
+type Answer struct {
+	Revision int64  // of the keyspace, after the request
+	Message  []byte // etcd's response without its header
+}
+
+// AnswerHead is the length of an answer before its message: a Refusal or 0, and the revision in big-endian order.
+const AnswerHead = 9
+
+// ReadAnswer splits an answer without copying it. If the error is a Refusal, the Revision is valid.
+func ReadAnswer(b []byte) (Answer, error) {
+	if len(b) < AnswerHead {
+		return Answer{}, errors.New("the keyspace's answer is cut short")
+	}
+	a := Answer{Revision: int64(binary.BigEndian.Uint64(b[1:])), Message: b[AnswerHead:]}
+	if b[0] != 0 {
+		return a, Refusal(b[0])
+	}
+	return a, nil
+}
+
+// Summary has the figures of a keyspace. They are equal on all replicas at one index of the log.
+type Summary struct {
+	Revision  int64
+	Compacted int64 // 0 before the first compaction
+	Size      int64 // bytes of keys, history and leases; the quota bounds it
+	SizeInUse int64 // what a compaction at Revision would leave of Size
+	Quota     int64
+	Keys      int64
+	Leases    int64
+	Writes    int64 // requests that have made a revision
+	NoSpace   bool  // whether the alarm NOSPACE is raised
+}
+
+// Append appends s as the message that answers OpSummary.
+func (s Summary) Append(b []byte) []byte {
+	for i, n := range [...]int64{s.Revision, s.Compacted, s.Size, s.SizeInUse, s.Quota, s.Keys, s.Leases, s.Writes} {
+		b = AppendInt(b, i+1, n)
+	}
+	return AppendBool(b, 9, s.NoSpace)
+}
+
+// ReadSummary decodes the Message that answers OpSummary.
+func ReadSummary(message []byte) (Summary, error) {
+	var n [10]int64
+	err := Decode(message, n[:], nil)
+	return Summary{n[1], n[2], n[3], n[4], n[5], n[6], n[7], n[8], n[9] != 0}, err
+}

@@ -1,0 +1,133 @@
+package mvccwire
+
+import "encoding/binary"
+
+// Wire types of protobuf.
+const (
+	typeVarint  = 0
+	typeFixed64 = 1
+	typeBytes   = 2
+	typeFixed32 = 5
+)
+
+// Fields walks over the varint and bytes fields of a protobuf message. It skips those of fixed size, and refuses groups.
+type Fields struct {
+	Rest   []byte // what is not read yet
+	Number int
+	Int    int64
+	Bytes  []byte // part of the message; nil if the field is a varint
+	Err    error  // ErrMalformed, if Next stopped before the end
+}
+
+// Next moves to the next field, and reports whether there is one.
+func (f *Fields) Next() bool {
+	for len(f.Rest) > 0 {
+		tag := f.varint()
+		if tag>>3 == 0 || tag>>32 != 0 {
+			f.fail()
+			break
+		}
+		f.Number, f.Int, f.Bytes = int(tag>>3), 0, nil
+		switch tag & 7 {
+		case typeVarint:
+			f.Int = int64(f.varint())
+			return f.Err == nil
+		case typeBytes:
+			f.Bytes = f.take(f.varint())
+			return f.Err == nil
+		case typeFixed64:
+			f.take(8)
+		case typeFixed32:
+			f.take(4)
+		default:
+			f.fail()
+		}
+	}
+	return false
+}
+
+func (f *Fields) fail() { f.Rest, f.Err = nil, ErrMalformed }
+
+func (f *Fields) varint() uint64 {
+	v, n := binary.Uvarint(f.Rest)
+	if n <= 0 {
+		f.fail()
+		return 0
+	}
+	f.Rest = f.Rest[n:]
+	return v
+}
+
+func (f *Fields) take(n uint64) []byte {
+	if n > uint64(len(f.Rest)) {
+		f.fail()
+		return nil
+	}
+	b := f.Rest[:n:n]
+	f.Rest = f.Rest[n:]
+	return b
+}
+
+// Decode stores each field of message in ints or blobs, at its number. It skips numbers beyond their lengths.
+func Decode(message []byte, ints []int64, blobs [][]byte) error {
+	f := Fields{Rest: message}
+	for f.Next() {
+		switch {
+		case f.Bytes == nil && f.Number < len(ints):
+			ints[f.Number] = f.Int
+		case f.Bytes != nil && f.Number < len(blobs):
+			blobs[f.Number] = f.Bytes
+		}
+	}
+	return f.Err
+}
+
+// AppendInt appends a varint field, unless v is 0.
+func AppendInt(b []byte, number int, v int64) []byte {
+	if v == 0 {
+		return b
+	}
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(number)<<3|typeVarint), uint64(v))
+}
+
+// AppendBool appends a bool field, unless v is false.
+func AppendBool(b []byte, number int, v bool) []byte {
+	if !v {
+		return b
+	}
+	return AppendInt(b, number, 1)
+}
+
+// AppendLength appends what precedes the content of a bytes field of n bytes.
+func AppendLength(b []byte, number, n int) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(number)<<3|typeBytes), uint64(n))
+}
+
+// AppendBytes appends a bytes field, even an empty one.
+func AppendBytes(b []byte, number int, v []byte) []byte {
+	return append(AppendLength(b, number, len(v)), v...)
+}
+
+// KeyValue is etcd's message of that name.
+type KeyValue struct {
+	Key, Value                                  []byte
+	CreateRevision, ModRevision, Version, Lease int64
+}
+
+// ReadKeyValue decodes a KeyValue. Key and Value are parts of message.
+func ReadKeyValue(message []byte) (KeyValue, error) {
+	var n [7]int64
+	var b [6][]byte
+	err := Decode(message, n[:], b[:])
+	return KeyValue{b[1], b[5], n[2], n[3], n[4], n[6]}, err
+}
+
+// Append appends the same bytes that etcd stores for kv.
+func (kv KeyValue) Append(b []byte) []byte {
+	b = AppendBytes(b, 1, kv.Key)
+	b = AppendInt(AppendInt(AppendInt(b, 2, kv.CreateRevision), 3, kv.ModRevision), 4, kv.Version)
+	if len(kv.Value) > 0 {
+		b = AppendBytes(b, 5, kv.Value)
+	}
+	return AppendInt(b, 6, kv.Lease)
+}

@@ -1,0 +1,84 @@
+package mvccwire
+
+import "strconv"
+
+// Refusal says why a request changed no key and no lease. Where etcd has the same error, text and code are etcd's.
+type Refusal byte
+
+// The refusals. The numbers travel between nodes.
+const (
+	ErrMalformed Refusal = iota + 1
+	ErrEmptyKey
+	ErrKeyNotFound
+	ErrValueProvided
+	ErrLeaseProvided
+	ErrTooManyOps
+	ErrDuplicateKey
+	ErrInvalidSortOption
+	ErrCompacted
+	ErrFutureRevision
+	ErrNoSpace
+	ErrLeaseNotFound
+	ErrLeaseExists
+	ErrLeaseTTLTooLarge
+	ErrCorrupt
+	ErrAnswerTooLarge
+	ErrTooManyAlarms
+	ErrStreamSorted
+	ErrStreamFiltered
+)
+
+// Status codes of gRPC.
+const (
+	unknown            = 2
+	invalidArgument    = 3
+	notFound           = 5
+	resourceExhausted  = 8
+	failedPrecondition = 9
+	outOfRange         = 11
+	unimplemented      = 12
+	dataLoss           = 15
+)
+
+var refusals = [...]struct {
+	code uint32
+	text string
+}{
+	ErrMalformed:         {invalidArgument, "flotilla: malformed request"},
+	ErrEmptyKey:          {invalidArgument, "etcdserver: key is not provided"},
+	ErrKeyNotFound:       {invalidArgument, "etcdserver: key not found"},
+	ErrValueProvided:     {invalidArgument, "etcdserver: value is provided"},
+	ErrLeaseProvided:     {invalidArgument, "etcdserver: lease is provided"},
+	ErrTooManyOps:        {invalidArgument, "etcdserver: too many operations in txn request"},
+	ErrDuplicateKey:      {invalidArgument, "etcdserver: duplicate key given in txn request"},
+	ErrInvalidSortOption: {invalidArgument, "etcdserver: invalid sort option"},
+	ErrCompacted:         {outOfRange, "etcdserver: mvcc: required revision has been compacted"},
+	ErrFutureRevision:    {outOfRange, "etcdserver: mvcc: required revision is a future revision"},
+	ErrNoSpace:           {resourceExhausted, "etcdserver: mvcc: database space exceeded"},
+	ErrLeaseNotFound:     {notFound, "etcdserver: requested lease not found"},
+	ErrLeaseExists:       {failedPrecondition, "etcdserver: lease already exists"},
+	ErrLeaseTTLTooLarge:  {outOfRange, "etcdserver: too large lease TTL"},
+	ErrCorrupt:           {dataLoss, "etcdserver: corrupt cluster"},
+	ErrAnswerTooLarge:    {resourceExhausted, "flotilla: the answer would be too large: ask for fewer keys at a time"},
+	ErrTooManyAlarms:     {resourceExhausted, "flotilla: too many alarms: disarm some"},
+	ErrStreamSorted:      {unimplemented, "RangeStream does not support custom sort orders"},
+	ErrStreamFiltered:    {unimplemented, "RangeStream does not support revision filters"},
+}
+
+func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }
+
+// Error returns the text that clients compare.
+func (r Refusal) Error() string {
+	if !r.known() {
+		return "flotilla: refusal " + strconv.Itoa(int(r))
+	}
+	return refusals[r].text
+}
+
+// Code returns the number of the gRPC status code.
+func (r Refusal) Code() uint32 {
+	if !r.known() {
+		return unknown
+	}
+	return refusals[r].code
+}

@@ -1,0 +1,142 @@
+// Package state writes and reads the snapshot of a keyspace: a head, the leases by rising id, and the records by rising revision.
+//
+// Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was written can be restored. The
+// stream has no checksum, because snapshot files and archives have their own.
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// magic begins a stream. Its last byte is the format.
+const magic = "FLKS\x01"
+
+// The types of frames.
+const (
+	frameHead = iota + 1
+	frameLease
+	frameRecord
+	frameEnd
+)
+
+// Limits of a state.
+const (
+	MaxRecord       = 32 << 20      // bytes of a Record's KV
+	MaxAlarms       = 16            // alarms raised at a time
+	MaxTTL    int64 = 9_000_000_000 // seconds, as in etcd
+
+	maxRevision = 1 << 62
+	maxFrame    = MaxRecord + 64
+)
+
+// ErrInvalid says that a stream breaks the rules of the format.
+var ErrInvalid = errors.New("invalid state of a keyspace")
+
+// Head is what a keyspace has besides leases and records.
+type Head struct {
+	Revision  int64  // at least 1
+	Compacted int64  // -1 before the first compaction, as in etcd
+	Quota     int64  // 0 for the default
+	Stamp     uint64 // the last one given to a lease
+	Alarms    []Alarm
+}
+
+// Alarm is a raised alarm. Member is 0 if the keyspace has raised it itself.
+type Alarm struct {
+	Member uint64
+	Type   int32 // etcd's AlarmType
+}
+
+// Lease is a lease without its keys, which name it in their records.
+type Lease struct {
+	ID    int64
+	TTL   int64  // as granted, in seconds
+	Stamp uint64 // rises with each grant and renewal in the keyspace
+}
+
+// Record is one change of one key.
+type Record struct {
+	Revision, Sub int64
+	Deleted       bool
+	KV            []byte // an mvccpb.KeyValue as etcd stores it: for a deletion, only the key
+}
+
+// Append appends the encoding of h.
+func (h Head) Append(b []byte) []byte {
+	for i, n := range [...]int64{h.Revision, h.Compacted, h.Quota, int64(h.Stamp)} {
+		b = mvccwire.AppendInt(b, i+1, n)
+	}
+	for _, a := range h.Alarms {
+		b = mvccwire.AppendBytes(b, 5, a.Append(nil))
+	}
+	return b
+}
+
+// Append appends a as etcd's AlarmMember.
+func (a Alarm) Append(b []byte) []byte {
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, 1, int64(a.Member)), 2, int64(a.Type))
+}
+
+// ReadHead decodes what Head.Append wrote.
+func ReadHead(b []byte) (Head, error) {
+	var n [5]int64
+	if mvccwire.Decode(b, n[:], nil) != nil {
+		return Head{}, invalid("malformed head")
+	}
+	h := Head{Revision: n[1], Compacted: n[2], Quota: n[3], Stamp: uint64(n[4])}
+	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
+		if f.Number != 5 {
+			continue
+		}
+		var a [3]int64
+		if mvccwire.Decode(f.Bytes, a[:], nil) != nil {
+			return Head{}, invalid("malformed alarm")
+		}
+		h.Alarms = append(h.Alarms, Alarm{uint64(a[1]), int32(a[2])})
+	}
+	return h, h.check()
+}
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, args...))
+}
+
+func (h Head) check() error {
+	if h.Revision < 1 || h.Revision > maxRevision || h.Compacted < -1 || h.Compacted > h.Revision || h.Quota < 0 || len(h.Alarms) > MaxAlarms {
+		return invalid("revision %d, compacted at %d, quota %d, %d alarms", h.Revision, h.Compacted, h.Quota, len(h.Alarms))
+	}
+	return nil
+}
+
+// rules checks each lease and record against the head and its predecessor.
+type rules struct {
+	head                 Head
+	lease, revision, sub int64 // the last seen
+}
+
+func (r *rules) admitLease(l Lease) error {
+	switch {
+	case r.revision != 0 || r.lease != 0 && l.ID <= r.lease:
+		return invalid("lease %d is out of order", l.ID)
+	case l.ID == 0 || l.TTL > MaxTTL || l.Stamp > r.head.Stamp:
+		return invalid("lease %d with TTL %d and stamp %d", l.ID, l.TTL, l.Stamp)
+	}
+	r.lease = l.ID
+	return nil
+}
+
+func (r *rules) admitRecord(c Record) error {
+	if c.Revision < max(1, r.revision) || c.Revision > r.head.Revision || c.Sub < 0 || c.Revision == r.revision && c.Sub <= r.sub {
+		return invalid("record %d.%d is out of order", c.Revision, c.Sub)
+	}
+	kv, err := mvccwire.ReadKeyValue(c.KV)
+	if err != nil || len(c.KV) > MaxRecord || len(kv.Key) == 0 ||
+		!c.Deleted && (kv.ModRevision != c.Revision || kv.Version < 1 || kv.Version > maxRevision) {
+		return invalid("record %d.%d is malformed or too large", c.Revision, c.Sub)
+	}
+	r.revision, r.sub = c.Revision, c.Sub
+	return nil
+}

@@ -1,0 +1,66 @@
+package state
+
+import (
+	"bufio"
+	"encoding/binary"
+	"io"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+const bufferBytes = 64 << 10
+
+// Writer writes a stream. After an error every call returns that error.
+type Writer struct {
+	w     *bufio.Writer
+	rules rules
+	body  []byte
+	err   error
+}
+
+// NewWriter begins a stream with its head.
+func NewWriter(to io.Writer, h Head) *Writer {
+	w := &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, body: h.Append(nil)}
+	w.write([]byte(magic))
+	w.err = w.frame(frameHead, nil, h.check())
+	return w
+}
+
+// Lease writes the next lease. Ids rise as signed numbers.
+func (w *Writer) Lease(l Lease) error {
+	w.body = mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(w.body, 1, l.ID), 2, l.TTL), 3, int64(l.Stamp))
+	return w.frame(frameLease, nil, w.rules.admitLease(l))
+}
+
+// Record writes the next record. It may be one that the compaction has made obsolete, or name a lease that is gone.
+func (w *Writer) Record(r Record) error {
+	w.body = mvccwire.AppendBool(mvccwire.AppendInt(mvccwire.AppendInt(w.body, 1, r.Revision), 2, r.Sub), 3, r.Deleted)
+	w.body = mvccwire.AppendLength(w.body, 4, len(r.KV))
+	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
+}
+
+// Close ends the stream. It leaves the underlying writer open.
+func (w *Writer) Close() error {
+	if w.frame(frameEnd, nil, nil) == nil {
+		w.err = w.w.Flush()
+	}
+	return w.err
+}
+
+// frame writes w.body and tail as one frame, unless they have a fault.
+func (w *Writer) frame(kind byte, tail []byte, fault error) error {
+	if w.err == nil {
+		w.err = fault
+	}
+	w.write(binary.AppendUvarint(append(w.w.AvailableBuffer(), kind), uint64(len(w.body)+len(tail))))
+	w.write(w.body)
+	w.write(tail)
+	w.body = w.body[:0]
+	return w.err
+}
+
+func (w *Writer) write(b []byte) {
+	if w.err == nil {
+		_, w.err = w.w.Write(b)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 )
 
@@ -28,10 +29,12 @@ const (
 
 // File is one bbolt file. Its methods are safe for concurrent use.
 type File struct {
-	file *os.File
+	file Source
 	path string
 	size int64
 	meta Meta
+	// maxPage bounds a page with its overflow.
+	pageSize, maxPage int64
 	// lostMeta says that one meta page is invalid.
 	lostMeta bool
 }
@@ -52,7 +55,26 @@ func (d *Damage) Error() string {
 // Open reads the meta pages of f and checks f's length against them. On success the File owns f. path is only for messages.
 // Errors: *Damage and I/O errors.
 func Open(f *os.File, path string) (*File, error) {
-	p := &File{file: f, path: path}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, fmt.Errorf("stat log file: %w", err)
+	}
+	return open(&File{file: f, path: path, size: info.Size(), pageSize: PageSize, maxPage: math.MaxInt64})
+}
+
+// Source holds the bytes of a File.
+type Source interface {
+	io.ReaderAt
+	io.Closer
+}
+
+// OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize, from 1 KiB to 1 MiB.
+// A page that is longer than maxPage with its overflow counts as damage.
+func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
+	return open(&File{file: f, path: "the file", size: size, pageSize: pageSize, maxPage: maxPage})
+}
+
+func open(p *File) (*File, error) {
 	if err := p.load(); err != nil {
 		return nil, err
 	}
@@ -63,10 +85,10 @@ func Open(f *os.File, path string) (*File, error) {
 func (p *File) LastTx() uint64 { return p.meta.Tx }
 
 // MetaAt returns the file offset of the meta page of LastTx.
-func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * PageSize }
+func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * p.pageSize }
 
 // Bytes is how much of the file is in use.
-func (p *File) Bytes() int64 { return int64(p.meta.Pages) * PageSize }
+func (p *File) Bytes() int64 { return int64(p.meta.Pages) * p.pageSize }
 
 // LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last transaction is missing.
 func (p *File) LostMeta() bool { return p.lostMeta }
@@ -74,12 +96,7 @@ func (p *File) LostMeta() bool { return p.lostMeta }
 // Path returns the path given to Open.
 func (p *File) Path() string { return p.path }
 
-func (p *File) load() error {
-	info, err := p.file.Stat()
-	if err != nil {
-		return fmt.Errorf("stat log file: %w", err)
-	}
-	p.size = info.Size()
+func (p *File) load() (err error) {
 	var metas [2]Meta
 	var valid [2]bool
 	for i := range metas {
@@ -95,7 +112,7 @@ func (p *File) load() error {
 		return p.corrupt("meta", "both meta pages are invalid")
 	}
 	p.meta, p.lostMeta = metas[newest], !valid[1-newest]
-	if need := int64(p.meta.Pages) * PageSize; p.meta.Pages > 1<<40 || p.size < need {
+	if need := int64(p.meta.Pages) * p.pageSize; p.meta.Pages > 1<<40 || p.size < need {
 		return p.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", p.size, need))
 	}
 	return nil
@@ -103,11 +120,11 @@ func (p *File) load() error {
 
 // readMeta reads meta page i and reports whether it is valid. It returns only I/O errors.
 func (p *File) readMeta(i int64) (Meta, bool, error) {
-	m, err := ReadMeta(p.file, i*PageSize)
+	m, err := ReadMeta(p.file, i*p.pageSize)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, ErrBadMeta) {
 		return Meta{}, false, fmt.Errorf("read meta page of %s: %w", p.path, err)
 	}
-	return m, err == nil && m.Version == version && m.PageSize == PageSize, nil
+	return m, err == nil && m.Version == version && m.PageSize == p.pageSize, nil
 }
 
 func (p *File) corrupt(key, detail string) *Damage {

@@ -23,11 +23,11 @@ func (p *File) page(id uint64, buf []byte) (Page, error) {
 	if id < 2 || id >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page number out of bounds")
 	}
-	pg := Page{p: p, id: id, start: int64(id) * PageSize, length: PageSize}
-	if cap(buf) < PageSize {
-		buf = make([]byte, PageSize)
+	pg := Page{p: p, id: id, start: int64(id) * p.pageSize, length: p.pageSize}
+	if int64(cap(buf)) < p.pageSize {
+		buf = make([]byte, p.pageSize)
 	}
-	pg.buf = buf[:PageSize]
+	pg.buf = buf[:p.pageSize]
 	if _, err := p.file.ReadAt(pg.buf, pg.start); err != nil {
 		return Page{}, fmt.Errorf("read page %d of %s: %w", id, p.path, err)
 	}
@@ -36,7 +36,10 @@ func (p *File) page(id uint64, buf []byte) (Page, error) {
 	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page header is wrong")
 	}
-	pg.length += int64(overflow) * PageSize
+	pg.length += int64(overflow) * p.pageSize
+	if pg.length > p.maxPage {
+		return Page{}, p.corrupt(pageKey(id), "page is too long")
+	}
 	return pg, pg.header()
 }
 

@@ -1,0 +1,108 @@
+package watch
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+var key = []byte("k")
+
+func put(revision int64, size int) Batch {
+	return Batch{From: revision, Through: revision, Events: []Event{{Key: key, Revision: revision, KV: make([]byte, size), Prev: key}}}
+}
+
+func expect(t *testing.T, s *Stream, want ...string) {
+	t.Helper()
+	var got []string
+	for _, r := range s.Take() {
+		text := fmt.Sprintf("%d@%d", r.ID, r.Revision)
+		switch {
+		case r.Created && r.Canceled:
+			text += " " + r.Reason
+		case r.Created:
+			text += " created"
+		case r.Canceled:
+			text += fmt.Sprint(" canceled ", r.Compacted)
+		}
+		for e := range r.Events() {
+			text += fmt.Sprintf(" %d(%s)", e.Revision, e.Prev)
+		}
+		got = append(got, text)
+	}
+	if !slices.Equal(got, want) {
+		t.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestIDsAndRefusals(t *testing.T) {
+	s := NewHub(5).Open(1<<20, func() {})
+	for _, r := range []Request{{ID: 1}, {}, {}, {ID: 2}, {Start: -1}, {Key: key, End: key}, {Start: 2}} {
+		s.Create(r, Position{Compacted: 3})
+	}
+	expect(t, s, "1@5 created", "0@5 created", "2@5 created", "-1@5 "+reasonDuplicate, "-1@5 "+reasonNegative, "-1@5 "+reasonEmpty,
+		"3@5 created", "3@0 canceled 3")
+	for _, id := range []int64{0, 0, 9, 3} {
+		s.Cancel(id, Position{})
+	}
+	s.Create(Request{Key: make([]byte, 4096)}, Position{})
+	expect(t, s, "0@5 canceled 0", "3@5 canceled 0", "4@5 created")
+	if s.Weight() != 7 || s.hub.Watches() != 3 {
+		t.Errorf("%d watches weigh %d", s.hub.Watches(), s.Weight())
+	}
+}
+
+func TestCompactionSparesALiveWatch(t *testing.T) {
+	s := NewHub(1).Open(1<<20, func() {})
+	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
+	b := put(2, 1)
+	b.Compacted = 3
+	s.hub.Publish(b)
+	expect(t, s, "0@1 created", "0@2 2(k)")
+}
+
+func TestProgressWaitsAtALaggingNode(t *testing.T) {
+	s := NewHub(1).Open(1<<20, func() {})
+	s.RequestProgress(Position{})
+	s.Create(Request{Key: key, Options: Options{ProgressNotify: true}}, Position{})
+	s.RequestProgress(Position{Revision: 2})
+	expect(t, s, "0@1 created")
+	s.hub.Publish(put(2, 1))
+	s.Tick()
+	expect(t, s, "0@2 2()", "-1@2")
+	s.Create(Request{Key: key, Start: 3, Options: Options{ProgressNotify: true}}, Position{})
+	s.RequestProgress(Position{})
+	s.Tick()
+	expect(t, s, "1@2 created", "0@2")
+}
+
+func TestSlowStreamIsBounded(t *testing.T) {
+	s := NewHub(1).Open(1<<20, func() {})
+	s.Create(Request{Key: key}, Position{})
+	for revision := range int64(20) {
+		s.hub.Publish(put(2+revision, 400<<10))
+	}
+	expect(t, s, "0@1 created", "0@2 2()", "0@3 3()", "0@4 4()")
+	s.CatchUp(put(5, 1))
+	s.CatchUp(Batch{From: 6, Compacted: 7})
+	expect(t, s, "0@5 5()", "0@0 canceled 7")
+}
+
+func BenchmarkOneEventAmongWatches(b *testing.B) {
+	for _, watches := range []int{10, 1000, 100000} {
+		b.Run(fmt.Sprint(watches), func(b *testing.B) {
+			s := NewHub(1).Open(1<<20, func() {})
+			for i := range watches {
+				s.Create(Request{Key: fmt.Appendf(nil, "%d/", i), End: fmt.Appendf(nil, "%d0", i)}, Position{})
+			}
+			s.Take()
+			events := []Event{{Key: []byte("5/x"), KV: make([]byte, 256)}}
+			for b.Loop() {
+				next := s.hub.Revision() + 1
+				events[0].Revision = next
+				s.hub.Publish(Batch{From: next, Through: next, Events: events})
+				_ = s.Take()[0].Encode(nil, 0, func([]byte) error { return nil })
+			}
+		})
+	}
+}

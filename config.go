@@ -102,6 +102,9 @@ type Config struct {
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
 	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
 	ClientConn func(*quic.Conn)
+	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a
+	// restricted certificate fails in the handshake.
+	RestrictedClients bool
 	// catalogSpace tells the free disk space for the catalog, by default the operating system's. Tests only.
 	catalogSpace func(dir string) (int64, error)
 	// Logger gets the node's events; default none. For its metrics, see package server/metrics.

@@ -269,7 +269,8 @@ func (h *Host) openTransport(context.Context) (err error) {
 		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
 		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration,
+		RestrictedClients: h.cfg.RestrictedClients,
+		ResetKey:          resetKey, Events: h.transportEvent, Registration: h.registration,
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10},

@@ -21,7 +21,7 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrOutcomeUnknown: the write happened once or not at all, or may yet happen once.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrAuth: certificates were refused, here or there.
+	// ErrAuth: certificates were refused, here or there, or the certificate's role forbids the request.
 	ErrAuth = errors.New("authentication failed")
 	// ErrUsage: the request makes no sense or is over a documented limit.
 	ErrUsage = errors.New("bad request")
@@ -115,7 +115,9 @@ func certain(op string, key []byte, err error) *Error {
 		if w.Ambiguous() { // harmless: this was a read, or opened a session that will not be used
 			e.Class = protocol.ClassUnavailable
 		}
-		e.Message = err.Error()
+		if w.Code != wire.CodeForbidden {
+			e.Message = err.Error()
+		}
 	case isCrowded(err):
 		e.Code, e.Hint = codeOverloaded, "share one client per process, or use other nodes; serials are shown by: flotilla cert inspect FILE"
 	default:
@@ -170,6 +172,14 @@ func refused(op string, key []byte, o protocol.Outcome, present protocol.Revisio
 func isAuth(err error) bool {
 	var t *quic.TransportError
 	return errors.As(err, &t) && t.ErrorCode.IsCryptoError()
+}
+
+// asForbidden returns err as a typed refusal if a node closed the connection because of the certificate's role.
+func asForbidden(err error) error {
+	if app, ok := errors.AsType[*quic.ApplicationError](err); ok && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseForbidden) {
+		return &wire.Error{Code: wire.CodeForbidden, Detail: app.ErrorMessage}
+	}
+	return err
 }
 
 // isCrowded reports whether a node closed the connection for lack of room.

@@ -186,7 +186,7 @@ func (c *Client) establish(addr string) (*conn, error) {
 	defer cancel()
 	l, err := c.connect(ctx, addr)
 	if err != nil {
-		return nil, err
+		return nil, asForbidden(err)
 	}
 	cn := newConn(addr, l)
 	if !c.spawn(func() { cn.read(l.frames) }) || !c.spawn(func() { cn.write(l.stream) }) {

@@ -80,7 +80,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		if err == nil {
 			return c.bestView(ctx, kind, r), nil
 		}
-		if isAuth(err) && c.refusedByAll() {
+		if isAuth(err) && c.refusedByAll() || wire.CodeOf(err) == wire.CodeForbidden {
 			return r, err
 		}
 		p.avoid()

@@ -73,17 +73,16 @@ func (t *Transport) accept() {
 // admitConn dispatches a connection by its negotiated protocol.
 func (t *Transport) admitConn(qc *quic.Conn) error {
 	state := qc.ConnectionState().TLS
-	if state.NegotiatedProtocol == pki.JoinProtocol {
-		return t.admitJoiner(qc, state)
-	}
-	name, err := pki.PeerName(state)
-	if err != nil {
-		return &CloseError{Reason: ReasonIdentity, Text: err.Error()}
-	}
 	switch state.NegotiatedProtocol {
+	case pki.JoinProtocol:
+		return t.admitJoiner(qc, state)
 	case pki.ClientProtocol:
 		return t.serveClient(qc)
 	case pki.PeerProtocol:
+		name, err := pki.PeerName(state)
+		if err != nil {
+			return &CloseError{Reason: ReasonIdentity, Text: err.Error()}
+		}
 		if name.Node == t.cfg.Self {
 			return &CloseError{Reason: ReasonIdentity, Text: "this is node " + name.Node.String() + " too"}
 		}

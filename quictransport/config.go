@@ -32,6 +32,8 @@ type Config struct {
 	// ClientConn serves one client connection, in its own goroutine. It must return soon after the connection's context ends. If
 	// nil, clients are refused.
 	ClientConn func(*quic.Conn)
+	// RestrictedClients admits restricted certificates too. ClientConn must then enforce pki.PeerRights.
+	RestrictedClients bool
 	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the joiner with its code. It must
 	// return soon after ctx ends. If nil, joiners are refused.
 	Join func(ctx context.Context, from Joiner, request []byte) ([]byte, error)

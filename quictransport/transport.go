@@ -113,7 +113,11 @@ func (t *Transport) listen(h Handler) error {
 	if t.closing || t.handler != nil {
 		return fmt.Errorf("start transport: started before, or closed: %w", errClosing)
 	}
-	ln, err := t.qt.Listen(t.cfg.TLS.ServerConfig(), t.peerConfig())
+	admission := t.cfg.TLS.ServerConfig()
+	if t.cfg.RestrictedClients {
+		admission = t.cfg.TLS.ServerConfigWithRights()
+	}
+	ln, err := t.qt.Listen(admission, t.peerConfig())
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", t.cfg.Conn.LocalAddr(), err)
 	}

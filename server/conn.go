@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -30,8 +31,9 @@ type clientConn struct {
 	exporting atomic.Bool
 	// used is the server's age at the last reply, in nanoseconds.
 	used atomic.Int64
-	// serial is that of the client's certificate.
+	// serial and rights are those of the client's certificate.
 	serial string
+	rights pki.Rights
 }
 
 // closing is the reason for closing a connection, as told to the client.
@@ -43,6 +45,7 @@ type closing struct {
 func (c *closing) Error() string { return c.text }
 
 // ServeClientConn serves one connection of protocol.ALPN until it ends. It closes it.
+// It enforces the rights of the client's certificate, so the host may set RestrictedClients.
 func (s *Server) ServeClientConn(qc *quic.Conn) {
 	ctx, cancel := context.WithCancelCause(s.life)
 	defer cancel(nil)
@@ -52,7 +55,14 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		server: s, qc: qc, ctx: ctx, bytes: semaphore.NewWeighted(s.limits.requestBytes),
 		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
 	}
-	if shown := qc.ConnectionState().TLS.PeerCertificates; len(shown) > 0 {
+	state := qc.ConnectionState().TLS
+	c.rights = rightsOf(&state)
+	if refusal := permitConn(c.rights); refusal != nil {
+		s.metrics.request(&wire.Error{Code: wire.CodeForbidden})
+		c.close(refusal)
+		return
+	}
+	if shown := state.PeerCertificates; len(shown) > 0 {
 		c.serial = shown[0].SerialNumber.Text(16)
 	}
 	displaced, refusal := s.enter(c)
@@ -176,6 +186,9 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
+	if refusal := permitRequest(c.rights, q); refusal != nil {
+		return c.refuse(q.ID, refusal)
+	}
 	if err := s.host.Serving(); err != nil && q.Kind != protocol.KindReport && q.Kind != protocol.KindSurvey {
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {

@@ -19,4 +19,5 @@
 //  3. cmd/flotilla/group.go or member.go: add a subcommand that passes the operation to Client.Administer.
 //
 // The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.
+// A new operation or route is forbidden to restricted certificates until server/rights.go lists it.
 package server

@@ -326,7 +326,7 @@ func (c *fakeCluster) start(t testing.TB, id wire.NodeID, addr string, l limits)
 	bundle := must[*pki.Bundle](t)(c.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour))
 	creds := must[*pki.Credentials](t)(bundle.Credentials())
 	transport := &quic.Transport{Conn: udp}
-	listener := must[*quic.Listener](t)(transport.Listen(pki.NewSource(creds).ServerConfig(), &quic.Config{MaxIncomingStreams: 4, MaxIdleTimeout: 10 * time.Second}))
+	listener := must[*quic.Listener](t)(transport.Listen(pki.NewSource(creds).ServerConfigWithRights(), &quic.Config{MaxIncomingStreams: 4, MaxIdleTimeout: 10 * time.Second}))
 	n := &fakeNode{fakeHost: &fakeHost{id: id, b: c.backend}, addr: udp.LocalAddr().String()}
 	n.server = newServer(n.fakeHost, Config{}, l)
 	var conns sync.WaitGroup

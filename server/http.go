@@ -98,9 +98,14 @@ func open(r *http.Request) bool {
 }
 
 // authorize requires a bearer token, a client certificate or a local Host header, as configured.
+// A restricted certificate restricts its holder in every case.
 func (s *Server) authorize(next http.Handler) http.Handler {
 	want := sha256.Sum256(s.cfg.Token)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := permitHTTP(r); err != nil {
+			s.writeError(w, err)
+			return
+		}
 		var refusal protocol.Problem
 		switch {
 		case len(s.cfg.Token) > 0:
@@ -176,6 +181,8 @@ func (s *Server) writeError(w http.ResponseWriter, e *wire.Error) {
 		code = http.StatusRequestEntityTooLarge
 	case p.Class == protocol.ClassUsage:
 		code = http.StatusBadRequest
+	case p.Class == protocol.ClassAuth:
+		code = http.StatusForbidden
 	case p.Class == protocol.ClassFenced:
 		code = http.StatusConflict
 	case p.Class == protocol.ClassInternal:

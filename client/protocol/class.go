@@ -21,7 +21,7 @@ const (
 	ClassPrecondition Class = 4
 	// ClassUnhealthy: the cluster is not well.
 	ClassUnhealthy Class = 5
-	// ClassAuth: authentication or TLS.
+	// ClassAuth: authentication, TLS, or a certificate's role.
 	ClassAuth Class = 6
 	// ClassOutcomeUnknown: the write may have happened, or may happen later.
 	ClassOutcomeUnknown Class = 7
@@ -85,6 +85,7 @@ var codeKinds = map[wire.Code]kindOfCode{
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
 	wire.CodeConflict:       {"conflict", ClassPrecondition, "look at it again, then decide again"},
 	wire.CodeUnsafe:         {"unsafe", ClassFenced, "the message says what would be lost, and what would do"},
+	wire.CodeForbidden:      {"forbidden", ClassAuth, "use a certificate with another role: flotilla cert client --help"},
 }
 
 // ClassOf returns the class of a wire code; codes of a newer version count as internal.
@@ -102,8 +103,8 @@ func ProblemOf(e *wire.Error) Problem {
 		k = codeKinds[wire.CodeInternal]
 	}
 	p := Problem{Code: k.name, Class: k.class, Message: e.Error(), Hint: k.hint}
-	if k.class == ClassUsage && e.Detail != "" {
-		p.Message = e.Code.String() + ": " + e.Detail // the group is irrelevant to a usage error
+	if (k.class == ClassUsage || k.class == ClassAuth) && e.Detail != "" {
+		p.Message = e.Code.String() + ": " + e.Detail // the group is irrelevant to these errors
 	}
 	return p
 }

@@ -47,4 +47,6 @@ const (
 	CloseOverload CloseCode = 0x104
 	// CloseTimeout: no hello in time.
 	CloseTimeout CloseCode = 0x105
+	// CloseForbidden: the client's certificate allows no request of this protocol.
+	CloseForbidden CloseCode = 0x106
 )

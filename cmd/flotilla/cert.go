@@ -36,12 +36,18 @@ func certCommand(sh *shell) *cli.Command {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
 					ca(), text("node-id", "", "the node's `ID`"),
-					text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side"), cluster(), validity(), out(), outputFlag(),
+					text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
+					cluster(), validity(), out(), outputFlag(),
 				},
 				Action: action(sh.certNode),
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
-				Flags: []cli.Flag{ca(), cluster(), validity(), out(), outputFlag()}, Action: action(sh.certClient),
+				Flags: []cli.Flag{
+					ca(), text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
+					text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), toggle("read-only", "change nothing"),
+					cluster(), validity(), out(), outputFlag(),
+				},
+				Action: action(sh.certClient),
 			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
 				Flags: []cli.Flag{outputFlag()}, Action: action(sh.certInspect),
@@ -140,14 +146,36 @@ func (sh *shell) certNode(_ context.Context, s *settings) error {
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
+// rights reads what a client certificate may do. An empty value is a fault, so that a script's unset variable widens nothing.
+func (s *settings) rights() pki.Rights {
+	role, rights := "", pki.AllRights()
+	if s.given("role") {
+		role = s.oneOf("role", "all", "read-only", "metrics", "keyspace")
+	}
+	rights.ReadOnly = s.on("read-only") || role == "read-only"
+	if _, exported := os.LookupEnv(envName("keyspace")); exported || s.given("keyspace") || role == "keyspace" {
+		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, s.required("keyspace")
+		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
+			s.fault(s.find("keyspace"), "%v", err)
+		}
+	}
+	if (role == "all" || role == "metrics") && !rights.All() {
+		s.fault(s.find("role"), "%s goes with neither --keyspace nor --read-only", role)
+	}
+	if role == "metrics" {
+		return pki.Rights{Scope: pki.ScopeMetrics}
+	}
+	return rights
+}
+
 func (sh *shell) certClient(_ context.Context, s *settings) error {
-	dir, mode := s.required("out"), s.output(sh)
+	dir, mode, rights := s.required("out"), s.output(sh), s.rights()
 	life := s.duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := s.authority()
 	if err != nil {
 		return err
 	}
-	b, err := ca.IssueClient(cluster, life)
+	b, err := ca.IssueClientWithRights(cluster, rights, life)
 	if err == nil {
 		err = b.WriteNew(dir)
 	}
@@ -178,8 +206,15 @@ func (sh *shell) certInspect(_ context.Context, s *settings) error {
 		return err
 	}
 	for _, c := range infos {
+		role := ""
+		if name, rights, err := pki.ParseRights(c.Name); err == nil && name.Role == pki.RoleClient {
+			role = rights.String()
+		}
 		if mode == "json" {
-			err = errors.Join(err, printJSON(sh.out, c))
+			err = errors.Join(err, printJSON(sh.out, struct {
+				pki.Info
+				Role string `json:"role,omitempty"`
+			}{c, role}))
 			continue
 		}
 		t := newTable(sh.out, "field", "value")
@@ -193,6 +228,9 @@ func (sh *shell) certInspect(_ context.Context, s *settings) error {
 		t.row("key", c.Algorithm)
 		t.row("sha256", c.SHA256)
 		t.row("serial", c.Serial)
+		if role != "" {
+			t.row("role", role)
+		}
 		err = errors.Join(err, t.flush())
 	}
 	return err

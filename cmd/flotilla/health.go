@@ -146,7 +146,7 @@ func (p *healthProbe) ask(ctx context.Context, live bool) (nodeHealth, error) {
 		path = "/livez"
 	}
 	code, body, err := p.get(ctx, path)
-	if code == http.StatusUnauthorized && !live { // only the list of checks needs authorization
+	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !live { // only the list of checks needs authorization
 		code, body, err = p.get(ctx, "/readyz")
 	}
 	if _, refused := errors.AsType[*pki.Error](err); refused {

@@ -54,7 +54,7 @@ func (h *httpServer) addr() string { return h.listener.Addr().String() }
 func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handler) {
 	l := h.listener
 	if o.tls {
-		l = tls.NewListener(l, source.HTTPConfig())
+		l = tls.NewListener(l, source.HTTPConfigWithRights())
 	}
 	h.server = http.Server{
 		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,

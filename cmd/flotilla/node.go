@@ -58,6 +58,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	c.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 	c.Vet = kv.Vet
 	c.NoGoexit = true
+	c.RestrictedClients = true
 	c.ClientConn = func(conn *quic.Conn) {
 		if s := clients.Load(); s != nil {
 			s.ServeClientConn(conn)

@@ -95,7 +95,7 @@ func remoteChainError(err error, chain []*x509.Certificate) *Error {
 		return e
 	}
 	who := "the other side"
-	if name, err := NameOf(chain[0]); err == nil {
+	if name, _, err := RightsOf(chain[0]); err == nil {
 		who = name.holder()
 	}
 	e.Detail = "the one shown by " + who

@@ -184,7 +184,7 @@ func TestLoadFaults(t *testing.T) {
 
 // reissue replaces the named files of dir by those of a freshly issued bundle.
 func reissue(ca *Authority, dir, cluster string, id uint64, validity time.Duration, names ...string) error {
-	b, err := ca.issue(Name{Cluster: cluster, Role: RoleNode, Node: nodeID(id)}, nil, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	b, err := ca.issue(Name{Cluster: cluster, Role: RoleNode, Node: nodeID(id)}, AllRights(), nil, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return err
 	}

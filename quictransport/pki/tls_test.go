@@ -45,7 +45,7 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 	if name.Role == RoleNode {
 		usages = append(usages, x509.ExtKeyUsageServerAuth)
 	}
-	b, err := ca.issue(name, nil, validity, usages...)
+	b, err := ca.issue(name, AllRights(), nil, validity, usages...)
 	if err != nil {
 		t.Fatal(err)
 	}

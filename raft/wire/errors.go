@@ -44,8 +44,10 @@ const (
 	CodeConflict Code = 16
 	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail names a safe alternative.
 	CodeUnsafe Code = 17
+	// CodeForbidden: not applied; the client's certificate does not allow the request.
+	CodeForbidden Code = 18
 
-	maxCode = CodeUnsafe
+	maxCode = CodeForbidden
 )
 
 var codeText = [...]string{
@@ -54,7 +56,7 @@ var codeText = [...]string{
 	CodeStopped: "node stopping", CodeStaleEpoch: "stale epoch", CodeUnknownOutcome: "outcome unknown",
 	CodeTooLarge: "too large", CodeUnreachable: "peer unreachable", CodeNotApplied: "not applied",
 	CodeStorage: "storage refuses writes", CodeBadRequest: "bad request", CodeTimeout: "timed out before it was taken in",
-	CodeConflict: "conflict", CodeUnsafe: "unsafe",
+	CodeConflict: "conflict", CodeUnsafe: "unsafe", CodeForbidden: "forbidden",
 }
 
 // Codes returns all codes.

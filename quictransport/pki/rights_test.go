@@ -1,0 +1,141 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+)
+
+var restrictedURIs = map[string]Rights{
+	"flotilla://alpha/client/read-only":                    {Scope: ScopeCluster, ReadOnly: true},
+	"flotilla://alpha/client/metrics":                      {Scope: ScopeMetrics},
+	"flotilla://alpha/client/keyspace/a":                   {Scope: ScopeKeyspace, Keyspace: "a"},
+	"flotilla://alpha/client/keyspace/read-only":           {Scope: ScopeKeyspace, Keyspace: "read-only"},
+	"flotilla://alpha/client/keyspace/read-only/read-only": {Scope: ScopeKeyspace, Keyspace: "read-only", ReadOnly: true},
+}
+
+func issueRestricted(t *testing.T, ca *Authority, cluster string, r Rights, validity time.Duration) *Bundle {
+	t.Helper()
+	b, err := ca.IssueClientWithRights(cluster, r, validity)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// admits reports whether a listener accepts the certificate of b, or no certificate if b is nil.
+func admits(listener *tls.Config, protocol string, b *Bundle) bool {
+	shown := &tls.Certificate{}
+	if b != nil {
+		shown.Certificate, shown.PrivateKey = [][]byte{b.Certificate.Raw}, b.key
+	}
+	err, _ := shake(listener, &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{protocol},
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil },
+	})
+	return err == nil
+}
+
+func TestRestrictedCertificatesNeedAListenerThatKnowsRights(t *testing.T) {
+	ca := newCA(t)
+	node := source(t, ca, NodeName("alpha", 1), time.Hour)
+	standard := node.Current().baseConfig("h2")
+	standard.ClientAuth, standard.ClientCAs = tls.RequireAndVerifyClientCert, node.Current().pool
+	for uri, rights := range restrictedURIs {
+		b := issueRestricted(t, ca, "alpha", rights, time.Hour)
+		if c, err := b.Credentials(); err != nil || c.Rights != rights || describe(b.Certificate).Name != uri {
+			t.Errorf("%s was issued as %s: %v", uri, b.Certificate.URIs, err)
+		}
+		if name, err := NameOf(b.Certificate); err == nil {
+			t.Errorf("%s passes for %s", uri, name)
+		}
+		if admits(standard, "h2", b) || !admits(standard, "h2", issueRestricted(t, ca, "alpha", AllRights(), time.Hour)) {
+			t.Errorf("a listener that reads no name does not tell %s from a full certificate", uri)
+		}
+		for _, b := range []*Bundle{b, resigned(t, ca, b, func(c *x509.Certificate) { *c = *withClientAuth(c) })} {
+			if admits(node.ServerConfig(), ClientProtocol, b) || admits(node.HTTPConfig(), "http/1.1", b) ||
+				admits(node.ServerConfigWithRights(), PeerProtocol, b) || admits(node.ServerConfigWithRights(), JoinProtocol, b) {
+				t.Errorf("%s with usages %v is admitted where nobody asks for its rights", uri, b.Certificate.ExtKeyUsage)
+			}
+			if !admits(node.EtcdConfig(), "h2", b) {
+				t.Errorf("%s with usages %v is refused", uri, b.Certificate.ExtKeyUsage)
+			}
+		}
+	}
+}
+
+// resigned returns b as another tool might have issued it.
+func resigned(t *testing.T, ca *Authority, b *Bundle, change func(*x509.Certificate)) *Bundle {
+	t.Helper()
+	tmpl := *b.Certificate
+	change(&tmpl)
+	cert, err := sign(&tmpl, ca.Certificate, &b.key.PublicKey, ca.key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Bundle{Certificate: cert, key: b.key}
+}
+
+func TestListenersWithRightsVerify(t *testing.T) {
+	ca, r := newCA(t), Rights{Scope: ScopeMetrics}
+	node, good := source(t, ca, NodeName("alpha", 1), time.Hour), issueRestricted(t, ca, "alpha", r, time.Hour)
+	bad := map[string]*Bundle{
+		"another authority": issueRestricted(t, newCA(t), "alpha", r, time.Hour),
+		"another cluster":   issueRestricted(t, ca, "beta", r, time.Hour),
+		"expired":           issueRestricted(t, ca, "alpha", r, -time.Minute),
+		"another key":       {Certificate: good.Certificate, key: issueRestricted(t, ca, "alpha", r, time.Hour).key},
+		"two names":         resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri(), c.URIs[0]} }),
+		"no restriction":    resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri()} }),
+	}
+	for protocol, listener := range map[string]*tls.Config{
+		ClientProtocol: node.ServerConfigWithRights(), "http/1.1": node.HTTPConfigWithRights(), "h2": node.EtcdConfig(),
+	} {
+		if !admits(listener, protocol, good) || admits(listener, protocol, nil) != (protocol == "http/1.1") {
+			t.Errorf("%s: wrong verdict on a good certificate or on none", protocol)
+		}
+		for name, b := range bad {
+			if admits(listener, protocol, b) {
+				t.Errorf("%s admits: %s", protocol, name)
+			}
+		}
+	}
+}
+
+func TestRightsHaveOneSpelling(t *testing.T) {
+	for role := range strings.SplitSeq(" all admin metrics/read-only read-only/ read-only?x keyspace keyspace/ keyspace/A keyspace/a.b "+
+		"keyspace/* keyspace/a/b keyspace/%61 keyspace//read-only keyspace/a/../.. keyspace/"+strings.Repeat("a", 64), " ") {
+		if _, r, err := ParseRights("flotilla://alpha/client/" + role); err == nil || r != (Rights{}) {
+			t.Errorf("%q gives %v, %v", role, r, err)
+		}
+	}
+	for _, r := range []Rights{{}, {Keyspace: "a"}, {Scope: ScopeCluster, Keyspace: "a"}, {Scope: ScopeKeyspace}, {Scope: 9}} {
+		if _, err := newCA(t).IssueClientWithRights("alpha", r, time.Hour); err == nil {
+			t.Errorf("%#v was issued", r)
+		}
+	}
+}
+
+func TestRightsToAKeyspace(t *testing.T) {
+	for r, want := range map[Rights][2]bool{
+		{}: {}, {Scope: ScopeMetrics}: {}, {ScopeKeyspace, "ab", false}: {},
+		{ScopeKeyspace, "a", true}: {true, false}, {ScopeCluster, "", true}: {true, false},
+		{ScopeKeyspace, "a", false}: {true, true}, AllRights(): {true, true},
+	} {
+		if got := [2]bool{r.MayRead("a"), r.MayWrite("a")}; got != want {
+			t.Errorf("%v may read and write: %v", r, got)
+		}
+	}
+}
+
+func TestWildcardHosts(t *testing.T) {
+	b, err := newCA(t).IssueNode("alpha", 1, []string{"*.etcd.test"}, time.Hour)
+	if err == nil {
+		err = b.Certificate.VerifyHostname("team-a.etcd.test")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"cmp"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// This file lists what restricted certificates may do. A request that is not listed needs all rights.
+
+// rightsOf returns the rights of the caller on a connection; state is nil without TLS. Only a flotilla name restricts.
+// A caller without one was admitted by a token, or by a listener with an authority of its own.
+func rightsOf(state *tls.ConnectionState) pki.Rights {
+	ours := func(u *url.URL) bool { return u.Scheme == pki.Scheme }
+	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {
+		return pki.AllRights()
+	}
+	rights, _ := pki.PeerRights(*state) // a name that is not understood has no rights
+	return rights
+}
+
+func forbidden(rights pki.Rights, action string) *wire.Error {
+	return &wire.Error{Code: wire.CodeForbidden, Detail: rights.Refusal(action)}
+}
+
+// permitConn refuses a native connection on which no request is allowed. Such a client gets no welcome and displaces nobody.
+func permitConn(rights pki.Rights) *closing {
+	if rights.Scope == pki.ScopeCluster {
+		return nil
+	}
+	only := map[pki.Scope]string{pki.ScopeKeyspace: ", only the etcd port", pki.ScopeMetrics: ", only /metrics"}
+	return &closing{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
+}
+
+// permitRequest refuses a native request that rights do not allow.
+func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
+	if rights.All() {
+		return nil
+	}
+	reads, action := false, ""
+	switch q.Kind {
+	case protocol.KindGet, protocol.KindScan, protocol.KindExport,
+		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
+		reads = true
+	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
+		action = "write keys"
+	}
+	if reads && rights.Scope == pki.ScopeCluster {
+		return nil
+	}
+	return forbidden(rights, cmp.Or(action, "administer the cluster"))
+}
+
+// permitHTTP refuses an HTTP request that the caller's certificate does not allow.
+func permitHTTP(r *http.Request) *wire.Error {
+	rights, path := rightsOf(r.TLS), r.URL.EscapedPath()
+	if rights.All() {
+		return nil
+	}
+	reaches := false
+	switch {
+	case path == "/metrics", path == "/version", path == "/readyz":
+		reaches = rights.Scope == pki.ScopeCluster || rights.Scope == pki.ScopeMetrics
+	case path == "/v1/status", path == listPath, strings.HasPrefix(path, kvPrefix):
+		reaches = rights.Scope == pki.ScopeCluster
+	}
+	if reaches && (r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions) {
+		return nil
+	}
+	return forbidden(rights, fmt.Sprintf("%.16s %.80s", r.Method, path))
+}

@@ -13,7 +13,8 @@ import (
 )
 
 // Admin administers a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken, CreateGroup, CreateGroups,
-// ImportGroup, DeleteGroup, PlaceGroup, TransferLeader. For details: go doc flotilla/catalog/steward Admin.
+// ImportGroup, DeleteGroup, PlaceGroup, TransferLeader, CreateKeyspace, Keyspaces, DeleteKeyspace, SetKeyspaceQuota.
+// For details: go doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.
@@ -29,7 +30,7 @@ func (h *Host) newSteward() *steward.Steward {
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta,
+		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta, Keyspaces: h.keyspaceHost(),
 	})
 }
 

@@ -17,7 +17,9 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/internal/abspath"
 	"flotilla/internal/guard"
+	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -40,6 +42,8 @@ type Config struct {
 	Advertise string
 	// HTTPAddr is told to the cluster, so that clients find the node's HTTP side. May be empty.
 	HTTPAddr string
+	// EtcdAddr is told to the peers, so that etcd's clients find this node: up to 512 visible ASCII characters. May be empty.
+	EtcdAddr string
 	// Version is the program's version, shown in every node's status: up to 64 visible ASCII characters. May be empty.
 	Version string
 
@@ -111,10 +115,14 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
+// Kind is a named kind of state machine. New and Vet correspond to Config.NewMachine and Config.Vet.
 type Kind struct {
 	New func(GroupID) StateMachine
 	Vet func(command []byte) error
+	// MaxCommand bounds one command, in bytes. Default 1 MiB and 64 KiB; 4 MiB at most.
+	MaxCommand int
+	// Named marks the kind of keyspaces, whose groups are made only with a name. Package server/keyspaces sets it.
+	Named bool
 }
 
 // Defaults and limits of a Config, with the reason of each.
@@ -162,6 +170,7 @@ func (c Config) Validate() error {
 		fault(true, "%v", err)
 	}
 	fault(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
+	fault(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
 	fault(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	fault(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
 	fault(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
@@ -169,6 +178,8 @@ func (c Config) Validate() error {
 	fault(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
 	for name, k := range c.Kinds {
 		fault(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
+		fault(k.MaxCommand < 0 || k.MaxCommand > multiraft.LargestCommand, "kind %q: commands of %d bytes: %d at most", name, k.MaxCommand, multiraft.LargestCommand)
+		fault(k.Named && name != catalog.KeyspaceKind, "kind %q: only the groups of kind %q have names", name, catalog.KeyspaceKind)
 	}
 	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
 	fault(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)

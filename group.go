@@ -2,11 +2,13 @@ package flotilla
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -58,6 +60,9 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
+	if limit := cmp.Or(g.host.cfg.Kinds[g.host.placed(g.id).Kind].MaxCommand, multiraft.MaxCommandBytes); len(data) > limit {
+		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
+	}
 	return elsewhere(g, func(to NodeID) (Result, error) { return g.host.engine.ProposeAt(ctx, to, g.id, data) })
 }
 

@@ -16,12 +16,14 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/internal/calls"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/fanout"
 	"flotilla/internal/latency"
 	"flotilla/internal/pause"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
+	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -51,6 +53,7 @@ type Host struct {
 	courier   *courier.Courier
 	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
+	calls     *calls.Exchange
 	removed   birth.Verdict // peers say that this node was removed
 	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
@@ -186,6 +189,7 @@ func steps() []step {
 			close: func(h *Host, c ctx) error { return h.transport.Close(c) },
 			kill:  func(h *Host, _ ctx) error { h.transport.Kill(); return nil },
 		},
+		{name: "calls", open: (*Host).openCalls},
 		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error { h.courier.Close(); return nil }},
 		{
 			name: "engine", open: (*Host).openEngine,
@@ -271,9 +275,13 @@ func (h *Host) openTransport(context.Context) (err error) {
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients,
 		ResetKey:          resetKey, Events: h.transportEvent, Registration: h.registration,
+		Profile:  framing.Profile{Keyspaces: h.cfg.hostsKeyspaces(), EtcdAddr: h.cfg.EtcdAddr},
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
-		Limits: quictransport.Limits{Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10},
+		Limits: quictransport.Limits{
+			Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10,
+			Forwards: 2 * calls.PerPeer, // calls take half at most
+		},
 	})
 	if err == nil {
 		h.cfg.Conn = nil // the transport's now
@@ -298,7 +306,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
 		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
-		Log:  h.store, Transport: h.transport, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
+		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
 		NoGoexit: h.cfg.NoGoexit,
@@ -324,7 +332,7 @@ func (h *Host) startUp(context.Context) error {
 		h.standStill(why)
 	}
 	h.engine.Start()
-	if err := h.transport.Start(foundingGate{h.engine, h}); err != nil {
+	if err := h.transport.Start(foundingGate{inbound{h.engine, h}, h}); err != nil {
 		return err
 	}
 	h.tasks.Go(h.watch)

@@ -95,6 +95,9 @@ func (h *Host) bear(ctx context.Context) error {
 		}
 		return h.checkList()
 	}
+	if err := h.checkNoKeyspaces(); err != nil {
+		return err
+	}
 	if len(h.cfg.Join) > 0 {
 		id, err := h.entrance().Enter(ctx, h.tls, h.store, h.catalog, h.cfg.Dir)
 		h.identity = id
@@ -220,7 +223,8 @@ func (h *Host) startOver(context.Context) error {
 	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode { // a restart need not name them, and the catalog is about to go
 		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
 	}
-	self, members, err := birth.StartOver(h.cfg.Dir, h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
+	data := append(h.cfg.keyspaceDirs(), h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
+	self, members, err := birth.StartOver(h.cfg.Dir, data...)
 	if len(members) > 0 {
 		h.cfg.Join, h.cfg.InitialCluster, h.cfg.Bootstrap = append(h.cfg.Join, members...), nil, false
 		h.cfg.Advertise = cmp.Or(h.cfg.Advertise, self)
@@ -232,7 +236,7 @@ func (h *Host) startOver(context.Context) error {
 func (h *Host) entrance() *steward.Entrance {
 	return &steward.Entrance{Conn: h.cfg.Conn, Joiner: steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
-		Version: h.cfg.Version, Members: h.cfg.Join,
+		Version: h.cfg.Version, Members: h.cfg.Join, Keyspaces: h.cfg.hostsKeyspaces(),
 		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
 	}}
 }

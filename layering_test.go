@@ -54,6 +54,7 @@ var storeys = map[string]int{
 	"raft/logstore/boltfile": 0,
 	"raft/logstore/journal":  1,
 	"snapshotstream":         1,
+	"internal/calls":         1,
 	"internal/testenv":       1,
 
 	"catalog/birth":     2,

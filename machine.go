@@ -67,6 +67,8 @@ type Snapshotter interface {
 //   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
 //     node, and removes what it keeps; made anew, it begins at 0. Host.Close does not close it, and a machine may be made
 //     and never used. So the program should own the files, and close them after Host.Close.
+//   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrDamaged and
+//     Host.ReportDamage.
 //
 // Package kv/ledger is an example.
 type Durable interface {
@@ -93,6 +95,7 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	if err != nil {
 		return err
 	}
+	c.MaxCommand = k.MaxCommand
 	var m StateMachine
 	err = h.callMachine(c.ID, "constructor", func() (err error) {
 		switch {

@@ -29,16 +29,23 @@ func damaged(err error) bool {
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
 	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
-		multiraft.Outvoted(err)
+		errors.Is(err, ErrDamaged) || multiraft.Outvoted(err)
+}
+
+// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, and does not block.
+func (h *Host) ReportDamage(id GroupID, cause error) {
+	h.quarantine(id, fmt.Errorf("%w: %w", ErrDamaged, cause))
+}
+
+func (h *Host) quarantine(id GroupID, cause error) {
+	h.engine.Quarantine(id, cause)
+	h.steward.Wake()
 }
 
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
 		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Busy: h.engine.Busy,
-		Damaged: func(g GroupID, err error) {
-			h.engine.Quarantine(g, err)
-			h.steward.Wake()
-		},
+		Damaged: h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeSnapshot(ctx, g)
 			return err

@@ -94,7 +94,10 @@ func (g *Group) likelyLeader() NodeID {
 
 // Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
 func (l loop) Knows(kind string) error {
-	_, err := l.cfg.kind(kind)
+	k, err := l.cfg.kind(kind)
+	if k.Named {
+		return errors.New("a keyspace needs a name: create or import it as a keyspace")
+	}
 	return err
 }
 

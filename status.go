@@ -97,6 +97,9 @@ func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
 // Replica returns this node's replica of one group, if it has one. It does not wake the group.
 func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupStatus(id) }
 
+// Follow returns a feed of the replicas here that come, go or change their leader or term. It loses no change. Close it after use.
+func (h *Host) Follow() *multiraft.Feed { return h.engine.Follow() }
+
 // AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of service, stuck or leaderless.
 func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 

@@ -69,6 +69,9 @@ var (
 	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing because the disk is too full. The
 	// call is repeated later.
 	ErrNoSpace = wire.ErrNoSpace
+	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt. The replica goes out of service.
+	// If the other voters have a majority, the machine is closed and a new replica is filled from them.
+	ErrDamaged = errors.New("the state machine's stored state is damaged")
 )
 
 type (

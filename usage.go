@@ -9,11 +9,12 @@ import (
 	"flotilla/internal/diskspace"
 )
 
-// DiskUsage is the room that a node takes and has left, in bytes. It leaves out the files of Durable machines.
+// DiskUsage is the room that a node takes and has left, in bytes. Of Durable machines it counts only keyspaces.
 type DiskUsage struct {
 	Log, Snapshots, Catalog int64
 	// Free is -1 if it is not known.
-	Free int64
+	Free      int64
+	Keyspaces int64
 }
 
 const (
@@ -71,6 +72,9 @@ func (h *Host) measureDisk() {
 	u := DiskUsage{
 		Log: h.store.Stats().FileBytes, Catalog: bytesBelow(h.catalogPath()), Free: -1,
 		Snapshots: bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + bytesBelow(filepath.Join(h.cfg.Dir, "recv")),
+	}
+	for _, dir := range h.cfg.keyspaceDirs() {
+		u.Keyspaces += bytesBelow(dir)
 	}
 	if free, err := diskspace.Free(h.cfg.Dir); err == nil {
 		u.Free = free

@@ -48,7 +48,7 @@ func (s *View) validate() error {
 
 // validateShared is validate for what all nodes share.
 func (s *View) validateShared() error {
-	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s))
+	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s), validNames(s))
 }
 
 // view is the state right after birth. It shares nothing with b.
@@ -63,6 +63,8 @@ func (b *Birth) view() View {
 			s.Groups[i] = s.Groups[i].Founded()
 		}
 	}
+	s.Names = namesOf(s.Groups)
+	s.UsesKeyspaces = len(s.Names) > 0
 	return s
 }
 
@@ -164,7 +166,7 @@ func validGroup(g *Group) error {
 // bare reports whether all fields of g but ID and Deleted are empty.
 func (g *Group) bare() bool {
 	nobody := func(m *wire.Membership) bool { return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0 }
-	return g.Kind == "" && g.Leader == wire.NoNode && len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
+	return g.Kind == "" && g.Name == "" && g.Leader == wire.NoNode && len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
 		nobody(&g.Origin) && nobody(&g.Members)
 }
 
@@ -193,7 +195,7 @@ func validWanted(g *Group) error {
 			return fmt.Errorf("group %d: node %d is voter and learner", g.ID, id)
 		}
 	}
-	return nil
+	return validName(g.Name, g.Kind)
 }
 
 // validRouting checks that every shard goes to a data group of the table.
@@ -206,7 +208,7 @@ func validRouting(s *View) error {
 		if g == known && g != wire.MetadataGroup {
 			continue
 		}
-		if i, found := s.searchGroup(g); !found || g == wire.MetadataGroup || s.Groups[i].Deleted {
+		if i, found := s.searchGroup(g); !found || g == wire.MetadataGroup || s.Groups[i].Deleted || s.Groups[i].Name != "" {
 			return fmt.Errorf("routing: shard %d goes to group %d, which is no data group", shard, g)
 		}
 		known = g

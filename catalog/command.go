@@ -36,7 +36,10 @@ const (
 	kindBeginImport   = 18
 	kindEndImport     = 19
 
-	maxKindOfChange = kindEndImport
+	kindCreateKeyspace = 20
+	kindImportKeyspace = 21
+
+	maxKindOfChange = kindImportKeyspace
 )
 
 // Change is one metadata command, a type of this package.
@@ -125,8 +128,10 @@ func readChange(r *wire.Reader, kind uint64) (Change, int) {
 			return ReplaceNode{c}, 6
 		}
 		return c, 6
-	case kindCreateGroup:
-		return CreateGroup{ID: group(), Kind: r.String(wire.MaxEntryData), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node()}, 5
+	case kindCreateGroup, kindCreateKeyspace:
+		c := CreateGroup{ID: group(), Kind: r.String(wire.MaxEntryData), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node()}
+		c.Name = readName(r, kind == kindCreateKeyspace)
+		return c, withName(5, c.Name)
 	case kindDeleteGroup:
 		return DeleteGroup{ID: group()}, 1
 	case kindPlaceGroup:
@@ -141,7 +146,7 @@ func readChange(r *wire.Reader, kind uint64) (Change, int) {
 		return MoveNode{ID: node(), Addr: r.String(wire.MaxEntryData)}, 2
 	case kindPutToken, kindSpendToken:
 		return readTokenChange(r, kind)
-	case kindBeginImport, kindEndImport:
+	case kindBeginImport, kindImportKeyspace, kindEndImport:
 		return readImportChange(r, kind)
 	}
 	return nil, 0

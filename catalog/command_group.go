@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"slices"
-	"sort"
 
 	"flotilla/raft/wire"
 )
@@ -14,6 +13,8 @@ type CreateGroup struct {
 	Kind             string
 	Voters, Learners []wire.NodeID
 	Leader           wire.NodeID
+	// Name makes the group a keyspace. Versions without keyspaces cannot read such a command.
+	Name string
 }
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are routed to the group. Result.Value
@@ -52,9 +53,13 @@ func (c ReplicaEnded) Append(dst []byte) []byte {
 
 // Append implements Change.
 func (c CreateGroup) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 5, kindCreateGroup), uint64(c.ID))
+	kind := uint64(kindCreateGroup)
+	if c.Name != "" {
+		kind = kindCreateKeyspace
+	}
+	dst = wire.AppendUint(header(dst, withName(5, c.Name), kind), uint64(c.ID))
 	dst = wire.AppendNodes(wire.AppendNodes(wire.AppendString(dst, c.Kind), c.Voters), c.Learners)
-	return wire.AppendUint(dst, uint64(c.Leader))
+	return appendName(wire.AppendUint(dst, uint64(c.Leader)), c.Name)
 }
 
 // Append implements Change.
@@ -90,25 +95,28 @@ func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
 }
 
 func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
+	if holder, taken := s.NameHolder(c.Name); taken {
+		return Result{RefusedName, uint64(holder)}
+	}
 	id := c.ID
 	if id == wire.MetadataGroup {
 		id = s.freeGroup()
 	}
-	g := Group{ID: id, Kind: c.Kind, Voters: c.Voters, Learners: c.Learners, Leader: c.Leader}.Founded()
+	g := Group{ID: id, Kind: c.Kind, Name: c.Name, Voters: c.Voters, Learners: c.Learners, Leader: c.Leader}.Founded()
 	if r, fine := s.placeable(&g); !fine {
 		return r
 	}
 	if i, found := s.searchGroup(id); found {
 		old := &s.Groups[i]
-		if !old.Deleted && old.Kind == g.Kind && old.Origin.Equal(&g.Origin) {
+		if !old.Deleted && old.Kind == g.Kind && old.Name == g.Name && old.Origin.Equal(&g.Origin) {
 			return Result{Unchanged, uint64(id)}
 		}
 		return Result{RefusedInvalid, uint64(id)}
 	}
-	if _, reserved := s.FindImport(id); reserved {
+	if _, reserved := s.FindImport(id); reserved || s.Swept(id) {
 		return Result{RefusedInvalid, uint64(id)}
 	}
-	if s.RoomForGroups() <= 0 {
+	if !s.makeRoom() {
 		return Result{RefusedInvalid, maxGroups}
 	}
 	s.putGroup(g)
@@ -122,9 +130,9 @@ func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
 	}
 	i, found := s.searchGroup(c.ID)
 	switch {
-	case !found:
+	case !found && !s.Swept(c.ID):
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case s.Groups[i].Deleted:
+	case !found || s.Groups[i].Deleted:
 		return Result{Unchanged, s.Topology.Version}
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
@@ -189,23 +197,13 @@ func (s *View) placeable(g *Group) (Result, bool) {
 	return Result{}, true
 }
 
-// freeGroup returns the lowest id that no group, tombstone or import has.
-func (s *View) freeGroup() wire.GroupID {
-	// Ids are distinct, so one of 0 to n is free exactly if at most n are in that range.
-	return wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
-		groups, _ := s.searchGroup(wire.GroupID(n + 1))
-		imports, _ := s.searchImport(wire.GroupID(n + 1))
-		return groups+imports <= n
-	}))
-}
-
 // Claim gives the shards [From, To) to Group.
 type Claim struct {
 	From, To wire.Shard
 	Group    wire.GroupID
 }
 
-// AssignShards moves shards to data groups of the table. IfVersion, when not 0, is the routing version it was
+// AssignShards moves shards to data groups other than keyspaces. IfVersion, when not 0, is the routing version it was
 // decided on. Result.Value is the routing's version.
 type AssignShards struct {
 	Claims    []Claim
@@ -246,6 +244,9 @@ func (c AssignShards) apply(s *draft, _ wire.Term) Result {
 	for _, claim := range c.Claims {
 		if i, found := s.searchGroup(claim.Group); !found || claim.Group == wire.MetadataGroup || s.Groups[i].Deleted {
 			return Result{RefusedUnknown, uint64(claim.Group)}
+		}
+		if g, _ := s.FindGroup(claim.Group); g.Name != "" {
+			return Result{RefusedInvalid, uint64(claim.Group)}
 		}
 		if claim.From >= claim.To || claim.To > wire.Shards {
 			return Result{RefusedInvalid, uint64(claim.From)}

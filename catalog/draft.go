@@ -10,7 +10,8 @@ import (
 // draft is a view that a batch of commands is changing. A batch that alters groups copies their table once.
 type draft struct {
 	*View
-	owned bool // no other view shares Groups
+	owned     bool // no other view shares Groups
+	ownsNames bool // nor Names
 	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next group is appended in place.
 	// That is safe because no published view is longer than Groups.
 	table []Group
@@ -25,6 +26,7 @@ func (s *draft) ownGroups() {
 
 // putGroup adds g or replaces it, and raises the topology's version.
 func (s *draft) putGroup(g Group) {
+	s.indexName(&g)
 	switch i, found := s.searchGroup(g.ID); {
 	case found:
 		s.ownGroups()
@@ -43,6 +45,7 @@ func (s *draft) putGroup(g Group) {
 }
 
 // ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table that the views share.
+// Then it yields a tombstone for each group that lives in was and is swept in s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
@@ -58,11 +61,19 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 				return
 			}
 		}
+		if s.Spent == was.Spent {
+			return
+		}
+		for g := range was.Live() {
+			if s.Swept(g.ID) && !yield(&Group{ID: g.ID, Deleted: true}) {
+				return
+			}
+		}
 	}
 }
 
 func (g *Group) equal(o *Group) bool {
-	return g.ID == o.ID && g.Kind == o.Kind && g.Leader == o.Leader && g.Deleted == o.Deleted &&
+	return g.ID == o.ID && g.Kind == o.Kind && g.Name == o.Name && g.Leader == o.Leader && g.Deleted == o.Deleted &&
 		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
 		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left)
 }

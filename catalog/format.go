@@ -12,6 +12,8 @@ const (
 	// sharedFormat has all groups in one record. Nodes send each other group 0's state in it. A file of this format is converted
 	// by its first change. No released version wrote a file of an earlier one.
 	sharedFormat = 3
+	// formatWithKeyspaces is sharedFormat with names and the record of keyspaces. Only a cluster that uses keyspaces sends it.
+	formatWithKeyspaces = 4
 	// formatWithoutImports is sharedFormat without the record of imports. Snapshots of group 0, and so archives, have it
 	// whenever no import is under way.
 	formatWithoutImports = 2

@@ -14,6 +14,8 @@ type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
 	Kind string
+	// Name is that of a keyspace, and empty for other groups.
+	Name string
 	// Voters and Learners are wanted, Leader is the voter that is wanted to lead, NoNode for any.
 	Voters, Learners []wire.NodeID
 	Leader           wire.NodeID
@@ -156,25 +158,23 @@ func (s *View) Live() iter.Seq[*Group] {
 // Only returns s with only those of its groups that are among ids, which must be sorted.
 func (s *View) Only(ids []wire.GroupID) *View {
 	v := *s
+	v.Spent = 0 // or the groups that are left out would count as deleted
 	v.Groups = make([]Group, 0, len(ids))
 	for _, id := range ids {
-		if i, found := s.searchGroup(id); found {
-			v.Groups = append(v.Groups, s.Groups[i])
+		if g, found := s.FindGroup(id); found {
+			v.Groups = append(v.Groups, g)
 		}
 	}
 	return &v
 }
 
-// RoomForGroups returns how many more groups can be created. Deleted groups keep their places.
-func (s *View) RoomForGroups() int { return maxGroups - len(s.Groups) - len(s.Imports) }
-
 func appendGroup(b []byte, g *Group) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 11), uint64(g.ID))
+	b = wire.AppendUint(wire.AppendArray(b, withName(11, g.Name)), uint64(g.ID))
 	b = wire.AppendString(b, g.Kind)
 	b = wire.AppendUint(wire.AppendNodes(wire.AppendNodes(b, g.Voters), g.Learners), uint64(g.Leader))
 	b = wire.AppendMembership(wire.AppendMembership(b, &g.Origin), &g.Members)
 	b = appendSince(wire.AppendNodes(appendSince(b, g.Since), g.Lost), g.Left)
-	return wire.AppendBool(b, g.Deleted)
+	return appendName(wire.AppendBool(b, g.Deleted), g.Name)
 }
 
 func appendSince(b []byte, list []Since) []byte {
@@ -199,13 +199,14 @@ func readSince(r *wire.Reader, limit int) []Since {
 }
 
 func readGroup(r *wire.Reader) Group {
-	r.Array(11)
+	named := readNamedArray(r, 11)
 	g := Group{
 		ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r),
 		Leader: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Origin: wire.ReadMembership(r), Members: wire.ReadMembership(r),
 	}
 	g.Since, g.Lost = readSince(r, wire.MaxMembers), wire.ReadNodes(r)
 	g.Left, g.Deleted = readSince(r, maxNodes), r.Bool()
+	g.Name = readName(r, named)
 	return g
 }
 

@@ -16,6 +16,8 @@ type Import struct {
 	Node wire.NodeID
 	// Token identifies the attempt. After a restart the node no longer knows it, and ends the import.
 	Token uint64
+	// Name is reserved for the keyspace that is imported. It is empty for other groups.
+	Name string
 }
 
 // BeginImport reserves a group's id for an import by an active node. Said twice, with the same Token, it is Unchanged. Result.Value is the id.
@@ -23,6 +25,8 @@ type BeginImport struct {
 	Kind  string
 	Node  wire.NodeID
 	Token uint64
+	// Name is as in CreateGroup.
+	Name string
 }
 
 // EndImport ends an import. Made says that the replica is durable and has the whole state. The group then exists, with the
@@ -35,8 +39,12 @@ type EndImport struct {
 
 // Append implements Change.
 func (c BeginImport) Append(dst []byte) []byte {
-	dst = wire.AppendString(header(dst, 3, kindBeginImport), c.Kind)
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Node)), c.Token)
+	kind := uint64(kindBeginImport)
+	if c.Name != "" {
+		kind = kindImportKeyspace
+	}
+	dst = wire.AppendString(header(dst, withName(3, c.Name), kind), c.Kind)
+	return appendName(wire.AppendUint(wire.AppendUint(dst, uint64(c.Node)), c.Token), c.Name)
 }
 
 // Append implements Change.
@@ -46,8 +54,10 @@ func (c EndImport) Append(dst []byte) []byte {
 }
 
 func readImportChange(r *wire.Reader, kind uint64) (Change, int) {
-	if kind == kindBeginImport {
-		return BeginImport{Kind: r.String(wire.MaxEntryData), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}, 3
+	if kind != kindEndImport {
+		c := BeginImport{Kind: r.String(wire.MaxEntryData), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}
+		c.Name = readName(r, kind == kindImportKeyspace)
+		return c, withName(3, c.Name)
 	}
 	return EndImport{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Token: r.Uint(), Made: r.Bool()}, 3
 }
@@ -55,20 +65,24 @@ func readImportChange(r *wire.Reader, kind uint64) (Change, int) {
 func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.freeGroup()
-	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token}
+	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
+	holder, taken := s.NameHolder(c.Name)
 	same := slices.IndexFunc(s.Imports, func(i Import) bool { return i.Node == c.Node && i.Token == c.Token })
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.Node)}
 	case same >= 0:
 		return Result{Unchanged, uint64(s.Imports[same].ID)}
+	case taken:
+		return Result{RefusedName, uint64(holder)}
 	case n.State != NodeActive || validImport(&begun) != nil:
 		return Result{RefusedInvalid, uint64(c.Node)}
-	case s.RoomForGroups() <= 0 || len(s.Imports) >= maxImports:
+	case len(s.Imports) >= maxImports || !s.makeRoom():
 		return Result{RefusedInvalid, uint64(len(s.Imports))}
 	}
 	at, _ := s.searchImport(id)
 	s.Imports = slices.Insert(slices.Clone(s.Imports), at, begun)
+	s.UsesKeyspaces = s.UsesKeyspaces || c.Name != ""
 	s.Topology.Version++
 	return Result{Done, uint64(id)}
 }
@@ -90,7 +104,7 @@ func (s *draft) endImport(i Import, made bool) {
 	}
 	g := Group{ID: i.ID, Deleted: true}
 	if made {
-		g = Group{ID: i.ID, Kind: i.Kind, Voters: []wire.NodeID{i.Node}}.Founded()
+		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Voters: []wire.NodeID{i.Node}}.Founded()
 	}
 	s.putGroup(g)
 }
@@ -121,7 +135,7 @@ func validImport(i *Import) error {
 	if i.ID == wire.MetadataGroup || i.ID > wire.MaxNumber || len(i.Kind) > maxKind || !ValidVersion(i.Kind) || i.Node == wire.NoNode || i.Node > wire.MaxNodeID || i.Token == 0 {
 		return fmt.Errorf("import of group %d of kind %q by node %d makes no sense", i.ID, i.Kind, i.Node)
 	}
-	return nil
+	return validName(i.Name, i.Kind)
 }
 
 // validImports checks that imports are sorted, and that no group has what they have reserved.
@@ -146,16 +160,17 @@ func validImports(s *View) error {
 func appendImports(b []byte, s *View) []byte {
 	b = wire.AppendArray(b, len(s.Imports))
 	for _, i := range s.Imports {
-		b = wire.AppendString(wire.AppendUint(wire.AppendArray(b, 4), uint64(i.ID)), i.Kind)
-		b = wire.AppendUint(wire.AppendUint(b, uint64(i.Node)), i.Token)
+		b = wire.AppendString(wire.AppendUint(wire.AppendArray(b, withName(4, i.Name)), uint64(i.ID)), i.Kind)
+		b = appendName(wire.AppendUint(wire.AppendUint(b, uint64(i.Node)), i.Token), i.Name)
 	}
 	return b
 }
 
 func readImports(r *wire.Reader, s *View) {
 	for range r.ArrayLen(maxImports) {
-		r.Array(4)
+		named := readNamedArray(r, 4)
 		i := Import{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}
+		i.Name = readName(r, named)
 		if r.Err() != nil {
 			return
 		}

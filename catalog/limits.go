@@ -11,6 +11,10 @@ const (
 	maxVersion = 64
 	// maxKind bounds the name of a kind of state machines.
 	maxKind = 64
+	// maxName bounds the name of a keyspace, which is a DNS label.
+	maxName = 63
+	// maxSpent bounds View.Spent, so that the ids after it are valid.
+	maxSpent = 1 << 62
 	// maxTokens bounds the join tokens that can be spent at a time: a person asks for each.
 	maxTokens = 64
 	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and a

@@ -29,6 +29,7 @@ const (
 	keyProgress    = "progress"
 	keyTokens      = "tokens"
 	keyImports     = "imports"
+	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
 	keySeal        = "seal"
 	maxRecords     = 64 // a handful today; more is not ours
 	checksumLength = 4

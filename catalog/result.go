@@ -29,8 +29,10 @@ const (
 	RefusedInvalid Outcome = 8
 	// RefusedQuorum: too few voters of the group would be left.
 	RefusedQuorum Outcome = 9
+	// RefusedName: the keyspace or import in Result.Value has the name.
+	RefusedName Outcome = 10
 
-	maxOutcome = RefusedQuorum
+	maxOutcome = RefusedName
 )
 
 // String returns the outcome in words.
@@ -42,7 +44,7 @@ func (o Outcome) String() string {
 		Done: "done", Unchanged: "unchanged", RefusedGeneration: "refused: another data directory holds this node's identity",
 		RefusedUnknown: "refused: no such node or group, or not any more", RefusedRemoved: "refused: the node was removed from the cluster",
 		RefusedVersion: "refused: changed meanwhile", RefusedTerm: "refused: of another term", RefusedInvalid: "refused: invalid",
-		RefusedQuorum: "refused: too few voters of the group would be left",
+		RefusedQuorum: "refused: too few voters of the group would be left", RefusedName: "refused: the name is taken",
 	}[o]
 }
 

@@ -9,13 +9,19 @@ import (
 // AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied: everything but the file's format,
 // the identity and the incarnation.
 func (s *View) AppendShared(dst []byte) []byte {
-	dst = wire.AppendArray(dst, 8)
-	dst = wire.AppendUint(dst, sharedFormat)
+	format := uint64(sharedFormat)
+	if s.UsesKeyspaces {
+		format = formatWithKeyspaces
+	}
+	dst = wire.AppendUint(wire.AppendArray(dst, sharedFields[format]), format)
 	for _, part := range []func([]byte, *View) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
 		dst = part(dst, s)
 	}
-	return dst
+	return appendKeyspaces(dst, s)
 }
+
+// sharedFields has the length of the array that AppendShared appends, by format.
+var sharedFields = map[uint64]int{sharedFormat: 8, formatWithKeyspaces: 9}
 
 // ReadShared reads what AppendShared appends, of this version's format, and validates it.
 func ReadShared(b []byte) (View, error) {
@@ -24,12 +30,18 @@ func ReadShared(b []byte) (View, error) {
 	if len(b) > maxShared {
 		r.Fail("shared state", wire.ErrLimit)
 	}
-	r.Array(8)
-	if v := r.Uint(); r.Err() == nil && v != sharedFormat {
-		return s, &FormatError{Found: v, Known: sharedFormat}
+	fields, format := r.ArrayLen(maxRecords), r.Uint()
+	if r.Err() == nil && sharedFields[format] == 0 {
+		return s, &FormatError{Found: format, Known: formatWithKeyspaces}
+	}
+	if fields != sharedFields[format] {
+		r.Fail("shared state", wire.ErrInvalid)
 	}
 	for _, part := range []func(*wire.Reader, *View){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
 		part(r, &s)
+	}
+	if format == formatWithKeyspaces {
+		readKeyspaces(r, &s)
 	}
 	if err := r.Done(); err != nil {
 		return s, fmt.Errorf("shared state of a catalog: %w", err)
@@ -71,5 +83,6 @@ func (c *Catalog) Refound(id Identity, shared *View) error {
 	if s.Epoch == 0 {
 		return fmt.Errorf("refound catalog: no epoch")
 	}
+	s.Names = namesOf(s.Groups)
 	return c.begin("refound catalog", s)
 }

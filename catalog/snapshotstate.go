@@ -25,7 +25,10 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared.Born, shared.Applied = true, 0
 	all := stateRecords(&shared)
 	version, keys := sharedFormat, sharedRecords
-	if len(s.Imports) == 0 { // released nodes write the same bytes
+	if s.UsesKeyspaces {
+		version, keys = formatWithKeyspaces, append(slices.Clone(keys), keyKeyspaces)
+		slices.Sort(keys)
+	} else if len(s.Imports) == 0 { // released nodes write the same bytes
 		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
 	}
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
@@ -108,8 +111,11 @@ func readState(state io.Reader) (records, error) {
 	if format == formatWithoutImports {
 		format, all[keyImports] = sharedFormat, appendImports(nil, &View{})
 	}
-	if r.Err() == nil && format > sharedFormat {
-		return nil, &FormatError{Path: stateName, Found: format, Known: sharedFormat}
+	if r.Err() == nil && format > formatWithKeyspaces {
+		return nil, &FormatError{Path: stateName, Found: format, Known: formatWithKeyspaces}
+	}
+	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) {
+		r.Fail("record of keyspaces", wire.ErrInvalid)
 	}
 	all[keyFormat] = wire.AppendUint(nil, format)
 	return all, r.Done()

@@ -25,6 +25,9 @@ func recordsWith(s *View, groups []byte) records {
 	r[keyProgress] = appendProgress(nil, s)
 	r[keyTokens] = appendTokens(nil, s)
 	r[keyImports] = appendImports(nil, s)
+	if s.UsesKeyspaces {
+		r[keyKeyspaces] = appendKeyspaces(nil, s)
+	}
 	return r
 }
 
@@ -59,6 +62,10 @@ func understand(r records) (*View, error) {
 		{keyProgress, readProgress},
 		{keyTokens, readTokens},
 		{keyImports, readImports},
+		{keyKeyspaces, readKeyspaces},
+	}
+	if _, has := r[keyKeyspaces]; !has {
+		parts = parts[:len(parts)-1]
 	}
 	if _, born := r[keyIdentity]; !born {
 		parts = parts[:1]
@@ -154,6 +161,7 @@ func readGroups(r *wire.Reader, s *View) {
 		}
 		s.Groups = append(s.Groups, g)
 	}
+	s.Names = namesOf(s.Groups)
 }
 
 func appendRouting(b []byte, s *View) []byte {

@@ -38,7 +38,7 @@ type update struct {
 // updateTo returns the update from was, which the file holds, to now.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
-	if was.Format != currentFormat {
+	if was.Format != currentFormat || was.Spent != now.Spent {
 		was, u.sum, u.anew = &View{}, 0, true
 	}
 	count := len(was.Groups)

@@ -106,13 +106,19 @@ type View struct {
 
 	Settings Settings
 	Topology Topology
-	// Groups is sorted by id and holds group 0 too, and those that were deleted.
+	// Groups is sorted by id and holds group 0 too, and those that were deleted unless they are Swept.
 	Groups  []Group
 	Routing Routing
 	// Tokens are the join tokens that can be spent, by hash.
 	Tokens []Token
 	// Imports are the imports under way, sorted by id.
 	Imports []Import
+	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot read the state from then on.
+	UsesKeyspaces bool
+	// Spent says that all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
+	Spent wire.GroupID
+	// Names is derived from Groups, and sorted by name.
+	Names []Keyspace
 	// Epoch is the applied epoch; EpochTerm the last term of group 0 that was counted.
 	Epoch     epoch.Epoch
 	EpochTerm wire.Term
@@ -123,9 +129,12 @@ type View struct {
 // Snapshot is another name of View, kept for programs that use it.
 type Snapshot = View
 
-// FindGroup returns the group with id.
+// FindGroup returns the group with id, or its tombstone.
 func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 	i, found := s.searchGroup(id)
+	if !found && s.Swept(id) {
+		return Group{ID: id, Deleted: true}, true
+	}
 	if !found {
 		return Group{}, false
 	}
@@ -145,7 +154,7 @@ func (s *View) Digest() uint32 {
 	h := crc32.New(castagnoli)
 	for _, part := range [][]byte{
 		appendSettings(nil, s), appendTopology(nil, s), appendGroups(nil, s), appendRouting(nil, s), appendTokens(nil, s), appendImports(nil, s),
-		wire.AppendUint(wire.AppendUint(nil, uint64(s.Epoch)), uint64(s.EpochTerm)),
+		wire.AppendUint(wire.AppendUint(nil, uint64(s.Epoch)), uint64(s.EpochTerm)), appendKeyspaces(nil, s),
 	} {
 		h.Write(part) // a hash never fails to write
 	}

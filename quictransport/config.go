@@ -46,6 +46,8 @@ type Config struct {
 	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is accepted in spite of Generations.
 	// It must not block. If nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
+	// Profile is told to every peer.
+	Profile framing.Profile
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start

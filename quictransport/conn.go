@@ -67,6 +67,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
 	}
+	c.preface.Profile = t.cfg.Profile
 	if t.cfg.Registration != nil {
 		c.preface.Registration = t.cfg.Registration(peer)
 	}

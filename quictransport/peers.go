@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
 
@@ -25,6 +26,8 @@ type peer struct {
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	lastErr error
+	// hello is the preface of the latest connection in use, nil before the first.
+	hello *framing.Preface
 }
 
 // peerNews is one thing to tell the handler.
@@ -100,6 +103,19 @@ func (t *Transport) Peers() []PeerStatus {
 		all = append(all, s)
 	}
 	return all
+}
+
+// Profile returns what a node said of itself when it last connected, and from which data directory. id may be this node.
+func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
+	if id == t.cfg.Self {
+		return t.cfg.Profile, t.cfg.Generation
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p := t.peers[id]; p != nil && p.hello != nil {
+		return p.hello.Profile, p.hello.Generation
+	}
+	return framing.Profile{}, 0
 }
 
 // peerLocked returns the peer, made if need be; mu is held.
@@ -179,6 +195,7 @@ func (t *Transport) choose(c *conn) error {
 		t.tellLocked(p.id, wire.PeerUp)
 	}
 	p.conn, p.lastErr, c.stood = c, nil, time.Now()
+	p.hello = c.hello
 	c.heard()
 	t.counters.connected.Add(1)
 	t.publishLocked()

@@ -21,6 +21,8 @@ type Staged struct {
 	synced uint64
 	sum    [sha256.Size]byte
 	ended  bool
+	// unsized says that the length of the body is not known before Seal.
+	unsized bool
 }
 
 // Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes. Errors: ErrHeader; *diskspace.LowError; the
@@ -45,12 +47,18 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 
 // Write appends to the body. After an error all further writes fail.
 func (st *Staged) Write(p []byte) (int, error) {
+	if st.unsized {
+		st.header.BodyLength = min(st.body.length()+uint64(len(p)), MaxBody)
+	}
 	if st.body.err == nil && st.body.length()+uint64(len(p)) > st.header.BodyLength {
 		st.body.err = fmt.Errorf("%w: body length", ErrHeader)
 	}
 	n, err := st.body.Write(p)
 	if err == nil && st.body.length() > st.synced+syncEveryBytes {
 		st.synced, err = st.body.length(), st.file.Sync()
+		if err == nil && st.unsized {
+			err = st.s.room(syncEveryBytes)
+		}
 		st.body.err = err
 	}
 	return n, err

@@ -25,14 +25,14 @@ type ShelfConfig struct {
 // Shelf adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets damaged snapshots aside
 // and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
-	store *Store
-	cfg   ShelfConfig
-	pacer *pace.Pacer // nil does not limit
+	store          *Store
+	cfg            ShelfConfig
+	pacer, hurried *pace.Pacer // nil does not limit
 }
 
 // NewShelf returns a Shelf on store. The caller may keep using the store.
 func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
-	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy)}
+	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy), hurried: pace.Hurried(cfg.Rate, cfg.Busy)}
 }
 
 // Newest returns the newest snapshot of group g and the bytes of its state.
@@ -102,13 +102,13 @@ func (s *Shelf) paced(ctx context.Context, w io.Writer) io.Writer {
 	if s.pacer == nil {
 		return w
 	}
-	return &paced{ctx: ctx, s: s, w: w}
+	return &paced{ctx: ctx, pacer: s.pacer, w: w}
 }
 
 type paced struct {
-	ctx context.Context // of the one call that writes
-	s   *Shelf
-	w   io.Writer
+	ctx   context.Context // of the one call that writes
+	pacer *pace.Pacer
+	w     io.Writer
 }
 
 // pieceBytes is how much is written between two calls of the pacer.
@@ -118,7 +118,7 @@ const pieceBytes = 256 << 10
 func (p *paced) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
 		piece := b[:min(len(b), pieceBytes)]
-		if err = p.s.pacer.Wait(p.ctx, len(piece)); err != nil {
+		if err = p.pacer.Wait(p.ctx, len(piece)); err != nil {
 			break
 		}
 		var written int
@@ -205,7 +205,28 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 	if err != nil {
 		return nil, markNoSpace(err)
 	}
-	if _, err = io.Copy(s.paced(ctx, st), &contextReader{ctx: ctx, r: d}); err == nil {
+	return fill(ctx, st, s.paced(ctx, st), d)
+}
+
+// StageState is Stage for a machine's bare state, which becomes a snapshot at index 1. Somebody waits for it, so it is written at
+// the Shelf's rate only while the disk is busy, and faster otherwise.
+func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
+	state := State{Index: 1, Term: 1, Membership: members}
+	if s.cfg.Epoch != nil {
+		state.Epoch = s.cfg.Epoch()
+	}
+	st, err := s.store.Stage(state, 0)
+	if err != nil {
+		return nil, markNoSpace(err)
+	}
+	st.unsized = true
+	return fill(ctx, st, &paced{ctx: ctx, pacer: s.hurried, w: st}, r)
+}
+
+// fill copies r to w, which writes to st, and seals st. After an error it discards st.
+func fill(ctx context.Context, st *Staged, w io.Writer, r io.Reader) (*Staged, error) {
+	_, err := io.Copy(w, &contextReader{ctx: ctx, r: r})
+	if err == nil {
 		err = st.Seal()
 	}
 	if err != nil {

@@ -31,6 +31,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
 	return id, catalog.View{
 		Settings: r.Old.Settings, Groups: r.Groups(), Epoch: r.Epoch, EpochTerm: r.Old.EpochTerm, Applied: r.Old.Applied,
+		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent,
 		// Both rise, for clients that remember the other ones.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin, Shards: r.Old.Routing.Shards},
@@ -56,7 +57,7 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Voters: plan.voters(n)}.Founded())
+			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Voters: plan.voters(n)}.Founded())
 			n += plan.Replication
 		}
 	}

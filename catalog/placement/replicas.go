@@ -41,5 +41,11 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 			destroy = append(destroy, g.ID)
 		}
 	}
+	for _, id := range has {
+		if v.Swept(id) {
+			destroy = append(destroy, id)
+		}
+	}
+	slices.Sort(destroy)
 	return create, destroy
 }

@@ -28,6 +28,10 @@ func (s *Steward) Vet(command []byte) error {
 	}
 	p := &s.precedence
 	switch c := change.(type) {
+	case catalog.CreateGroup:
+		return s.vetName(c.Name)
+	case catalog.BeginImport:
+		return s.vetName(c.Name)
 	case catalog.PlaceGroup:
 		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
 			p.mu.Lock()

@@ -58,8 +58,13 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, unstaged(err)
 	}
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, state)
+}
+
+// importStaged makes a group of state, with the kind and name of i.
+func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // the next start removes leftovers
-	i := catalog.Import{Kind: kind, Node: a.s.cfg.Self, Token: uint64(birth.NewGeneration())}
+	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
 	a.s.work(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
 	defer a.s.work(i.Token, false)
@@ -101,7 +106,11 @@ func (s *Steward) working(token uint64) bool {
 
 // importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Staged) error {
-	id, err := ImportReserved(s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token}))
+	begun, err := s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
+	if begun.Outcome == catalog.RefusedName {
+		return nameTaken(i.Name, wire.GroupID(begun.Value))
+	}
+	id, err := ImportReserved(begun, err)
 	if err != nil {
 		return err
 	}

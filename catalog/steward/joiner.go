@@ -24,6 +24,8 @@ type Joiner struct {
 	Generation wire.Generation
 	// Addr is the address that other nodes will dial. Version is the program's version.
 	Addr, Version string
+	// Keyspaces says that the program hosts keyspaces.
+	Keyspaces bool
 	// Members are the addresses to ask, in turn; the node's own may be among them.
 	Members []string
 	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is the network's.
@@ -38,6 +40,10 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
+		if refused, ok := errors.AsType[*wire.Error](err); ok && j.Keyspaces && refused.Detail == errNeedsKeyspaces.Detail {
+			q.Keyspaces = true
+			reply, err = j.Ask(ctx, addr, q.append(nil))
+		}
 		if err == nil {
 			start, err = ReadWelcome(reply, j.Node, j.Generation)
 		}

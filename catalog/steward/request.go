@@ -13,6 +13,8 @@ const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
+	// kindAdmitWithKeyspaces is sent only after errNeedsKeyspaces, because other members may not know it.
+	kindAdmitWithKeyspaces = 4
 )
 
 // admit asks that a node with a certificate be taken into the cluster.
@@ -20,6 +22,8 @@ type admit struct {
 	Node          wire.NodeID
 	Generation    wire.Generation
 	Addr, Version string
+	// Keyspaces says that the node hosts keyspaces.
+	Keyspaces bool
 }
 
 // replace asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
@@ -43,7 +47,12 @@ type admitted struct {
 // certified is the answer to certify, both PEM.
 type certified struct{ Certificate, Authority []byte }
 
-func (q *admit) append(dst []byte) []byte { return q.appendAs(dst, kindAdmit) }
+func (q *admit) append(dst []byte) []byte {
+	if q.Keyspaces {
+		return q.appendAs(dst, kindAdmitWithKeyspaces)
+	}
+	return q.appendAs(dst, kindAdmit)
+}
 
 func (q *replace) append(dst []byte) []byte { return (*admit)(q).appendAs(dst, kindReplace) }
 
@@ -65,8 +74,9 @@ func readRequest(b []byte) (any, error) {
 	fields, version, kind := r.ArrayLen(maxText), r.Uint(), r.Uint()
 	node := func() wire.NodeID { return wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))) }
 	switch {
-	case version == joinVersion && (kind == kindAdmit || kind == kindReplace) && fields == 6:
+	case version == joinVersion && (kind == kindAdmit || kind == kindAdmitWithKeyspaces || kind == kindReplace) && fields == 6:
 		q := &admit{Node: node(), Generation: wire.Generation(r.Uint()), Addr: r.String(maxText), Version: r.String(maxText)}
+		q.Keyspaces = kind == kindAdmitWithKeyspaces
 		if kind == kindReplace {
 			return (*replace)(q), r.Done()
 		}

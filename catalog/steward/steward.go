@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures a steward. All fields but the last six are required.
+// Config configures a steward. All fields but the last seven are required.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -42,6 +42,8 @@ type Config struct {
 	// Log requires that Steward.Vet is the Vet of group 0. If it is nil, nothing is planned in bulk, and Admin refuses by the
 	// catalog as applied here.
 	Log MetaLog
+	// Keyspaces is nil if the program has none.
+	Keyspaces KeyspaceHost
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -158,6 +160,7 @@ func (s *Steward) observe() *Observation {
 	s.mu.Unlock()
 	o.View = s.cfg.Meta.View() // after Planning, so that it includes a plan that has ended
 	if s.cfg.Lookup != nil {
+		s.touchSwept(o.View)
 		s.agenda.Follow(o.View, o.Alive, s.cfg.Lookup.Changed())
 		o.Groups = s.agenda.Take(room)
 	} else if o.Replicas = s.cfg.Engine.Replicas(); s.cfg.Imports != nil {
@@ -176,6 +179,23 @@ func (s *Steward) observe() *Observation {
 		s.mu.Unlock()
 	}
 	return o
+}
+
+// touchSwept makes the leftovers of deleted groups due after a sweep. The agenda may never have seen their tombstones.
+func (s *Steward) touchSwept(v *catalog.View) {
+	if v.Spent == s.agenda.view.Spent {
+		return
+	}
+	for _, r := range s.cfg.Engine.Replicas() {
+		if v.Swept(r.Group) {
+			s.agenda.Touch(r.Group)
+		}
+	}
+	if s.cfg.Imports != nil {
+		for _, id := range s.cfg.Imports.Strays() {
+			s.agenda.Touch(id)
+		}
+	}
 }
 
 // start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the look began, t may repeat

@@ -44,12 +44,19 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 	if err := dialable(q.Addr); err != nil {
 		return nil, err
 	}
+	if s.cfg.Meta.View().UsesKeyspaces && !q.Keyspaces {
+		return nil, errNeedsKeyspaces
+	}
 	if err := s.admit(ctx, q); err != nil {
 		return nil, err
 	}
 	s.Wake()
 	for {
-		if reply := Welcome(s.cfg.Meta.View(), q.Node, q.Generation, s.cfg.Base); reply != nil {
+		view := s.cfg.Meta.View()
+		if view.UsesKeyspaces && !q.Keyspaces { // the first keyspace has overtaken the admission
+			return nil, errNeedsKeyspaces
+		}
+		if reply := Welcome(view, q.Node, q.Generation, s.cfg.Base); reply != nil {
 			return reply, nil
 		}
 		if pause.For(ctx, joinPoll) != nil {

@@ -39,6 +39,15 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
 }
 
+// Hurried returns a Pacer for work that somebody waits for. It runs at 16 times bytesPerSecond, and backs off to bytesPerSecond.
+func Hurried(bytesPerSecond int64, busy func() bool) *Pacer {
+	p := New(bytesPerSecond, busy)
+	if p != nil {
+		p.full *= steps
+	}
+	return p
+}
+
 // Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer always returns nil.
 func (p *Pacer) Wait(ctx context.Context, n int) error {
 	if p == nil {

@@ -11,7 +11,7 @@ import (
 // prefaceMagic are the first bytes of every lane stream, the last of them the preface's own version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// Every preface has leastPrefaceFields. This build writes prefaceFields, and skips any that a later one appends.
+// Every preface has leastPrefaceFields. This build writes prefaceFields and a Profile if it has one, and skips any that a later one appends.
 const (
 	leastPrefaceFields = 10
 	prefaceFields      = 11
@@ -35,7 +35,19 @@ type Preface struct {
 	Seen        wire.Start
 	// Registration is what the sender's catalog says about the receiver; zero if the sender does not tell.
 	Registration wire.Registration
+	Profile      Profile
 }
+
+// Profile is what a node's program offers. It is zero for a version that does not tell.
+type Profile struct {
+	// Keyspaces says that the node hosts keyspaces.
+	Keyspaces bool
+	// EtcdAddr is where it serves etcd's clients, in up to MaxEtcdAddr bytes.
+	EtcdAddr string
+}
+
+// MaxEtcdAddr leaves half of a preface to its other fields.
+const MaxEtcdAddr = maxPreface / 2
 
 // Versions is an inclusive range of wire versions.
 type Versions struct{ Min, Max uint64 }
@@ -51,7 +63,11 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = append(dst, prefaceMagic[:]...)
 	at := len(dst)
 	dst = append(dst, 0, 0)
-	dst = wire.AppendArray(dst, prefaceFields)
+	fields := prefaceFields
+	if p.Profile != (Profile{}) {
+		fields++
+	}
+	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendBytes(dst, p.Cluster[:])
 	dst = wire.AppendUint(dst, uint64(p.Node))
 	dst = wire.AppendUint(dst, uint64(p.Incarnation))
@@ -68,6 +84,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	}
 	dst = wire.AppendUint(wire.AppendArray(dst, 2), uint64(p.Registration.Applied))
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
+	if fields > prefaceFields {
+		dst = wire.AppendString(wire.AppendBool(wire.AppendArray(dst, 2), p.Profile.Keyspaces), p.Profile.EtcdAddr)
+	}
 	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
 	return dst
 }
@@ -125,6 +144,10 @@ func parsePreface(body []byte) (Preface, error) {
 	if fields > leastPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
+	}
+	if fields > prefaceFields {
+		r.Array(2)
+		p.Profile = Profile{Keyspaces: r.Bool(), EtcdAddr: r.String(MaxEtcdAddr)}
 	}
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)

@@ -14,14 +14,15 @@ import (
 // A group is named when its replica is added or removed, and when Role, Leader, Term, Members, Snapshot, Refusing, Err or Asleep
 // of its GroupStatus changes. That happens before the event is emitted. For the other fields, see Engine.Awake.
 type Feed struct {
-	e   *Engine
-	mu  sync.Mutex
-	ids map[wire.GroupID]struct{}
+	e       *Engine
+	changed chan struct{}
+	mu      sync.Mutex
+	ids     map[wire.GroupID]struct{}
 }
 
 // Follow returns a new feed. Its first Take names every group.
 func (e *Engine) Follow() *Feed {
-	f := &Feed{e: e}
+	f := &Feed{e: e, changed: make(chan struct{}, 1)}
 	e.feeds.Store(f, nil)
 	for id := range e.groups.Range {
 		f.add(id.(wire.GroupID))
@@ -38,6 +39,9 @@ func (f *Feed) Take() []wire.GroupID {
 	return slices.Sorted(maps.Keys(ids))
 }
 
+// Changed returns a channel that receives when there may be something to Take. It is never closed.
+func (f *Feed) Changed() <-chan struct{} { return f.changed }
+
 // Close ends the feed. A feed that lives as long as its engine needs no Close.
 func (f *Feed) Close() { f.e.feeds.Delete(f) }
 
@@ -46,6 +50,10 @@ func (f *Feed) add(id wire.GroupID) {
 	defer f.mu.Unlock()
 	if f.ids == nil {
 		f.ids = map[wire.GroupID]struct{}{}
+		select {
+		case f.changed <- struct{}{}:
+		default:
+		}
 	}
 	f.ids[id] = struct{}{}
 }

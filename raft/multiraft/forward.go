@@ -87,6 +87,12 @@ func readForwardRequest(b []byte) (forwardRequest, error) {
 	return req, r.Done()
 }
 
+// ForwardedTo returns the group of a request that HandleForward has served.
+func ForwardedTo(request []byte) wire.GroupID {
+	req, _ := readForwardRequest(request)
+	return req.group
+}
+
 // appendForwardReply appends [index, term, value].
 func appendForwardReply(dst []byte, res Result) []byte {
 	dst = wire.AppendArray(dst, 3)
@@ -163,7 +169,11 @@ func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhe
 
 // beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the hop has ended.
 func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
-	if req.op == opPropose && len(req.data) > MaxCommandBytes {
+	limit := LargestCommand // without a replica here, only the receiver knows the limit
+	if g := e.lookup(req.group); g != nil {
+		limit = g.maxCommand
+	}
+	if req.op == opPropose && len(req.data) > limit {
 		return nil, &wire.Error{Code: wire.CodeTooLarge, Group: req.group}
 	}
 	if e.closing.Load() {

@@ -11,12 +11,13 @@ import (
 
 // group is one replica on this node. Its fields have one owner each; there is no lock.
 type group struct {
-	id      wire.GroupID
-	e       *Engine
-	w       *worker
-	machine StateMachine               // called by the applier that runs the group
-	vet     func(command []byte) error // nil accepts every command
-	readers chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	id         wire.GroupID
+	e          *Engine
+	w          *worker
+	machine    StateMachine               // called by the applier that runs the group
+	vet        func(command []byte) error // nil accepts every command
+	maxCommand int
+	readers    chan struct{} // one element per concurrent query; nil unless machine is a ConcurrentQuerier
 
 	// Owned by the worker.
 	core        *raft.Core
@@ -89,6 +90,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
 	}
 	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet}
+	g.maxCommand = min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand)
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
 	}

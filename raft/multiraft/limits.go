@@ -25,8 +25,10 @@ const (
 	// entry vanishes, small enough that an entry never delays the next append by more than a millisecond.
 	maxPackedCommands = 512
 	maxPackedBytes    = 64 << 10
-	// MaxCommandBytes bounds one command: a value of 1 MiB with its key and header. Larger ones are refused.
+	// MaxCommandBytes bounds one command: a value of 1 MiB with its key and header. GroupConfig.MaxCommand overrides it.
 	MaxCommandBytes = 1<<20 + 64<<10
+	// LargestCommand bounds GroupConfig.MaxCommand, at half of what may wait for one group.
+	LargestCommand = 4 << 20
 	// commandOverhead is what a waiting command costs beside its bytes.
 	commandOverhead = 128
 	// maxReusedBytes bounds the buffer that a pooled proposal keeps. Its spare capacity is not counted in NodeBytes.
@@ -95,7 +97,7 @@ const (
 	uncountedEntryBytes = 256
 
 	// maxForwardBytes bounds a forwarded request: a command and its frame.
-	maxForwardBytes = MaxCommandBytes + 64
+	maxForwardBytes = LargestCommand + 64
 	// forwardTimeout bounds what this node does on behalf of another one whose caller set no deadline, so that
 	// forwarded requests cannot pile up behind a group that makes no progress.
 	forwardTimeout = 30 * time.Second

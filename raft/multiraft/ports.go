@@ -131,4 +131,6 @@ type GroupConfig struct {
 	// Vet, if not nil, checks a command before this node proposes it, forwarded commands included. An error refuses the command
 	// with CodeBadRequest. Once in the log, a command that the machine cannot read would take the group down on every node.
 	Vet func(command []byte) error
+	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
+	MaxCommand int
 }

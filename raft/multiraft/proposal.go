@@ -60,8 +60,8 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 // The proposal holds copies, because the caller may leave while the worker reads it.
 func (r *request) beginProposal() error {
 	g := r.g
-	if len(r.data) > MaxCommandBytes {
-		return g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(r.data), MaxCommandBytes)
+	if len(r.data) > g.maxCommand {
+		return g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(r.data), g.maxCommand)
 	}
 	if r.change != nil {
 		r.change.Changes = slices.Clone(r.change.Changes)

@@ -1,0 +1,119 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/internal/calls"
+	"flotilla/quictransport"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// Handle sets the handler of a service that nodes reach with Call. Names that begin with "flotilla." are reserved. Each call runs in
+// a goroutine of its own. It may block, but must return soon after ctx ends: the caller has left then, or a node is closing.
+// The reply must not change afterwards.
+func (h *Host) Handle(service string, handler func(ctx context.Context, from NodeID, request []byte) ([]byte, error)) {
+	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(h.life, cancel)()
+		return handler(ctx, from, request)
+	})
+}
+
+// Call has a service of a node, which may be this one, answer a request of up to 1 MiB. The fence checks it like a forwarded write.
+// Up to 4,096 calls to one node may be under way. They leave room for forwarded writes, however long they take.
+//
+// Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the handler's own if it is an *Error, and
+// CodeUnknownOutcome if the handler failed otherwise or no reply came.
+func (h *Host) Call(ctx context.Context, node NodeID, service string, request []byte) ([]byte, error) {
+	return h.calls.Call(ctx, node, service, request)
+}
+
+// Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a retryable error that rules out an
+// effect, it asks the leader that the error names or the next member.
+func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
+	reply, err := elsewhere(g, func(at NodeID) ([]byte, error) { return g.host.Call(ctx, at, service, request) })
+	return reply, g.confirmUnknown(ctx, err)
+}
+
+func (h *Host) openCalls(context.Context) error {
+	h.calls = calls.New(h.identity.NodeID, h.transport.Forward)
+	h.calls.Handle(positionService, h.servePosition)
+	return nil
+}
+
+// inbound is the engine as the transport sees it. It diverts calls, and parks the large answers of keyspaces.
+type inbound struct {
+	*multiraft.Engine
+	host *Host
+}
+
+func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
+	if calls.IsCall(request) {
+		return in.host.calls.Serve(ctx, from, request)
+	}
+	reply, err := in.Engine.HandleForward(ctx, from, request)
+	// The requests of other groups may come from a version that knows no tickets.
+	if len(reply) > calls.MaxWhole && in.host.placed(multiraft.ForwardedTo(request)).Name != "" {
+		return in.host.calls.Park(from, reply)
+	}
+	return reply, err
+}
+
+// outbound is the transport as the engine sees it. It fetches parked answers.
+type outbound struct {
+	*quictransport.Transport
+	calls *calls.Exchange
+}
+
+func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
+	return out.ForwardUntil(ctx, context.Background(), to, request)
+}
+
+func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
+	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
+	if calls.IsTicket(reply) {
+		return out.calls.Fetch(ctx, to, reply)
+	}
+	return reply, err
+}
+
+// Position is how far one replica has come. Leader is 0 if it knows none.
+type Position struct {
+	Leader          NodeID
+	Term            Term
+	Commit, Applied Index
+}
+
+// positionService answers a group's id with [leader, term, commit, applied].
+const positionService = "flotilla.position"
+
+// Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
+func (g *Group) Position(ctx context.Context) (Position, error) {
+	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
+		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
+	}
+	reply, err := g.Call(ctx, positionService, wire.AppendUint(nil, uint64(g.id)))
+	if err != nil {
+		return Position{}, err
+	}
+	r := wire.NewReader(reply)
+	r.Array(4)
+	p := Position{NodeID(r.Uint()), Term(r.Uint()), Index(r.Uint()), Index(r.Uint())}
+	if err := r.Done(); err != nil {
+		return Position{}, &Error{Code: CodeInternal, Group: g.id, Cause: err}
+	}
+	return p, nil
+}
+
+func (h *Host) servePosition(_ context.Context, _ NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	id := GroupID(r.UintMax(wire.MaxNumber))
+	s, here := h.engine.GroupStatus(id)
+	if r.Done() != nil || !here {
+		return nil, &Error{Code: CodeUnknownGroup, Group: id}
+	}
+	reply := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 4), uint64(s.Leader)), uint64(s.Term))
+	return wire.AppendUint(wire.AppendUint(reply, uint64(s.Commit)), uint64(s.Applied)), s.Err
+}

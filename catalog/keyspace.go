@@ -1,0 +1,161 @@
+package catalog
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/raft/wire"
+)
+
+// KeyspaceKind is the kind of every group that has a name.
+const KeyspaceKind = "keyspace"
+
+// Keyspace is a group with a name.
+type Keyspace struct {
+	Name  string
+	Group wire.GroupID
+}
+
+// CheckKeyspaceName returns an error unless name is a DNS label in lower case.
+func CheckKeyspaceName(name string) error {
+	foreign := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
+	if name == "" || len(name) > maxName || strings.ContainsFunc(name, foreign) || strings.Trim(name, "-") != name {
+		return fmt.Errorf("keyspace name %+.64q: use 1 to %d of a-z, 0-9 and '-', with no '-' at either end", name, maxName)
+	}
+	return nil
+}
+
+// Keyspace returns the group of the keyspace with that name. A keyspace that is being imported does not count.
+func (s *View) Keyspace(name string) (wire.GroupID, bool) {
+	i, found := s.searchName(name)
+	if !found {
+		return 0, false
+	}
+	return s.Names[i].Group, true
+}
+
+// Keyspaces returns all keyspaces, sorted by name. The slice is part of the view and must not be changed.
+func (s *View) Keyspaces() []Keyspace { return slices.Clip(s.Names) }
+
+// NameHolder returns the keyspace or the import that has a name.
+func (s *View) NameHolder(name string) (wire.GroupID, bool) {
+	for _, i := range s.Imports {
+		if name != "" && i.Name == name {
+			return i.ID, true
+		}
+	}
+	return s.Keyspace(name)
+}
+
+func (s *View) searchName(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Names, name, func(k Keyspace, name string) int { return strings.Compare(k.Name, name) })
+}
+
+// namesOf returns View.Names for a table of groups.
+func namesOf(groups []Group) (names []Keyspace) {
+	for i := range groups {
+		if g := &groups[i]; g.Name != "" {
+			names = append(names, Keyspace{g.Name, g.ID})
+		}
+	}
+	slices.SortFunc(names, func(a, b Keyspace) int { return strings.Compare(a.Name, b.Name) })
+	return names
+}
+
+// indexName updates s.Names before g is put into the table. A group gets its name when it is made, and keeps it until it is deleted.
+func (s *draft) indexName(g *Group) {
+	old, _ := s.FindGroup(g.ID)
+	if old.Name == g.Name {
+		return
+	}
+	if !s.ownsNames {
+		s.Names, s.ownsNames = slices.Clone(s.Names), true
+	}
+	if g.Name != "" {
+		i, _ := s.searchName(g.Name)
+		s.Names, s.UsesKeyspaces = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID}), true
+		return
+	}
+	i, _ := s.searchName(old.Name)
+	if s.Names = slices.Delete(s.Names, i, i+1); len(s.Names) == 0 {
+		s.Names = nil
+	}
+}
+
+// validName checks the name of a group or an import, which may have none.
+func validName(name, kind string) error {
+	switch {
+	case name == "":
+		return nil
+	case kind != KeyspaceKind:
+		return fmt.Errorf("a group of kind %q has a name", kind)
+	}
+	return CheckKeyspaceName(name)
+}
+
+// validNames checks that no name is used twice, and that s admits to what it uses.
+func validNames(s *View) error {
+	var names []string
+	for _, k := range namesOf(s.Groups) {
+		names = append(names, k.Name)
+	}
+	for _, i := range s.Imports {
+		if i.Name != "" {
+			names = append(names, i.Name)
+		}
+	}
+	if !s.UsesKeyspaces && (len(names) > 0 || s.Spent > 0) {
+		return fmt.Errorf("%d names and %d spent ids in a cluster without keyspaces", len(names), s.Spent)
+	}
+	slices.Sort(names)
+	if twice := len(names) - len(slices.Compact(names)); twice > 0 {
+		return fmt.Errorf("%d keyspaces have the name of another", twice)
+	}
+	return nil
+}
+
+// A name is the optional last field of a group, an import or a command. Without it the encoding is one that all versions read.
+
+// withName returns the length of an array of so many fields and name.
+func withName(fields int, name string) int { return fields + min(len(name), 1) }
+
+func appendName(b []byte, name string) []byte {
+	if name == "" {
+		return b
+	}
+	return wire.AppendString(b, name)
+}
+
+// readNamedArray begins an array of so many fields, and reports whether a name follows them.
+func readNamedArray(r *wire.Reader, fields int) bool {
+	n := r.ArrayLen(fields + 1)
+	if r.Err() == nil && n < fields {
+		r.Fail("array of fixed length", wire.ErrInvalid)
+	}
+	return n > fields
+}
+
+func readName(r *wire.Reader, present bool) string {
+	if !present {
+		return ""
+	}
+	name := r.String(maxName)
+	if r.Err() == nil && name == "" {
+		r.Fail("name", wire.ErrInvalid)
+	}
+	return name
+}
+
+// appendKeyspaces appends the body of keyKeyspaces, if s has that record.
+func appendKeyspaces(b []byte, s *View) []byte {
+	if !s.UsesKeyspaces {
+		return b
+	}
+	return wire.AppendUint(wire.AppendArray(b, 1), uint64(s.Spent))
+}
+
+func readKeyspaces(r *wire.Reader, s *View) {
+	r.Array(1)
+	s.UsesKeyspaces, s.Spent = true, wire.GroupID(r.UintMax(maxSpent))
+}

@@ -1,0 +1,193 @@
+package steward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+var (
+	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
+	ErrNoKeyspace = errors.New("no such keyspace")
+	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
+	ErrKeyspaceExists = errors.New("the keyspace exists")
+)
+
+// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the detail, so it never changes.
+var errNeedsKeyspaces = &wire.Error{Code: wire.CodeConflict, Detail: "the cluster uses keyspaces: join with a program that has them"}
+
+// KeyspaceHost is what the administration of keyspaces needs of a node.
+type KeyspaceHost interface {
+	// HostsKeyspaces reports whether n is known to run a program with keyspaces.
+	HostsKeyspaces(n catalog.Node) bool
+	// AwaitLeader returns when a group takes commands through this node, or when that has taken longer than an election.
+	AwaitLeader(ctx context.Context, id wire.GroupID)
+	// StageState is Importer.Stage for a machine's bare state.
+	StageState(ctx context.Context, state io.Reader) (Staged, error)
+	// SetQuota has the machine of a keyspace apply a quota.
+	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
+}
+
+// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the first leader, so that a write can follow.
+// Concurrent calls share the commits of group 0.
+//
+// If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe to repeat. The first keyspace of a
+// cluster is refused with CodeConflict until every node is known to run a program with keyspaces.
+func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
+	if err := a.admitName(ctx, name); err != nil {
+		return 0, err
+	}
+	defer a.s.births.enter()()
+	c := a.s.births.next(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
+	c.Name = name
+	r, err := a.s.propose(ctx, c)
+	switch {
+	case err != nil:
+		return 0, err
+	case r.Outcome == catalog.RefusedName:
+		return 0, nameTaken(name, wire.GroupID(r.Value))
+	case r.Outcome.Refused() && a.s.cfg.Meta.View().RoomForGroups() <= 0:
+		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "the cluster has no room for another group: delete a keyspace first"}
+	case r.Outcome.Refused():
+		return 0, &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
+	}
+	a.s.cfg.Keyspaces.AwaitLeader(ctx, wire.GroupID(r.Value))
+	return wire.GroupID(r.Value), nil
+}
+
+// ImportKeyspaceState creates a keyspace from the stream that its machine's Restore reads. The name leads to the keyspace only when
+// the state is complete. Results and errors are those of ImportGroup and CreateKeyspace.
+func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.Reader) (wire.GroupID, error) {
+	if err := a.admitName(ctx, name); err != nil {
+		return 0, err
+	}
+	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
+	if err != nil {
+		return 0, unstaged(err)
+	}
+	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, staged)
+}
+
+// Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.
+func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
+	v, err := a.s.current(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(v.Keyspaces()), nil
+}
+
+// FindKeyspace returns the group of a keyspace, or ErrNoKeyspace. It sees every change that was acknowledged before the call.
+func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
+	return a.find(ctx, name, (*catalog.View).Keyspace)
+}
+
+// DeleteKeyspace deletes a keyspace and its data on all nodes, or cancels its import. The name is free again afterwards.
+func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
+	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
+	if err != nil {
+		return err
+	}
+	return a.DeleteGroup(ctx, id)
+}
+
+// SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
+func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
+	if bytes <= 0 {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes: 1 at least", bytes)}
+	}
+	if err := a.administersKeyspaces(); err != nil {
+		return err
+	}
+	id, err := a.FindKeyspace(ctx, name)
+	if err != nil {
+		return err
+	}
+	return a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes)
+}
+
+func (a *Admin) find(ctx context.Context, name string, in func(*catalog.View, string) (wire.GroupID, bool)) (wire.GroupID, error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: err.Error(), Cause: ErrNoKeyspace}
+	}
+	v, err := a.s.current(ctx)
+	if err != nil {
+		return 0, err
+	}
+	id, found := in(v, name)
+	if !found {
+		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
+	}
+	return id, nil
+}
+
+// current returns the catalog with all that was committed before the call.
+func (s *Steward) current(ctx context.Context) (*catalog.View, error) {
+	if s.cfg.Log != nil {
+		if err := s.cfg.Log.CatchUp(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return s.cfg.Meta.View(), nil
+}
+
+func (a *Admin) administersKeyspaces() error {
+	if a.s.cfg.Keyspaces == nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: "this program has no keyspaces: see package server/keyspaces"}
+	}
+	return a.s.cfg.Administrable()
+}
+
+// admitName returns why no keyspace with that name can be made now, or nil.
+func (a *Admin) admitName(ctx context.Context, name string) error {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	if err := a.administersKeyspaces(); err != nil {
+		return err
+	}
+	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
+		if id, taken := v.NameHolder(name); taken {
+			return nil, nameTaken(name, id)
+		}
+		return catalog.CreateGroup{Name: name}, a.s.allHostKeyspaces(v)
+	})
+	return err
+}
+
+func nameTaken(name string, holder wire.GroupID) error {
+	return &wire.Error{Code: wire.CodeConflict, Group: holder, Detail: name, Cause: ErrKeyspaceExists}
+}
+
+// allHostKeyspaces returns an error that names the nodes which might not read a command with a name. Such a command would stop
+// group 0 there. Once the cluster uses keyspaces, no such node can join it.
+func (s *Steward) allHostKeyspaces(v *catalog.View) error {
+	if v.UsesKeyspaces {
+		return nil
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	var doubtful []wire.NodeID
+	for _, n := range v.Topology.Nodes {
+		mustJoin := n.State == catalog.NodeListed && !meta.Members.Contains(n.ID)
+		if n.State != catalog.NodeRemoved && !mustJoin && (s.cfg.Keyspaces == nil || !s.cfg.Keyspaces.HostsKeyspaces(n)) {
+			doubtful = append(doubtful, n.ID)
+		}
+	}
+	if len(doubtful) == 0 {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v", doubtful)}
+}
+
+// vetName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.
+func (s *Steward) vetName(name string) error {
+	if name == "" {
+		return nil
+	}
+	return s.allHostKeyspaces(s.cfg.Meta.View())
+}

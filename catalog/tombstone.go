@@ -1,0 +1,62 @@
+package catalog
+
+import (
+	"slices"
+	"sort"
+
+	"flotilla/raft/wire"
+)
+
+// The id of a deleted group never comes back. At first a tombstone in the table records that. If the table of a cluster with
+// keyspaces is full, the tombstones are swept out and View.Spent stands in for them. Other clusters may have nodes that do not know
+// View.Spent, so they keep their tombstones.
+
+// Swept reports whether id is of a deleted group whose tombstone has left the table.
+func (s *View) Swept(id wire.GroupID) bool {
+	if id >= s.Spent {
+		return false
+	}
+	_, listed := s.searchGroup(id)
+	_, importing := s.searchImport(id)
+	return !listed && !importing
+}
+
+// RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their places.
+func (s *View) RoomForGroups() int {
+	room := s.freeRows()
+	if s.UsesKeyspaces {
+		below, _ := s.searchGroup(s.freeGroup())
+		for i := range below {
+			if s.Groups[i].Deleted {
+				room++
+			}
+		}
+	}
+	return room
+}
+
+func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
+
+// makeRoom reports whether the table takes one more group. It sweeps the table if that helps.
+func (s *draft) makeRoom() bool {
+	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
+		s.Spent = s.freeGroup()
+		s.ownGroups()
+		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return g.Deleted && g.ID < s.Spent }))
+	}
+	return s.freeRows() > 0
+}
+
+// freeGroup returns the lowest id that no group or import has ever had.
+func (s *View) freeGroup() wire.GroupID {
+	rowsBelow := func(id wire.GroupID) int {
+		groups, _ := s.searchGroup(id)
+		imports, _ := s.searchImport(id)
+		return groups + imports
+	}
+	skipped := rowsBelow(s.Spent)
+	// Ids are distinct, so one of the first n+1 is free exactly if at most n rows are in that range.
+	return s.Spent + wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
+		return rowsBelow(s.Spent+wire.GroupID(n+1))-skipped <= n
+	}))
+}

@@ -1,0 +1,108 @@
+package flotilla
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their files. If a node joins anew, Open
+// removes it with the logs.
+const KeyspaceDir = "keyspaces"
+
+var (
+	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
+	ErrNoKeyspace = steward.ErrNoKeyspace
+	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
+	ErrKeyspaceExists = steward.ErrKeyspaceExists
+)
+
+// Keyspace returns the group of a keyspace. If this node knows the name, no other is asked. Otherwise it catches up with group 0
+// before it returns ErrNoKeyspace. A keyspace that is deleted and created again has another group.
+func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
+	id, known := h.catalog.View().Keyspace(name)
+	if !known {
+		var err error
+		if id, err = h.Admin().FindKeyspace(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+	return h.Group(id), nil
+}
+
+// EtcdAddr returns the Config.EtcdAddr of a node. It is empty for a node that has not been connected since this one started.
+func (h *Host) EtcdAddr(node NodeID) string {
+	profile, _ := h.transport.Profile(node)
+	return profile.EtcdAddr
+}
+
+func (c *Config) hostsKeyspaces() bool { return c.Kinds[catalog.KeyspaceKind].Named }
+
+// keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.
+func (c *Config) keyspaceDirs() []string {
+	if !c.hostsKeyspaces() {
+		return nil
+	}
+	return []string{filepath.Join(c.Dir, KeyspaceDir)}
+}
+
+// checkNoKeyspaces refuses a first start beside the files of earlier keyspaces. New groups with their ids would overwrite them, and
+// they may be the last copy.
+func (h *Host) checkNoKeyspaces() error {
+	for _, dir := range h.cfg.keyspaceDirs() {
+		if files, _ := os.ReadDir(dir); slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
+			return &UnsafeError{What: dir + " holds keyspaces, but the catalog is gone", Next: "move that directory away, or start with an empty data directory"}
+		}
+	}
+	return nil
+}
+
+// keyspaceHost returns steward.Config.Keyspaces.
+func (h *Host) keyspaceHost() steward.KeyspaceHost {
+	if !h.cfg.hostsKeyspaces() {
+		return nil
+	}
+	return loop{h}
+}
+
+// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said holds while it is down, because a
+// version without keyspaces refuses the data directory from then on.
+func (l loop) HostsKeyspaces(n catalog.Node) bool {
+	profile, generation := l.transport.Profile(n.ID)
+	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
+}
+
+// firstLeaderElections is how many election timeouts a first election may take if the preferred leader is down.
+const firstLeaderElections = 3
+
+func (l loop) AwaitLeader(ctx context.Context, id GroupID) {
+	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*l.cfg.ElectionTimeout)
+	defer cancel()
+	// A replica that is made here later would not know the leader at once.
+	if g := l.Group(id); g.awaitReplica(ctx) == nil {
+		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
+	}
+}
+
+func (l loop) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
+	return l.shelf.StageState(ctx, state, wire.Membership{Voters: []NodeID{l.identity.NodeID}})
+}
+
+func (l loop) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
+	l.AwaitLeader(ctx, id)
+	result, err := l.Group(id).Propose(ctx, mvccwire.SetQuota(bytes))
+	if err != nil {
+		return err
+	}
+	if _, err := mvccwire.ReadAnswer(result.Value); err != nil {
+		return &Error{Code: CodeBadRequest, Group: id, Cause: err}
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+package check
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// leaderGrace is the time that a new leader must leave a lease, unless the lease's TTL is shorter.
+const leaderGrace = time.Minute
+
+// Leases follows the leases of one keyspace: none expires early, and under a steady leader none stays long after its time.
+type Leases struct{ live map[int64]lease }
+
+type lease struct{ ttl, renewed time.Duration }
+
+// Lives reports whether a lease was granted and has not ended.
+func (l *Leases) Lives(id int64) bool {
+	_, lives := l.live[id]
+	return lives
+}
+
+// Count returns how many leases live.
+func (l *Leases) Count() int { return len(l.live) }
+
+// Granted notes a grant when the first node applies it.
+func (l *Leases) Granted(id int64, ttl, now time.Duration) {
+	if l.live == nil {
+		l.live = map[int64]lease{}
+	}
+	l.live[id] = lease{ttl, now}
+}
+
+// Renewed checks a keep-alive when the first node applies it. ttl is the answer, 0 for a dead lease.
+func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
+	if want := l.live[id].ttl; ttl != want {
+		return fmt.Errorf("lease %d is renewed for %v, want %v", id, ttl, want)
+	}
+	if l.Lives(id) {
+		l.Granted(id, ttl, now)
+	}
+	return nil
+}
+
+// Revoked notes that a client has ended a lease.
+func (l *Leases) Revoked(id int64) { delete(l.live, id) }
+
+// Expired checks an expiry when the first node applies it. elected is when the term of its entry got its leader.
+func (l *Leases) Expired(id int64, elected, now time.Duration) error {
+	was := l.live[id]
+	delete(l.live, id)
+	if due := max(was.renewed+was.ttl, elected+min(was.ttl, leaderGrace)); now < due {
+		return fmt.Errorf("lease %d of %v expires %v early: renewed at %v, leader elected at %v", id, was.ttl, due-now, was.renewed, elected)
+	}
+	return nil
+}
+
+// Timely checks that no lease is overdue by more than slack, in a keyspace that has been free of faults and elections since steady.
+func (l *Leases) Timely(steady, slack, now time.Duration) error {
+	for _, id := range slices.Sorted(maps.Keys(l.live)) {
+		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {
+			return fmt.Errorf("lease %d of %v still lives: renewed at %v, leader steady since %v", id, was.ttl, was.renewed, steady)
+		}
+	}
+	return nil
+}

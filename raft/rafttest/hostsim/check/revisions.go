@@ -1,0 +1,123 @@
+package check
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// firstRevision is the revision of an empty keyspace.
+const firstRevision = 1
+
+// Write is a put, or a delete if Value is empty.
+type Write struct {
+	Key, Value string
+	Lease      int64
+	Revision   int64 // 0 in a Txn
+}
+
+// Txn makes its writes if the key Guard was last written at revision At. An empty Guard always holds, and At 0 means no such key.
+type Txn struct {
+	Guard  string
+	At     int64
+	Writes []Write
+}
+
+// Revisions is a model of one keyspace. A transaction or the end of a lease that changes keys makes exactly one revision,
+// nothing else makes any, and a read returns the keys as of its revision.
+type Revisions struct {
+	history   [][]Write // by revision, from the second
+	keys      map[string]Write
+	compacted int64
+}
+
+// Now returns the latest revision.
+func (r *Revisions) Now() int64 { return firstRevision + int64(len(r.history)) }
+
+// Of returns the revision at which key was last written, or 0 if there is no such key.
+func (r *Revisions) Of(key string) int64 { return r.keys[key].Revision }
+
+// writesAt returns the writes of a revision.
+func (r *Revisions) writesAt(revision int64) []Write {
+	if revision <= firstRevision || revision > r.Now() {
+		return nil
+	}
+	return r.history[revision-firstRevision-1]
+}
+
+// Txn applies t. A write with a lease that does not live refuses all of it.
+func (r *Revisions) Txn(t *Txn, leases *Leases) {
+	orphan := func(w Write) bool { return w.Lease != 0 && !leases.Lives(w.Lease) }
+	if r.Of(t.Guard) == t.At && !slices.ContainsFunc(t.Writes, orphan) {
+		r.commit(t.Writes)
+	}
+}
+
+// LeaseEnded deletes the keys of a lease.
+func (r *Revisions) LeaseEnded(lease int64) {
+	var deletes []Write
+	for _, key := range slices.Sorted(maps.Keys(r.keys)) {
+		if r.keys[key].Lease == lease {
+			deletes = append(deletes, Write{Key: key})
+		}
+	}
+	r.commit(deletes)
+}
+
+func (r *Revisions) commit(writes []Write) {
+	if r.keys == nil {
+		r.keys = map[string]Write{}
+	}
+	var made []Write
+	for _, w := range writes {
+		if w.Revision = r.Now() + 1; w.Value != "" || r.Of(w.Key) != 0 {
+			w.applyTo(r.keys)
+			made = append(made, w)
+		}
+	}
+	if len(made) > 0 {
+		r.history = append(r.history, made)
+	}
+}
+
+func (w Write) applyTo(keys map[string]Write) {
+	if keys[w.Key] = w; w.Value == "" {
+		delete(keys, w.Key)
+	}
+}
+
+// Compact notes that the history before revision may be gone.
+func (r *Revisions) Compact(revision int64) { r.compacted = max(r.compacted, revision) }
+
+// Answered checks the revision of the answer to the command that was applied last.
+func (r *Revisions) Answered(revision int64) error {
+	if revision != r.Now() {
+		return fmt.Errorf("a command leaves the keyspace at revision %d, want %d", revision, r.Now())
+	}
+	return nil
+}
+
+// Gone checks the claim that a revision was compacted.
+func (r *Revisions) Gone(revision int64) error {
+	if revision >= r.compacted {
+		return fmt.Errorf("revision %d is refused, but the history is compacted to %d only", revision, r.compacted)
+	}
+	return nil
+}
+
+// Read checks all keys, in their order, as they were read at a revision. The revision must be at least floor.
+func (r *Revisions) Read(floor, revision int64, got []Write) error {
+	if revision < floor || revision > r.Now() {
+		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())
+	}
+	keys := map[string]Write{}
+	for past := range revision + 1 {
+		for _, w := range r.writesAt(past) {
+			w.applyTo(keys)
+		}
+	}
+	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), func(w Write, key string) bool { return w == keys[key] }) {
+		return fmt.Errorf("a read at revision %d finds %v, want %v", revision, got, keys)
+	}
+	return nil
+}

@@ -1,0 +1,37 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Watch follows one client's watch of the keys from Key up to End, at whichever nodes. The client gets every write from revision
+// Next on, once, in order and in whole revisions.
+type Watch struct {
+	Key, End string
+	Next     int64
+}
+
+// Events checks a response with at least one event.
+func (w *Watch) Events(r *Revisions, got []Write) error {
+	return w.advance(r, got[len(got)-1].Revision, got)
+}
+
+// Progress checks the claim that everything up to revision was delivered. A client resumes after it, so it must not go back.
+func (w *Watch) Progress(r *Revisions, revision int64) error { return w.advance(r, revision, nil) }
+
+func (w *Watch) advance(r *Revisions, to int64, got []Write) error {
+	var want []Write
+	for revision := w.Next; revision <= min(to, r.Now()); revision++ {
+		for _, write := range r.writesAt(revision) {
+			if w.Key <= write.Key && write.Key < w.End {
+				want = append(want, write)
+			}
+		}
+	}
+	if to < w.Next-1 || to > r.Now() || !slices.Equal(got, want) {
+		return fmt.Errorf("a watch of %s to %s gets %v for revisions %d to %d of %d, want %v", w.Key, w.End, got, w.Next, to, r.Now(), want)
+	}
+	w.Next = to + 1
+	return nil
+}

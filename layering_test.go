@@ -95,6 +95,7 @@ var storeys = map[string]int{
 	"raft/rafttest/hostsim/check": 7,
 	"raft/rafttest/hostsim/depot": 7,
 	"server":                      7,
+	"server/keyspaces":            7,
 
 	"cmd/flotilla/internal/autopsy":   7,
 	"cmd/flotilla/internal/progress":  7,

@@ -1,0 +1,125 @@
+// Package keyspaces is what every node runs to host keyspaces, whether or not it serves etcd's API: their store, its clock and
+// the expiry of leases. It needs no gRPC. Package server/etcd serves clients on top of it.
+//
+//	node, err := keyspaces.Open(&cfg, mvcc.Options{})
+//	host, err := flotilla.Open(ctx, cfg)
+//	node.Start(host)
+//	...
+//	err = errors.Join(host.Close(ctx), node.Close())
+package keyspaces
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+// MaxCommand is the size of the largest command of a keyspace.
+const MaxCommand = 4 << 20
+
+// Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
+type Node struct {
+	store *mvcc.Store
+	host  *flotilla.Host
+	log   *slog.Logger
+
+	// used is closed when the first replica of a keyspace is made here. Until then no timer runs.
+	used chan struct{}
+	// life ends with Close or Abandon, which wait for tasks.
+	life  context.Context
+	end   context.CancelFunc
+	tasks sync.WaitGroup
+}
+
+// Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
+func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
+	if _, taken := cfg.Kinds[mvccwire.Kind]; taken {
+		return nil, fmt.Errorf("keyspaces: the Config already has the kind %q", mvccwire.Kind)
+	}
+	dir, err := filepath.Abs(filepath.Join(cfg.Dir, "keyspaces"))
+	if err != nil {
+		return nil, fmt.Errorf("keyspaces: %w", err)
+	}
+	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
+	n := &Node{log: o.Logger, used: make(chan struct{})}
+	if n.store, err = mvcc.Open(dir, o); err != nil {
+		return nil, fmt.Errorf("keyspaces: %w", err)
+	}
+	n.life, n.end = context.WithCancel(context.Background())
+	n.register(cfg)
+	return n, nil
+}
+
+// register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
+func (n *Node) register(cfg *flotilla.Config) {
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet}}
+	maps.Copy(kinds, cfg.Kinds)
+	cfg.Kinds = kinds
+	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.used) })
+	cfg.OpenKind = func(kind string, id flotilla.GroupID) (flotilla.StateMachine, error) {
+		switch {
+		case kind == mvccwire.Kind:
+			use()
+			return n.store.Machine(id)
+		case others != nil:
+			return others(kind, id)
+		}
+		return nil, errors.New("its kind has no New")
+	}
+}
+
+// Start begins the node's work for host. Call it once, right after flotilla.Open.
+func (n *Node) Start(host *flotilla.Host) {
+	n.host = host
+	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
+}
+
+// every calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
+func (n *Node) every(interval time.Duration, do func()) {
+	n.tasks.Go(func() {
+		select {
+		case <-n.used:
+		case <-n.life.Done():
+		}
+		for ticks := time.Tick(interval); n.life.Err() == nil; {
+			select {
+			case <-ticks:
+				do()
+			case <-n.life.Done():
+			}
+		}
+	})
+}
+
+// Store returns the machines of this node's replicas.
+func (n *Node) Store() *mvcc.Store { return n.store }
+
+// Host returns the host that Start was given.
+func (n *Node) Host() *flotilla.Host { return n.host }
+
+// Close flushes and closes the keyspaces' files. Call it after Host.Close, or after a flotilla.Open that failed.
+func (n *Node) Close() error {
+	n.stop()
+	return n.store.Close()
+}
+
+// Abandon closes the files without a flush, as kill -9 would. Call it after Host.Kill. For tests.
+func (n *Node) Abandon() {
+	n.stop()
+	n.store.Abandon()
+}
+
+func (n *Node) stop() {
+	n.end()
+	n.tasks.Wait()
+}

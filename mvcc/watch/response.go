@@ -1,9 +1,10 @@
 package watch
 
 import (
-	"encoding/binary"
 	"iter"
 	"math/bits"
+
+"flotilla/mvcc/mvccwire"
 )
 
 // Response is etcd's WatchResponse. It holds whole revisions.
@@ -58,78 +59,94 @@ const (
 	fieldPrev    = 3
 )
 
-// Encode passes r to send as a protobuf message that begins with header, the encoded field 1. If the watch allows fragments,
-// each message is below fragmentBytes or has one event. send may keep the messages.
-func (r *Response) Encode(header []byte, fragmentBytes int, send func([]byte) error) error {
-	const flagBytes = 2
-	room := 0
+// sharedBytes is the size from which a record is not copied into a message. All watches then send the same memory.
+const sharedBytes = 1 << 10
+
+// flagBytes is the size of a bool field.
+const flagBytes = 2
+
+// Encode passes r to send as a protobuf message in parts. It begins with header, the encoded field 1. If the watch allows
+// fragments, each message is below fragmentBytes or has one event. send may keep the parts and must not change them.
+func (r *Response) Encode(header []byte, fragmentBytes int, send func([][]byte) error) error {
+	room := len(header) + 16
 	for e := range r.Events() {
-		room += bytesSize(e.messageSize())
+		room += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
 	}
-	if r.fragment {
-		room = min(room, fragmentBytes)
-	}
-	m := r.begin(header, room)
-	bare := len(m)
+	m := message{tail: r.appendHead(make([]byte, 0, room), header)}
+	bare := len(m.tail)
+	size := bare
 	for e := range r.Events() {
-		size := e.messageSize()
-		if r.fragment && len(m) > bare && len(m)+bytesSize(size)+flagBytes >= fragmentBytes {
-			if err := send(appendFlag(m, fieldFragment, true)); err != nil {
+		n := e.messageSize()
+		if r.fragment && size > bare && size+fieldSize(n)+flagBytes >= fragmentBytes {
+			m.tail = mvccwire.AppendBool(m.tail, fieldFragment, true)
+			if err := send(m.cut()); err != nil {
 				return err
 			}
-			m = r.begin(header, room)
+			m, size = message{tail: r.appendHead(m.tail, header)}, bare
 		}
-		m = appendFlag(appendLength(m, fieldEvents, size), fieldDeleted, e.Deleted)
-		m = appendBytes(appendBytes(m, fieldKV, e.KV), fieldPrev, e.Prev)
+		size += fieldSize(n)
+		m.tail = mvccwire.AppendBool(mvccwire.AppendLength(m.tail, fieldEvents, n), fieldDeleted, e.Deleted)
+		m.add(fieldKV, e.KV)
+		m.add(fieldPrev, e.Prev)
 	}
-	return send(m)
+	return send(m.cut())
 }
 
-// begin returns a message without events, with room for them.
-func (r *Response) begin(header []byte, room int) []byte {
-	m := append(make([]byte, 0, len(header)+16+room), header...)
-	m = appendNumber(m, fieldID, r.ID)
-	m = appendFlag(appendFlag(m, fieldCreated, r.Created), fieldCanceled, r.Canceled)
-	return appendBytes(appendNumber(m, fieldCompacted, r.Compacted), fieldReason, []byte(r.Reason))
+// appendHead appends all but the events.
+func (r *Response) appendHead(b, header []byte) []byte {
+	b = mvccwire.AppendInt(append(b, header...), fieldID, r.ID)
+	b = mvccwire.AppendBool(b, fieldCreated, r.Created)
+	b = mvccwire.AppendBool(b, fieldCanceled, r.Canceled)
+	b = mvccwire.AppendInt(b, fieldCompacted, r.Compacted)
+	if r.Reason != "" {
+		b = mvccwire.AppendBytes(b, fieldReason, []byte(r.Reason))
+	}
+	return b
+}
+
+// message is a protobuf message that is being written: its parts, then its tail.
+type message struct {
+	parts [][]byte
+	tail  []byte
+}
+
+func (m *message) add(field int, record []byte) {
+	switch {
+	case len(record) >= sharedBytes:
+		m.tail = mvccwire.AppendLength(m.tail, field, len(record))
+		m.parts = append(m.cut(), record)
+	case len(record) > 0:
+		m.tail = mvccwire.AppendBytes(m.tail, field, record)
+	}
+}
+
+// cut makes the tail a part, and returns the parts.
+func (m *message) cut() [][]byte {
+	if n := len(m.tail); n > 0 {
+		m.parts, m.tail = append(m.parts, m.tail[:n:n]), m.tail[n:]
+	}
+	return m.parts
+}
+
+func copiedSize(record []byte) int {
+	if len(record) >= sharedBytes {
+		return 0
+	}
+	return len(record)
 }
 
 func (e *Event) messageSize() int {
-	size := bytesSize(len(e.KV)) + bytesSize(len(e.Prev))
+	size := fieldSize(len(e.KV)) + fieldSize(len(e.Prev))
 	if e.Deleted {
-		size += 2
+		size += flagBytes
 	}
 	return size
 }
 
-// bytesSize is what appendBytes adds for n bytes.
-func bytesSize(n int) int {
+// fieldSize is the size of a field with n bytes. An empty one is left out.
+func fieldSize(n int) int {
 	if n == 0 {
 		return 0
 	}
 	return 1 + (bits.Len(uint(n))+6)/7 + n
-}
-
-func appendFlag(m []byte, field byte, set bool) []byte {
-	if !set {
-		return m
-	}
-	return appendNumber(m, field, 1)
-}
-
-func appendNumber(m []byte, field byte, n int64) []byte {
-	if n == 0 {
-		return m
-	}
-	return binary.AppendUvarint(append(m, field<<3), uint64(n))
-}
-
-func appendLength(m []byte, field byte, n int) []byte {
-	return binary.AppendUvarint(append(m, field<<3|2), uint64(n))
-}
-
-func appendBytes(m []byte, field byte, b []byte) []byte {
-	if len(b) == 0 {
-		return m
-	}
-	return append(appendLength(m, field, len(b)), b...)
 }

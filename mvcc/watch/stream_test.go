@@ -101,7 +101,7 @@ func BenchmarkOneEventAmongWatches(b *testing.B) {
 				next := s.hub.Revision() + 1
 				events[0].Revision = next
 				s.hub.Publish(Batch{From: next, Through: next, Events: events})
-				_ = s.Take()[0].Encode(nil, 0, func([]byte) error { return nil })
+				_ = s.Take()[0].Encode(nil, 0, func([][]byte) error { return nil })
 			}
 		})
 	}

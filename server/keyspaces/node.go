@@ -17,6 +17,7 @@ import (
 	"maps"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"flotilla"
@@ -39,6 +40,10 @@ type Node struct {
 	life  context.Context
 	end   context.CancelFunc
 	tasks sync.WaitGroup
+
+	feeds feeds
+	changes changeSignals
+	polls atomic.Int32 // calls that wait at other nodes for a revision
 }
 
 // Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
@@ -57,6 +62,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	n.life, n.end = context.WithCancel(context.Background())
 	n.register(cfg)
+	n.changes.observe(n.store)
 	return n, nil
 }
 
@@ -81,6 +87,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 // Start begins the node's work for host. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
+	host.Handle(historyService, n.serveHistory)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }
 

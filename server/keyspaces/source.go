@@ -1,0 +1,96 @@
+package keyspaces
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/watch"
+)
+
+const (
+	// answerWait is the time for another node's answer to arrive. It doubles after each timeout, up to maxDoublings times,
+	// because one revision can be large.
+	answerWait   = 2 * time.Second
+	maxDoublings = 6
+	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows only so many calls of all
+	// services. Beyond it, a source asks every pollPause.
+	maxPolls  = 3072
+	pollPause = time.Second
+)
+
+// source reads the history of one keyspace from a replica that serves. It prefers the one here.
+type source struct {
+	node  *Node
+	group flotilla.GroupID
+	// turn picks the member to ask. It moves on when that member fails or has no news, so one that lags holds nobody up.
+	turn      atomic.Uint32
+	doublings atomic.Int32
+}
+
+// position returns where some replica stands.
+func (s *source) position(ctx context.Context) (watch.Position, error) {
+	if m, _ := s.node.serving(s.group); m != nil {
+		return positionOf(m.Summary()), nil
+	}
+	h, err := s.askMembers(ctx, historyRequest{group: s.group, from: math.MaxInt64})
+	return watch.Position{Revision: h.revision, Compacted: h.Compacted}, err
+}
+
+// read returns the history that begins at from. It returns an empty batch only after a wait.
+func (s *source) read(ctx context.Context, from int64) (history, error) {
+	q := historyRequest{group: s.group, from: from, wait: true}
+	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil {
+		return h, err
+	}
+	if q.wait = s.node.polls.Add(1) <= maxPolls; q.wait {
+		defer s.node.polls.Add(-1)
+		return s.askMembers(ctx, q)
+	}
+	s.node.polls.Add(-1)
+	h, err := s.askMembers(ctx, q)
+	if err == nil && h.Empty() {
+		err = pause.For(ctx, pollPause)
+	}
+	return h, err
+}
+
+// askMembers returns the first answer of the other members.
+func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
+	host := s.node.Host()
+	placed, _ := host.View().FindGroup(s.group)
+	members := slices.Concat(placed.Members.Voters, placed.Members.Learners, placed.Voters)
+	slices.Sort(members)
+	members = slices.DeleteFunc(slices.Compact(members), func(id flotilla.NodeID) bool { return id == host.NodeID() })
+	err = notServing(s.group)
+	for range members {
+		turn := s.turn.Load()
+		h, err = s.ask(ctx, members[(uint64(turn)+uint64(s.group))%uint64(len(members))], q)
+		if err != nil || h.Empty() {
+			s.turn.CompareAndSwap(turn, turn+1)
+		}
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	return h, err
+}
+
+func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyRequest) (history, error) {
+	doublings := s.doublings.Load()
+	ctx, cancel := context.WithTimeout(ctx, historyWait+answerWait<<doublings)
+	defer cancel()
+	reply, err := s.node.Host().Call(ctx, member, historyService, q.encode())
+	if err != nil {
+		if ctx.Err() == context.DeadlineExceeded {
+			s.doublings.Store(min(doublings+1, maxDoublings))
+		}
+		return history{}, &flotilla.Error{Code: flotilla.CodeUnreachable, Group: s.group, Cause: err}
+	}
+	s.doublings.Store(0)
+	return decodeHistory(q.from, reply)
+}

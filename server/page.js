@@ -1,6 +1,6 @@
 // The page displays /v1/status. All judgement is the server's.
 "use strict";
-const groupsShown = 100, pollMS = 2000, patienceMS = 6000;
+const groupsShown = 100, keyspacesShown = 20, typingMS = 200, pollMS = 2000, patienceMS = 6000;
 const verdicts = {
   healthy: ["good", "Healthy", "Every group has a leader and all its replicas."],
   degraded: ["warn", "Degraded", "The cluster serves, but something needs attention."],
@@ -13,7 +13,7 @@ const tones = {
 const toneOf = state => tones[state] ?? "warn";
 const $ = id => document.getElementById(id);
 const count = n => n.toLocaleString("en");
-let heard = null, token = sessionStorage.getItem("flotilla-token") ?? "";
+let heard = null, typing = 0, token = sessionStorage.getItem("flotilla-token") ?? "";
 
 function el(tag, className, ...children) {
   const e = Object.assign(document.createElement(tag), { className });
@@ -75,11 +75,11 @@ function chart(id, title, now, legend, format, series) {
   fill(id, el("figcaption", "", title, el("b", "", now)), ends(peak ? format(top) : "no writes", legend), plot, ends("2 min ago", "now"));
 }
 
-function charts(traffic, partial) {
+function charts(traffic, partial, aside) {
   const writes = traffic.map(s => s.writes), mean = traffic.map(s => s.sum_us / s.writes);
   const slowest = traffic.map(s => s.writes ? s.slowest_us : NaN);
-  chart("writes", "Writes per second", count(writes.at(-1) ?? 0), partial ? "at the nodes that report" : "at all nodes", count, { area: writes, main: writes });
-  chart("latency", "Write latency", mean.at(-1) ? duration(mean.at(-1)) : "–", "mean; slowest in grey", duration, { faint: slowest, main: mean });
+  chart("writes", "Writes per second" + aside, count(writes.at(-1) ?? 0), partial ? "at the nodes that report" : "at all nodes", count, { area: writes, main: writes });
+  chart("latency", "Write latency" + aside, mean.at(-1) ? duration(mean.at(-1)) : "–", "mean; slowest in grey", duration, { faint: slowest, main: mean });
 }
 
 function node(n, s) {
@@ -118,6 +118,29 @@ function group(g) {
     el("td", "number", g.term ? count(Math.max(...replicas.map(r => r.applied + r.lag))) : "–"));
 }
 
+function keyspace(k) {
+  const figure = n => el("td", "number", k.measured ? count(n) : "–"), used = k.size_bytes / k.quota_bytes || 0;
+  const gauge = el("span", "gauge " + (k.alarm ? "bad" : used >= 0.8 ? "warn" : ""));
+  gauge.style.setProperty("--used", `${Math.round(100 * used)}%`);
+  return el("tr", "",
+    el("td", "", k.name, " ", el("span", "soft", `group ${k.group}`)),
+    el("td", "", k.alarm && k.state === "ok" ? "" : badge(k.state), " ", k.alarm && badge(k.alarm, "bad")),
+    el("td", "", ...k.measured ? [gauge, size(k.size_bytes), el("span", "soft", ` of ${size(k.quota_bytes)}`)] : ["–"]),
+    figure(k.keys), figure(k.revision), figure(k.writes_per_second), el("td", "number", count(k.watches)));
+}
+
+const sought = () => $("find").value.trim().toLowerCase();
+
+function keyspaces({ keyspaces: list = [], keyspace_totals: all }) {
+  $("tenants").hidden = !all;
+  if (!all) return;
+  fill("totals", `${count(all.count)} in all · ${size(all.size_bytes)} · ${count(all.writes_per_second)} writes/s · ${count(all.watches)} watches`);
+  fill("keyspaces", ...list.map(keyspace));
+  let note = all.count > list.length ? `Those in trouble come first, then the busiest. Find the other ${count(all.count - list.length)} by name.` : "";
+  if (sought()) note = { 0: "No name contains that.", [keyspacesShown]: `The first ${keyspacesShown} matches.` }[list.length] ?? "";
+  fill("unlisted", note);
+}
+
 function transfer(x) {
   const [from, to] = x.direction === "out" ? [x.node, x.peer] : [x.peer, x.node];
   const bar = el("progress", ""), rate = 1000 * (x.bytes_done - x.bytes_before) / x.elapsed_ms;
@@ -151,7 +174,7 @@ function show(s) {
   announce(...verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."]);
   if (s.summary) summary(s.summary);
   fill("findings", ...(s.findings ?? []).map(finding));
-  charts(s.traffic ?? [], members.some(n => !n.report));
+  charts(s.traffic ?? [], members.some(n => !n.report), s.keyspace_totals ? " outside keyspaces" : "");
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
   fill("transfers", ...transfers.map(transfer));
@@ -164,11 +187,13 @@ async function poll() {
   let live = false;
   try {
     const headers = token ? { Authorization: "Bearer " + token } : {};
-    const r = await fetch(`/v1/status?traffic&groups=${groupsShown}`, { headers, signal: AbortSignal.timeout(patienceMS) });
+    const name = sought(), query = new URLSearchParams({ groups: groupsShown, keyspaces: keyspacesShown, name });
+    const r = await fetch(`/v1/status?traffic&${query}`, { headers, signal: AbortSignal.timeout(patienceMS) });
     const body = parse(await r.text());
     $("ask").hidden = !r.headers.has("WWW-Authenticate");
     if (r.ok) {
       show(body);
+      if (name === sought()) keyspaces(body);
       [live, heard] = [true, new Date()];
     } else if ($("ask").hidden) {
       announce("", "Refused", body.message);
@@ -187,6 +212,11 @@ $("ask").addEventListener("submit", event => {
   token = $("token").value.trim();
   sessionStorage.setItem("flotilla-token", token);
   poll();
+});
+
+$("find").addEventListener("input", () => {
+  clearTimeout(typing);
+  typing = setTimeout(poll, typingMS);
 });
 
 (async () => {

@@ -140,11 +140,11 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	case protocol.KindAdmin:
 		return t.administer(ctx)
 	case protocol.KindReport:
-		return protocol.Reply{Kind: protocol.ReplyStatus, Status: s.report()}, nil
+		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:
-		st := *s.survey()
+		st := forVersion(*s.survey(), t.conn.version)
 		st.Traffic = nil
-		return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
+		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
 	case protocol.KindStatus:
 		st := s.plainStatus()
 		if t.conn.version < protocol.VersionTransfers {

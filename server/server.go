@@ -35,6 +35,9 @@ type Config struct {
 	Debug bool
 	// Version is what GET /version says, beside the versions of the protocols.
 	Version Version
+	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and metrics. It must not block.
+	// Node.Figures of package server/keyspaces fits. If it is nil, this node reports none.
+	Keyspaces func() []protocol.KeyspaceStatus
 }
 
 // Version is the answer to GET /version.
@@ -92,6 +95,9 @@ func newServer(host Host, cfg Config, l limits) *Server {
 		status := host.Status()
 		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
 	})
+	if cfg.Registerer != nil && cfg.Keyspaces != nil {
+		cfg.Registerer.MustRegister(keyspaceCollector(cfg.Keyspaces))
+	}
 	s.handler = s.routes()
 	return s
 }

@@ -71,6 +71,10 @@ func (s *Server) report() *protocol.Status {
 		return s.plainStatus()
 	}
 	st := host.report()
+	if s.cfg.Keyspaces != nil {
+		st.Keyspaces = s.cfg.Keyspaces()
+		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
+	}
 	for _, x := range s.metrics.written.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{
 			Writes: uint64(x.Count), SumUS: uint64(x.Sum.Microseconds()), SlowestUS: uint64(x.Longest.Microseconds()),
@@ -140,6 +144,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
 // ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
+// ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most troubled or busy ones.
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	query, view := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
@@ -156,6 +161,11 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	}
 	if query.Has("groups") {
 		st.Groups = survey.WorstFirst(st.Groups, int(limit))
+	}
+	var refusal *wire.Error
+	if st.Keyspaces, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
+		s.writeError(w, refusal)
+		return
 	}
 	writeJSON(w, http.StatusOK, st)
 }

@@ -39,6 +39,7 @@ func replies() []Reply {
 	}
 	survey := &Status{
 		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2}}, Summary: Summary{5, 4, 3, 2, 1},
+		Keyspaces: []KeyspaceStatus{{"a", 1, GroupOK, 2, true, 3, 4, 5, 6, 0.7, AlarmNoSpace}}, KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
 		Traffic: []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
 		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
 		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},

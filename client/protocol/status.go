@@ -20,6 +20,10 @@ type Status struct {
 	Summary  Summary       `json:"summary,omitzero"`
 	Nodes    []NodeStatus  `json:"nodes"`
 	Groups   []GroupStatus `json:"groups"`
+	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not fit a frame.
+	// Both fields are encoded only if the totals count a keyspace, which needs VersionKeyspaces.
+	Keyspaces []KeyspaceStatus `json:"keyspaces,omitzero"`
+	KeyspaceTotals KeyspaceTotals `json:"keyspace_totals,omitzero"`
 	// Traffic has the last two minutes, oldest second first. A survey has it only at /v1/status?traffic.
 	Traffic []Second `json:"traffic,omitzero"`
 	// AllTransfers are the transfers between any nodes, each once.
@@ -134,9 +138,12 @@ func (s *Status) Normalize() {
 
 func appendStatus(dst []byte, s *Status) []byte {
 	start, size := len(dst), 6
-	if s.Verdict != "" {
+	switch {
+	case s.Verdict != "" && s.KeyspaceTotals.Count > 0:
+		size = 9
+	case s.Verdict != "":
 		size = 8
-	} else if s.Transfers != nil {
+	case s.Transfers != nil:
 		size = 7
 	}
 	dst = wire.AppendString(wire.AppendArray(dst, size), cut(s.Cluster))
@@ -168,10 +175,19 @@ func appendStatus(dst []byte, s *Status) []byte {
 		return dst
 	}
 	const replyHead = 16 // array, kind, id
-	if whole := appendSurvey(dst, s, true); len(whole)-start+replyHead <= MaxFrameBytes {
-		return whole
+	// If the frame is too small, the replicas go first, then keyspaces.
+	for replicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; replicas = false {
+		whole := appendSurvey(dst, s, replicas)
+		if size > 8 {
+			whole = appendFigures(whole, s, keyspaces)
+		}
+		if len(whole)-start+replyHead <= MaxFrameBytes || !replicas && keyspaces == 0 {
+			return whole
+		}
+		if !replicas {
+			keyspaces = keyspaces * 7 / 8
+		}
 	}
-	return appendSurvey(dst, s, false)
 }
 
 func appendTransfer(dst []byte, x *TransferStatus) []byte {
@@ -182,7 +198,7 @@ func appendTransfer(dst []byte, x *TransferStatus) []byte {
 }
 
 func readStatus(r *wire.Reader) *Status {
-	size := r.ArrayLen(8)
+	size := r.ArrayLen(9)
 	if size < 6 {
 		r.Fail("status", wire.ErrInvalid)
 	}
@@ -211,6 +227,9 @@ func readStatus(r *wire.Reader) *Status {
 	if size > 7 {
 		readSurvey(r, s)
 	}
+	if size > 8 {
+readFigures(r, s)
+}
 	s.Normalize()
 	return s
 }

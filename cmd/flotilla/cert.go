@@ -146,14 +146,14 @@ func (sh *shell) certNode(_ context.Context, s *settings) error {
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
-// rights reads what a client certificate may do. An empty value is a fault, so that a script's unset variable widens nothing.
+// rights reads what a client certificate may do. An empty flag is a fault, so that a script's unset variable widens nothing.
 func (s *settings) rights() pki.Rights {
 	role, rights := "", pki.AllRights()
 	if s.given("role") {
 		role = s.oneOf("role", "all", "read-only", "metrics", "keyspace")
 	}
 	rights.ReadOnly = s.on("read-only") || role == "read-only"
-	if _, exported := os.LookupEnv(envName("keyspace")); exported || s.given("keyspace") || role == "keyspace" {
+	if s.given("keyspace") || role == "keyspace" {
 		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, s.required("keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
 			s.fault(s.find("keyspace"), "%v", err)

@@ -87,6 +87,9 @@ func printTables(sh *shell, st *client.Status) error {
 	if more := len(st.Groups) - len(groups); more > 0 {
 		fmt.Fprintf(sh.out, "and %d more, none of them worse: flotilla group list\n", more)
 	}
+	if err := printStatusKeyspaces(sh, st); err != nil {
+return err
+}
 	return printTransfers(sh, st)
 }
 

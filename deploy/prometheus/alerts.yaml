@@ -71,3 +71,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Within three days the node can no longer connect. Renew its certificate or authority.
+      - alert: FlotillaKeyspaceFilling
+        expr: max without (instance) (flotilla_keyspaces_fullest_ratio) >= 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A keyspace uses 80% of its quota or more; flotilla status names it. Compact it, or raise the quota.
+      - alert: FlotillaKeyspaceFull
+        expr: max without (instance) (flotilla_keyspaces_alarms) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A keyspace takes no puts; flotilla status names it. Delete keys and compact, or raise the quota.

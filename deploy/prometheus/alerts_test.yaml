@@ -109,3 +109,14 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="FlotillaCertificateEndingNow",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="1"}', values: 0.9+0x30}
+      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="2"}', values: 0.9+0x30}
+      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="good",instance="3"}', values: 0.7+0x30}
+      - {series: 'flotilla_keyspaces_alarms{cluster="bad",instance="1"}', values: 1+0x30}
+      - {series: 'flotilla_keyspaces_alarms{cluster="good",instance="3"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname=~"FlotillaKeyspace(Filling|Full)",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{cluster="bad"}', value: 2}]

@@ -62,6 +62,7 @@ func (m *merger) judge() {
 	}
 	m.judgeNodes()
 	m.judgeReplicas()
+	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
 		byState[g.State] = append(byState[g.State], g.ID)
@@ -184,17 +185,25 @@ func (m *merger) judgeReplicas() {
 	}
 }
 
-// maxNames bounds how many ids Names spells out.
-const maxNames = 16
+// maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.
+const (
+maxNames = 16
+maxNameBytes = 384
+)
 
 // Names lists ids for people: "group 1", or "groups 1, 2".
-func Names[ID ~uint64](noun string, ids []ID) string {
+func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
 	var names []string
+room := maxNameBytes
 	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
-		names = append(names, fmt.Sprint(id))
+		name := fmt.Sprint(id)
+		if room -= len(name); room < 0 {
+			break
+		}
+		names = append(names, name)
 	}
 	list := strings.Join(names, ", ")
-	if more := len(ids) - maxNames; more > 0 {
+	if more := len(ids) - len(names); more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
 	if len(ids) == 1 {

@@ -51,6 +51,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.Node
 	for i := range m.view.Nodes {
 		m.mergeNode(&m.view.Nodes[i])
 	}
+	m.mergeKeyspaces()
 	m.count()
 	m.judge()
 	m.view.Normalize()

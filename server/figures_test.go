@@ -1,0 +1,111 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// landlord is a single node that reports a group for each of its keyspaces.
+type landlord struct {
+	Host
+	keyspaces []protocol.KeyspaceStatus
+}
+
+func (l landlord) ask(context.Context, []string) ([]client.Report, error) { return nil, nil }
+
+func (l landlord) report() *protocol.Status {
+	st := &protocol.Status{Cluster: "harbour", Node: 1, Verdict: protocol.Healthy, Nodes: []protocol.NodeStatus{{ID: 1, State: "up"}}}
+	for g := range wire.GroupID(len(l.keyspaces) + 1) {
+		st.Groups = append(st.Groups, protocol.GroupStatus{ID: g, Kind: "keyspace", Leader: 1, Term: 1, Commit: 9, Applied: 9, Voters: []wire.NodeID{1}})
+	}
+	return st
+}
+
+// withKeyspaces serves team-0 to team-(n-1), each busier than the last. The first is full, and the second nearly.
+func withKeyspaces(t *testing.T, n int64) *Server {
+	l := landlord{Host: &fakeHost{id: 1, b: newBackend(1)}}
+	for i := range n {
+		l.keyspaces = append(l.keyspaces, protocol.KeyspaceStatus{
+			Name: fmt.Sprint("team-", i), Group: wire.GroupID(i + 1), Measured: true, SizeBytes: i * 7919 % 900 << 20, QuotaBytes: 2 << 30,
+			Keys: 3 * i, Revision: 1 + i*i, WritesPerSecond: float64(i) / 10, Watches: 20,
+		})
+	}
+	if n > 0 {
+		l.keyspaces[0].SizeBytes, l.keyspaces[0].Alarm, l.keyspaces[1].SizeBytes = 2<<30, protocol.AlarmNoSpace, 1800<<20
+	}
+	registry := prometheus.NewPedanticRegistry()
+	s := Over(l, Config{Metrics: registry, Registerer: registry, Keyspaces: func() []protocol.KeyspaceStatus { return l.keyspaces }})
+	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
+	return s
+}
+
+func TestKeyspaceFiguresOverHTTP(t *testing.T) {
+	none, many := withKeyspaces(t, 0), withKeyspaces(t, 300)
+	for _, c := range []struct {
+		server     *Server
+		path, text string
+		times      int
+	}{
+		{none, "/metrics", "keyspace", 0},
+		{none, "/v1/status?keyspaces=5&name=a&groups=0", "keyspace", 0},
+		{many, "/metrics", "flotilla_keyspace_revision{", 100},
+		{many, "/metrics", `flotilla_keyspace_writes_per_second{keyspace="team-299"} 29.9`, 1},
+		{many, "/metrics", `"team-0"`, 0},
+		{many, "/metrics", "flotilla_keyspaces_fullest_ratio 1\n", 1},
+		{many, "/metrics", "flotilla_keyspaces_alarms 1\n", 1},
+		{many, "/metrics", "flotilla_keyspaces_watches 6000\n", 1},
+		{many, "/v1/status", `"name"`, 300},
+		{many, "/v1/status?name=m-29", `"name"`, 11},
+		{many, "/v1/status?keyspaces=3", `"name"`, 3},
+		{many, "/v1/status?keyspaces=3", `"team-299"`, 1},
+		{many, "/v1/status?keyspaces=1", `"team-0"`, 1},
+		{many, "/v1/status?keyspaces=1&name=team-2", `"team-2"`, 1},
+		{many, "/v1/status?keyspaces=0", `"count":300`, 1},
+		{many, "/v1/status?keyspaces=-1", "bad_request", 1},
+	} {
+		w := httptest.NewRecorder()
+		c.server.Handler().ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
+		if got := strings.Count(w.Body.String(), c.text); got != c.times {
+			t.Errorf("%s has %q %d times, want %d", c.path, c.text, got, c.times)
+		}
+	}
+}
+
+func TestOlderClientsGetNoKeyspaces(t *testing.T) {
+	s := withKeyspaces(t, 2)
+	for version, want := range map[protocol.Version]int64{protocol.VersionSurvey: 0, protocol.VersionKeyspaces: 2} {
+		for _, kind := range []protocol.Kind{protocol.KindReport, protocol.KindSurvey} {
+			asked := task{conn: &clientConn{server: s, version: version}, kind: kind}
+			if reply, err := asked.execute(t.Context()); err != nil || reply.Status.KeyspaceTotals.Count != want {
+				t.Errorf("version %d, kind %d: %+v, %v", version, kind, reply.Status, err)
+			}
+		}
+	}
+}
+
+func TestKeyspacesInBrowser(t *testing.T) {
+	if *chromium == "" {
+		t.Skip("needs a browser: run scripts/page.sh")
+	}
+	web := httptest.NewServer(withKeyspaces(t, 10_000).Handler())
+	defer web.Close()
+	b := openBrowser(t, *chromium)
+	b.call("Page.navigate", params{"url": web.URL})
+	b.sees("totals", "10,000 in all")
+	b.sees("keyspaces", "NOSPACE")
+	b.look("keyspaces", "Healthy")
+	b.eval(`$("find").focus()`)
+	b.call("Input.insertText", params{"text": "Team-4711"})
+	b.sees("keyspaces", "team-4711")
+	b.call("Input.insertText", params{"text": "&x"})
+	b.sees("unlisted", "No name contains that.")
+}

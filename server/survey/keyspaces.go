@@ -1,0 +1,125 @@
+package survey
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// nearlyFull is the share of its quota from which a keyspace gets a warning. The alert rules and the page use the same.
+const nearlyFull = 0.8
+
+// mergeKeyspaces gives the view the keyspaces of the newest catalog that lists any. Reports are matched by group, because a name may
+// have been reused. The groups must be merged already.
+func (m *merger) mergeKeyspaces() {
+	var newest *protocol.Status
+	for _, id := range m.reporters {
+		if r := m.reports[id]; len(r.Keyspaces) > 0 && groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
+			newest = r
+		}
+	}
+	if newest == nil {
+		return
+	}
+	var list []protocol.KeyspaceStatus
+	position := make(map[wire.GroupID]int, len(newest.Keyspaces))
+	for _, k := range newest.Keyspaces {
+		if g := groupIn(m.view, k.Group); g != &unlisted {
+			position[k.Group] = len(list)
+			list = append(list, protocol.KeyspaceStatus{Name: k.Name, Group: k.Group, State: g.State})
+		}
+	}
+	led := make([]bool, len(list))
+	for _, id := range m.reporters {
+		for _, k := range m.reports[id].Keyspaces {
+			i, listed := position[k.Group]
+			if !listed {
+				continue
+			}
+			list[i].Watches += k.Watches
+			// The leader's figures come first, because a replica that catches up counts old writes as new.
+			if leads := groupIn(m.view, k.Group).Leader == id; k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
+				k.State, k.Watches = list[i].State, list[i].Watches
+				list[i], led[i] = k, leads
+			}
+		}
+	}
+	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
+	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0) // those that did not fit the report
+}
+
+// judgeKeyspaces only warns. A full keyspace is no fault of the cluster, and must not hold up a rolling restart.
+func (m *merger) judgeKeyspaces() {
+	var full, filling []string
+	for _, k := range m.view.Keyspaces {
+		if k.Alarm != "" {
+			full = append(full, k.Name)
+		} else if QuotaUsed(k) >= nearlyFull {
+			filling = append(filling, k.Name)
+		}
+	}
+	const next = "delete keys and compact, or raise the quota with `flotilla keyspace quota`"
+	if len(full) > 0 {
+		m.find(protocol.LevelWarning, "keyspace_full", "no space for puts in "+Names("keyspace", full), next)
+	}
+	if len(filling) > 0 {
+		m.find(protocol.LevelWarning, "keyspace_filling", "80% of the quota or more is used in "+Names("keyspace", filling), next)
+	}
+}
+
+// Totals sums up keyspaces.
+func Totals(list []protocol.KeyspaceStatus) protocol.KeyspaceTotals {
+	t := protocol.KeyspaceTotals{Count: int64(len(list))}
+	for _, k := range list {
+		t.SizeBytes += k.SizeBytes
+		t.WritesPerSecond += k.WritesPerSecond
+		t.Watches += k.Watches
+		if k.Alarm != "" {
+			t.Alarms++
+		}
+	}
+	t.WritesPerSecond = math.Round(10*t.WritesPerSecond) / 10
+	return t
+}
+
+// QuotaUsed returns the share of its quota that k uses, or 0 if that is unknown.
+func QuotaUsed(k protocol.KeyspaceStatus) float64 {
+	if k.QuotaBytes <= 0 {
+		return 0
+	}
+	return float64(k.SizeBytes) / float64(k.QuotaBytes)
+}
+
+// Busiest returns up to limit keyspaces, ordered by writes, then watches, then size.
+func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
+	return slices.SortedFunc(slices.Values(list), busier)[:min(len(list), limit)]
+}
+
+// TroubledFirst is like Busiest, but begins with the keyspaces that need attention.
+func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
+	return slices.SortedFunc(slices.Values(list), func(a, b protocol.KeyspaceStatus) int {
+		return cmp.Or(trouble(b)-trouble(a), busier(a, b))
+	})[:min(len(list), limit)]
+}
+
+func busier(a, b protocol.KeyspaceStatus) int {
+	return cmp.Or(cmp.Compare(b.WritesPerSecond, a.WritesPerSecond), cmp.Compare(b.Watches, a.Watches),
+		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
+}
+
+func trouble(k protocol.KeyspaceStatus) int {
+	switch {
+	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupStuck:
+		return 4
+	case k.Alarm != "":
+		return 3
+	case QuotaUsed(k) >= nearlyFull:
+		return 2
+	case k.State != protocol.GroupOK:
+		return 1
+	}
+	return 0
+}

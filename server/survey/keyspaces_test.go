@@ -1,0 +1,61 @@
+package survey
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+func TestKeyspacesAreMerged(t *testing.T) {
+	type list = []protocol.KeyspaceStatus
+	w := healthy(4)
+	w[1].Keyspaces = list{{Name: "a", Group: 1, Watches: 1, Measured: true, Revision: 9, WritesPerSecond: 0.1, SizeBytes: 8, QuotaBytes: 10}}
+	w[2].Keyspaces = list{
+		{Name: "a", Group: 1, Watches: 2, Measured: true, Revision: 10, WritesPerSecond: 900},
+		{Name: "b", Group: 2, Measured: true, Revision: 5, Alarm: protocol.AlarmNoSpace},
+	}
+	w[3].Keyspaces = list{{Name: "b", Group: 2, Measured: true, Revision: 4}, {Name: "reused", Group: 3, Watches: 50, Measured: true, Revision: 99}}
+	w[4].Keyspaces = list{{Name: "a", Group: 1, Watches: 4}, {Name: "b", Group: 2}, {Name: "reused", Group: 4}}
+	w[4].Groups[0].Applied++
+	w[5].Groups[0].Applied += 2 // it has the newest catalog, and reports no keyspaces
+	want := list{
+		{Name: "a", Group: 1, State: "ok", Watches: 7, Measured: true, Revision: 9, WritesPerSecond: 0.1, SizeBytes: 8, QuotaBytes: 10},
+		{Name: "b", Group: 2, State: "ok", Measured: true, Revision: 5, Alarm: protocol.AlarmNoSpace},
+		{Name: "reused", Group: 4, State: "ok"},
+	}
+	totals := protocol.KeyspaceTotals{Count: 3, SizeBytes: 8, WritesPerSecond: 0.1, Watches: 7, Alarms: 1}
+	for id := range w {
+		view := w.at(id)
+		if diff := cmp.Diff(want, view.Keyspaces) + cmp.Diff(totals, view.KeyspaceTotals); diff != "" {
+			t.Errorf("node %d: %s", id, diff)
+		}
+		said := fmt.Sprint(view.Findings)
+		if view.Verdict != protocol.Healthy || !strings.Contains(said, "puts in keyspace b") || !strings.Contains(said, "used in keyspace a") {
+			t.Errorf("node %d: %s %s", id, view.Verdict, said)
+		}
+	}
+}
+
+func TestManyKeyspacesFitAFrame(t *testing.T) {
+	for n, least := range map[wire.GroupID]int{10_000: 10_000, 1 << 14: 12_000} {
+		w := healthy(n)
+		for g := range n {
+			w[1].Keyspaces = append(w[1].Keyspaces, protocol.KeyspaceStatus{
+				Name: fmt.Sprintf("%063d", g), Group: g + 1, Measured: true, SizeBytes: 1 << 33, QuotaBytes: 1 << 33, Keys: 1 << 20, Revision: 1 << 33,
+			})
+		}
+		var got protocol.Reply
+		body := protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: w.at(1)})
+		if err := protocol.DecodeReply(body, &got); err != nil || len(body) > protocol.MaxFrameBytes {
+			t.Fatalf("%d bytes: %v", len(body), err)
+		}
+		if st := got.Status; len(st.Keyspaces) < least || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
+			t.Errorf("%d of %d keyspaces: %v %v", len(st.Keyspaces), n, st.KeyspaceTotals, st.Findings)
+		}
+	}
+}

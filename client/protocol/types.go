@@ -6,7 +6,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 3
+	VersionMax Version = 4
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
@@ -14,6 +14,8 @@ const (
 	VersionOpenAdmin Version = 3
 	// VersionSurvey is the first version with KindReport and KindSurvey.
 	VersionSurvey Version = 3
+	// VersionKeyspaces is the first version with keyspaces.
+	VersionKeyspaces Version = 4
 )
 
 // Version is a version of the protocol, agreed on in the hellos.

@@ -1,0 +1,98 @@
+// Package check judges what the clients of one keyspace saw.
+//
+// One watch of all keys gives the Log. It must be whole in itself, and lead to the final state. Then the calls of all clients and
+// the messages of all other watches must agree with it.
+package check
+
+import (
+	"fmt"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// Log is every event of a keyspace, with the previous pairs.
+type Log []*mvccpb.Event
+
+// Whole checks that no revision is missing, that each event follows from the one before, and that they end in final.
+func (l Log) Whole(final *pb.RangeResponse) error {
+	state, revision := map[string]*mvccpb.KeyValue{}, int64(1)
+	for _, e := range l {
+		if r := e.Kv.ModRevision; r != revision && r != revision+1 {
+			return fmt.Errorf("revision %d follows %d", r, revision)
+		}
+		key := string(e.Kv.Key)
+		revision = e.Kv.ModRevision
+		if !follows(e, state[key]) {
+			return fmt.Errorf("event %v does not follow from %v", e, state[key])
+		}
+		if state[key] = e.Kv; e.Type == mvccpb.Event_DELETE {
+			delete(state, key)
+		}
+	}
+	if revision != final.Header.Revision || len(state) != len(final.Kvs) {
+		return fmt.Errorf("the events end at revision %d with %d keys, the store at %d with %d", revision, len(state), final.Header.Revision, len(final.Kvs))
+	}
+	for _, kv := range final.Kvs {
+		if want := state[string(kv.Key)]; !proto.Equal(kv, want) {
+			return fmt.Errorf("the events end with %v, the store with %v", want, kv)
+		}
+	}
+	return nil
+}
+
+func follows(e *mvccpb.Event, prev *mvccpb.KeyValue) bool {
+	switch {
+	case !proto.Equal(e.PrevKv, prev):
+		return false
+	case e.Type == mvccpb.Event_DELETE:
+		return prev != nil
+	case prev == nil:
+		return e.Kv.Version == 1 && e.Kv.CreateRevision == e.Kv.ModRevision
+	}
+	return e.Kv.Version == prev.Version+1 && e.Kv.CreateRevision == prev.CreateRevision
+}
+
+// Watch is what one watch received on one stream.
+type Watch struct {
+	Prefix   string
+	Start    int64
+	Messages []*pb.WatchResponse
+}
+
+// Watch checks that w got its events in order, once and without a gap, that no revision was split, and that progress was true.
+func (l Log) Watch(w Watch) error {
+	var due Log
+	for _, e := range l {
+		if e.Kv.ModRevision >= w.Start && strings.HasPrefix(string(e.Kv.Key), w.Prefix) {
+			due = append(due, e)
+		}
+	}
+	var through int64 // what the client may take for complete
+	for _, m := range w.Messages {
+		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
+			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
+		}
+		if m.Created || m.Canceled {
+			continue
+		}
+		for _, e := range m.Events {
+			if len(due) == 0 || e.Type != due[0].Type || !proto.Equal(e.Kv, due[0].Kv) {
+				return fmt.Errorf("event %v in place of %v", e, due[:min(1, len(due))])
+			}
+			due, through = due[1:], e.Kv.ModRevision
+		}
+		if len(m.Events) == 0 {
+			if m.Header.Revision < max(through, w.Start-1) { // a client resumes from there, and would get events twice
+				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
+			}
+			through = m.Header.Revision
+		}
+		if len(due) > 0 && due[0].Kv.ModRevision <= through {
+			return fmt.Errorf("a message ends at revision %d without %v", through, due[0])
+		}
+	}
+	return nil
+}

@@ -100,21 +100,35 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 // success settles the matter, because a refusal says nothing about earlier tries. If the node is too old for the operation,
 // the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
-	op := a.Op.Action()
+	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
+	return c.change(ctx, change{op: a.Op.Action(), request: q, reply: protocol.ReplyAdmin, repeatable: a.Op.Repeatable()})
+}
+
+// change is a request that changes the cluster, with the kind of reply that it expects.
+type change struct {
+	op         string
+	request    protocol.Request
+	reply      protocol.Kind
+	repeatable bool
+}
+
+// change sends a change by the rules of Administer.
+func (c *Client) change(ctx context.Context, a change) (protocol.Reply, error) {
+	op := a.op
 	w := newCall()
 	defer w.release()
 	p := newBackoff()
 	var doubt error // the error of the first try that may have been carried out
 	for {
-		peer := c.adminPeer(&a)
-		s, err := c.try(ctx, peer, &protocol.Request{Kind: protocol.KindAdmin, Admin: a}, w)
+		peer := c.adminPeer(&a.request.Admin)
+		s, err := c.try(ctx, peer, &a.request, w)
 		switch {
-		case err == nil && w.reply.Kind == protocol.ReplyAdmin:
+		case err == nil && w.reply.Kind == a.reply:
 			c.changedAt.Store(peer)
 			return w.reply, nil
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
-		case ambiguous(s, err) && !a.Op.Repeatable():
+		case ambiguous(s, err) && !a.repeatable:
 			return protocol.Reply{}, uncertainChange(op, err)
 		case ambiguous(s, err) && doubt == nil:
 			doubt = err

@@ -13,7 +13,7 @@ import (
 
 // What an *Error matches with errors.Is.
 var (
-	// ErrNotFound: the key does not exist.
+	// ErrNotFound: the key or keyspace does not exist.
 	ErrNotFound = errors.New("key not found")
 	// ErrPrecondition: the key does not have the expected revision; nothing was written.
 	ErrPrecondition = errors.New("precondition failed")
@@ -25,6 +25,8 @@ var (
 	ErrAuth = errors.New("authentication failed")
 	// ErrUsage: the request makes no sense or is over a documented limit.
 	ErrUsage = errors.New("bad request")
+	// ErrBadFile: the file of an import is damaged, or is no snapshot of etcd.
+	ErrBadFile = errors.New("bad file")
 	// ErrClosed: the client has been closed.
 	ErrClosed = errors.New("client closed")
 )
@@ -65,6 +67,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == codeNotFound
 	case ErrPrecondition:
 		return e.Code == codeConflict
+	case ErrBadFile:
+		return e.Code == codeBadFile
 	case ErrClosed:
 		return e.Code == codeClosed
 	}
@@ -86,6 +90,7 @@ func (e *Error) Ambiguous() bool { return e.Class == protocol.ClassOutcomeUnknow
 const (
 	codeNotFound     = "not_found"
 	codeConflict     = "conflict"
+	codeBadFile = "bad_file"
 	codeClosed       = "closed"
 	codeTLS          = "tls"
 	codeCanceled     = "canceled"

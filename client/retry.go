@@ -48,12 +48,11 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 		cn.fail(err)
 		return notSent, err
 	}
-	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) {
-		detail := "the node at " + p.addr + " is too old for this operation: upgrade it"
-		return notSent, &wire.Error{Code: wire.CodeBadRequest, Group: q.Admin.Group, Detail: detail}
+	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) || q.Kind == protocol.KindKeyspace && cn.version < protocol.VersionKeyspaces {
+		return notSent, tooOld(p, q.Admin.Group)
 	}
 	q.Timeout = attemptTimeout
-	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() {
+	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete {
 		q.Timeout = protocol.MaxTimeout // there is no other node to try
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -67,6 +66,10 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 		return s, w.reply.Err
 	}
 	return s, err
+}
+
+func tooOld(p *peer, g wire.GroupID) error {
+	return &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: "the node at " + p.addr + " is too old for this operation: upgrade it"}
 }
 
 // passing reports whether another node, or the same one later, may answer differently.

@@ -19,6 +19,7 @@ type task struct {
 	timeout     time.Duration
 	consistency protocol.Consistency
 	admin       protocol.Admin
+	keyspace protocol.Keyspace
 	// payload is the command or the query for the group's machine.
 	payload []byte
 	cost    int64
@@ -46,6 +47,9 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
+	case protocol.KindKeyspace:
+		t.keyspace = q.Keyspace
+		return t, nil
 	case protocol.KindAdmin:
 		t.admin, t.group = q.Admin, q.Admin.Group
 		return t, nil
@@ -139,6 +143,8 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindAdmin:
 		return t.administer(ctx)
+	case protocol.KindKeyspace:
+		return t.manageKeyspace(ctx)
 	case protocol.KindReport:
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:

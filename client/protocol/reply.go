@@ -27,6 +27,9 @@ const (
 	// ReplyExport answers an export with the next piece of a snapshot's bytes: Value, and More unless it was the last one. An
 	// empty piece with More says that the node is at work.
 	ReplyExport Kind = 72
+	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
+	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.
+	ReplyKeyspace Kind = 73
 )
 
 // Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
@@ -77,6 +80,9 @@ func AppendReply(dst []byte, p *Reply) []byte {
 		return appendRoutes(head(3), p.Routes)
 	case ReplyExport:
 		return wire.AppendBytes(wire.AppendBool(head(4), p.More), p.Value)
+	case ReplyKeyspace:
+		dst = wire.AppendUint(wire.AppendUint(head(7), uint64(p.Outcome)), uint64(p.Group))
+		return wire.AppendBool(wire.AppendString(wire.AppendUint(dst, uint64(p.Revision)), cut(p.Text)), p.More)
 	case ReplyAdmin:
 		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
 	default:
@@ -134,6 +140,10 @@ func DecodeReply(body []byte, p *Reply) error {
 	case ReplyAdmin:
 		want = 4
 		p.Group, p.Text = wire.GroupID(r.Uint()), r.String(MaxTextBytes)
+	case ReplyKeyspace:
+		want = 7
+		p.Outcome, p.Group, p.Revision = readOutcome(&r), wire.GroupID(r.Uint()), Revision(r.Uint())
+		p.Text, p.More = r.String(MaxTextBytes), r.Bool()
 	case ReplyError:
 		want = 7
 		p.Err = readError(&r)

@@ -11,7 +11,7 @@ import (
 // Kind says what a Request asks or what a Reply holds.
 type Kind uint8
 
-// The kinds of requests. Numbers never change; 18 to 31 are reserved for members and groups. 0 is the hello.
+// The kinds of requests. Numbers never change; 20 to 31 are reserved for members and groups. 0 is the hello.
 const (
 	KindPut          Kind = 1
 	KindGet          Kind = 2
@@ -28,6 +28,11 @@ const (
 	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is ignored: the export runs as
 	// long as the client reads.
 	KindExport Kind = 17
+	// KindKeyspace asks for the operation in Keyspace.
+	KindKeyspace Kind = 18
+	// KindPiece carries, in Value, the next bytes of the file for the import of the same ID. An empty piece ends the file.
+	// It gets no reply.
+	KindPiece Kind = 19
 )
 
 // Request is one request of a client. Which fields a kind uses is said beside them.
@@ -57,6 +62,8 @@ type Request struct {
 	Limit int
 	// Admin is the operation of a KindAdmin request.
 	Admin Admin
+	// Keyspace is the operation of a KindKeyspace request.
+	Keyspace Keyspace
 	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest sets it; AppendRequest ignores it.
 	Encoded []byte
 }
@@ -81,6 +88,10 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	case KindCloseSession:
 		dst = wire.AppendUint(appendHead(dst, 5, q), uint64(q.Group))
 		return wire.AppendUint(dst, uint64(q.Session))
+	case KindKeyspace:
+		return appendKeyspaceRequest(appendHead(dst, 6, q), &q.Keyspace)
+	case KindPiece:
+		return wire.AppendBytes(appendHead(dst, 4, q), q.Value)
 	case KindAdmin:
 		return appendAdmin(appendHead(dst, 8, q), &q.Admin)
 	default:
@@ -102,7 +113,7 @@ func appendWrite(dst []byte, q *Request) []byte {
 // requestLengths is the number of elements of each kind of request.
 var requestLengths = [...]int{
 	KindPut: 10, KindGet: 5, KindDelete: 9, KindScan: 8, KindStatus: 3, KindOpenSession: 4, KindCloseSession: 5, KindRoutes: 3,
-	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4,
+	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
 }
 
 // DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body. Sizes of keys and
@@ -135,6 +146,10 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Limit = int(min(r.Uint(), MaxPageItems))
 	case KindAdmin:
 		q.Admin = readAdmin(&r)
+	case KindKeyspace:
+		q.Keyspace = readKeyspaceRequest(&r)
+	case KindPiece:
+		q.Value = r.Bytes()
 	case KindOpenSession, KindExport:
 		q.Group = wire.GroupID(r.Uint())
 	case KindCloseSession:

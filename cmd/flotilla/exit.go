@@ -160,7 +160,9 @@ func classify(err error) *exitError {
 func askedFault(err error, e *client.Error) *exitError {
 	hint := e.Hint
 	switch {
-	case errors.Is(e, client.ErrNotFound):
+	case errors.Is(e, client.ErrBadFile):
+		return &exitError{exitCorrupt, e.Code, err, hint}
+	case errors.Is(e, client.ErrNotFound) && hint == "":
 		hint = "see what there is: flotilla kv scan PREFIX ('' for all keys)"
 	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"

@@ -163,8 +163,8 @@ func checkArgs(command, usage string, args []string) error {
 	call := strings.TrimSpace("flotilla " + command + " " + usage)
 	switch {
 	case len(args) < need:
-		return usagef("usage: %s", call)("%s is missing", words[len(args)])
-	case len(args) > len(words):
+		return usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
+	case len(args) > len(words) && !strings.HasSuffix(usage, "..."):
 		return usagef("usage: %s", call)("unexpected argument %q", args[len(words)])
 	}
 	return nil

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// CreateKeyspace creates an empty keyspace and returns its group. name is a DNS label. If it is taken, the error is
+// ErrPrecondition. After ErrOutcomeUnknown, Keyspaces shows whether it was created.
+func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
+	r, err := c.changeKeyspace(ctx, "create keyspace", protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
+	return r.Group, err
+}
+
+// DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error is ErrNotFound.
+func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
+	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
+	return err
+}
+
+// SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is ErrNotFound.
+func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
+	_, err := c.changeKeyspace(ctx, "set quota of keyspace", protocol.Keyspace{Op: protocol.KeyspaceQuota, Name: name, Quota: bytes})
+	return err
+}
+
+// changeKeyspace does not repeat a deletion of unknown outcome, because the name may belong to a new keyspace by then.
+func (c *Client) changeKeyspace(ctx context.Context, op string, k protocol.Keyspace) (protocol.Reply, error) {
+	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k}
+	r, err := c.change(ctx, change{op: op, request: q, reply: protocol.ReplyKeyspace, repeatable: k.Op == protocol.KeyspaceQuota})
+	if e, failed := errors.AsType[*Error](err); failed {
+		return r, aboutKeyspace(k.Name, e)
+	}
+	return r, keyspaceOutcome(op, k.Name, &r)
+}
+
+const listHint = "see what there is: flotilla keyspace list"
+
+// aboutKeyspace adds the keyspace's name to e, and replaces the hints that are meant for keys and groups.
+func aboutKeyspace(name string, e *Error) *Error {
+	e.Key = name
+	if w, ok := errors.AsType[*wire.Error](e.Err); ok && e.Class == protocol.ClassUsage && w.Detail != "" {
+		e.Message, e.Hint = w.Detail, ""
+		if w.Code == wire.CodeTooLarge {
+			e.Hint = "give a larger --quota, or compact etcd and save again"
+		}
+	}
+	if e.Ambiguous() {
+		e.Hint = listHint
+	}
+	return e
+}
+
+// keyspaceOutcome returns the refusal in a ReplyKeyspace, or nil.
+func keyspaceOutcome(op, name string, r *protocol.Reply) error {
+	p := protocol.Problem{Class: protocol.ClassPrecondition, Hint: listHint}
+	switch r.Outcome {
+	case protocol.OutcomeOK:
+		return nil
+	case protocol.OutcomeNotFound:
+		p.Code, p.Message = codeNotFound, "no such keyspace"
+	case protocol.OutcomeConflict:
+		p.Code, p.Message = codeConflict, "a keyspace of this name exists"
+	case protocol.OutcomeInvalid:
+		p = protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: r.Text, Hint: "nothing was imported; make the file with: etcdctl snapshot save"}
+	default:
+		return aboutKeyspace(name, uncertainChange(op, errUnexpected))
+	}
+	return &Error{Op: op, Key: name, Problem: p}
+}

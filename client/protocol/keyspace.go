@@ -1,0 +1,41 @@
+package protocol
+
+import (
+	"math"
+
+	"flotilla/raft/wire"
+)
+
+// KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
+type KeyspaceOp uint8
+
+// The operations. Each but KeyspaceList ends with a ReplyKeyspace.
+const (
+	KeyspaceCreate KeyspaceOp = 1
+	// KeyspaceList is answered by a ReplyStatus that has the keyspaces.
+	KeyspaceList   KeyspaceOp = 2
+	KeyspaceDelete KeyspaceOp = 3
+	KeyspaceQuota  KeyspaceOp = 4
+	// KeyspaceImport makes a keyspace from a snapshot of etcd. The node asks for the file by a ReplyKeyspace with More, and the
+	// client sends it in requests of KindPiece. An empty ReplyExport says that the node is at work. Timeout is ignored.
+	KeyspaceImport KeyspaceOp = 5
+	// KeyspaceExport asks for a snapshot of etcd, which arrives as a series of ReplyExport. Timeout is ignored.
+	KeyspaceExport KeyspaceOp = 6
+)
+
+// Keyspace holds the operation and arguments of a KindKeyspace request.
+type Keyspace struct {
+	Op   KeyspaceOp
+	Name string
+	// Quota is in bytes, for KeyspaceQuota and KeyspaceImport. An import takes 0 for the default.
+	Quota int64
+}
+
+func appendKeyspaceRequest(dst []byte, k *Keyspace) []byte {
+	dst = wire.AppendString(wire.AppendUint(dst, uint64(k.Op)), cut(k.Name))
+	return wire.AppendUint(dst, uint64(k.Quota))
+}
+
+func readKeyspaceRequest(r *wire.Reader) Keyspace {
+	return Keyspace{Op: KeyspaceOp(r.UintMax(math.MaxUint8)), Name: r.String(MaxTextBytes), Quota: int64(r.Uint())}
+}

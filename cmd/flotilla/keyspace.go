@@ -1,0 +1,186 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/raft/wire"
+)
+
+const (
+	// keyspacesAtOnce bounds the creations or deletions under way. Concurrent ones share the commits of the catalog.
+	keyspacesAtOnce = 32
+	// minQuota catches a size whose unit was left out.
+	minQuota = 4 << 10
+	maxQuota = 1 << 40
+)
+
+func keyspaceCommand(sh *shell) *cli.Command {
+	const each = "how long to try for each keyspace, a `DURATION`"
+	quota := func() cli.Flag {
+		return text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
+	}
+	return &cli.Command{
+		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
+				Flags: patientFlags(each, quota()), Action: action(sh.keyspaceCreate),
+			},
+			{
+				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
+				Flags:  patientFlags(each, toggle("yes", "confirm; needed where there is no terminal to ask on")),
+				Action: action(sh.keyspaceDelete),
+			},
+			{
+				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
+				Flags: clientFlags(), Action: action(sh.keyspaceQuota),
+			},
+		},
+	}
+}
+
+// keyspaceNames returns the first n arguments, which name different keyspaces.
+func (s *settings) keyspaceNames(n int) []string {
+	for i, name := range s.args[:n] {
+		if err := catalog.CheckKeyspaceName(name); err != nil {
+			s.faults = append(s.faults, err)
+		} else if slices.Contains(s.args[:i], name) {
+			s.faults = append(s.faults, fmt.Errorf("keyspace %s is named twice", name))
+		}
+	}
+	return s.args[:n]
+}
+
+// quota returns --quota, or 0 if it is not given.
+func (s *settings) quota() int64 {
+	if !s.given("quota") {
+		return 0
+	}
+	return s.bytes("quota", minQuota, maxQuota)
+}
+
+// keyspaceResult is the JSON form of what a command did to a keyspace.
+type keyspaceResult struct {
+	Name     string       `json:"name"`
+	Group    wire.GroupID `json:"group,omitempty"`
+	Quota    int64        `json:"quota_bytes,omitempty"`
+	Deleted  bool         `json:"deleted,omitempty"`
+	Revision int64        `json:"revision,omitempty"`
+	File     string       `json:"file,omitempty"`
+	Bytes    int64        `json:"bytes,omitempty"`
+	Notes    []string     `json:"notes,omitempty"`
+}
+
+// eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
+// missing does not stop the others. After any other failure no more are begun.
+func (c connection) eachKeyspace(sh *shell, names []string, state string, do func(context.Context, *keyspaceResult) error) error {
+	var (
+		mu       sync.Mutex
+		failures []error
+	)
+	running, going := errgroup.WithContext(c.base)
+	running.SetLimit(keyspacesAtOnce)
+	for ; len(names) > 0 && going.Err() == nil; names = names[1:] {
+		result := keyspaceResult{Name: names[0]}
+		running.Go(func() error {
+			ctx, cancel := c.operation()
+			defer cancel()
+			err := do(ctx, &result)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil {
+				return sh.doneAs(c.mode, "keyspace "+result.Name+" is "+state, result)
+			}
+			if failures = append(failures, err); gravity(err) == 0 {
+				return nil
+			}
+			return err
+		})
+	}
+	_ = running.Wait() // its error is among the failures
+	// The first failure decides the exit code.
+	slices.SortStableFunc(failures, func(a, b error) int { return gravity(b) - gravity(a) })
+	if len(names) > 0 {
+		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
+	}
+	return errors.Join(failures...)
+}
+
+// gravity ranks the failures of eachKeyspace.
+func gravity(err error) int {
+	switch {
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition):
+		return 0
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return 2
+	}
+	return 1
+}
+
+func (sh *shell) keyspaceCreate(ctx context.Context, s *settings) error {
+	names, quota := s.keyspaceNames(len(s.args)), s.quota()
+	s.output(sh)
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
+			if r.Group, err = c.CreateKeyspace(ctx, r.Name); err != nil || quota == 0 {
+				return err
+			}
+			ctx, cancel := c.operation()
+			defer cancel()
+			r.Quota = quota
+			if err := c.SetKeyspaceQuota(ctx, r.Name, quota); err != nil {
+				return quotaUnset(r.Name, err)
+			}
+			return nil
+		})
+	})
+}
+
+// quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would say that nothing was changed.
+func quotaUnset(name string, err error) error {
+	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
+	p.Message, p.Hint = "it is made, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
+	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
+}
+
+func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
+	names, yes := s.keyspaceNames(len(s.args)), s.on("yes")
+	s.output(sh)
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		if !yes {
+			if err := sh.confirm(c.base, "Delete "+list(names)+", with all keys, for good?"); err != nil {
+				return err
+			}
+		}
+		return c.eachKeyspace(sh, names, "deleted", func(ctx context.Context, r *keyspaceResult) error {
+			r.Deleted = true
+			return c.DeleteKeyspace(ctx, r.Name)
+		})
+	})
+}
+
+func (sh *shell) keyspaceQuota(ctx context.Context, s *settings) error {
+	name := s.keyspaceNames(1)[0]
+	quota, ok := units.Size(s.args[1])
+	if !ok || quota < minQuota || quota > maxQuota {
+		s.faults = append(s.faults, fmt.Errorf("%q is not a size from %s to %s (like 8GiB)", s.args[1], units.FormatSize(minQuota), units.FormatSize(maxQuota)))
+	}
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, "keyspace "+name+" has a quota of "+units.FormatSize(quota), keyspaceResult{Name: name, Quota: quota})
+	})
+}

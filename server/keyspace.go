@@ -1,0 +1,64 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/epoch"
+	"flotilla/raft/wire"
+)
+
+// admin returns the administration of keyspaces, which only a Server made by New has.
+func (s *Server) admin() (*flotilla.Admin, *wire.Error) {
+	if n, ok := s.host.(node); ok {
+		return n.host.Admin(), nil
+	}
+	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "this node has no keyspaces"}
+}
+
+// manageKeyspace carries out an operation that moves no file, and waits out elections.
+func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error) {
+	s, k := t.conn.server, t.keyspace
+	admin, refusal := s.admin()
+	if refusal != nil {
+		return protocol.Reply{}, refusal
+	}
+	var reply protocol.Reply
+	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
+		switch k.Op {
+		case protocol.KeyspaceCreate:
+			if reply.Group, err = admin.CreateKeyspace(ctx, k.Name); reply.Group != 0 {
+				err = nil // it exists, even if it has no leader yet
+			}
+		case protocol.KeyspaceDelete:
+			err = admin.DeleteKeyspace(ctx, k.Name)
+		case protocol.KeyspaceQuota:
+			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
+		default:
+			err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
+		}
+		return nil, err
+	})
+	return keyspaceReply(reply, err, commandError)
+}
+
+// keyspaceReply completes the last reply to an operation that ended with err. typed gives an untyped error its code.
+func keyspaceReply(reply protocol.Reply, err error, typed func(wire.GroupID, error) *wire.Error) (protocol.Reply, *wire.Error) {
+	reply.Kind = protocol.ReplyKeyspace
+	var behind *epoch.BehindError
+	switch {
+	case err == nil:
+		reply.Outcome = protocol.OutcomeOK
+	case errors.Is(err, flotilla.ErrNoKeyspace):
+		reply.Outcome = protocol.OutcomeNotFound
+	case errors.Is(err, flotilla.ErrKeyspaceExists):
+		reply.Outcome = protocol.OutcomeConflict
+	case errors.As(err, &behind):
+		return reply, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
+	default:
+		return reply, explained(typed(reply.Group, err))
+	}
+	return reply, nil
+}

@@ -107,7 +107,10 @@ var storeys = map[string]int{
 
 	"raft/rafttest/hostsim": 8,
 
-	"cmd/flotilla":                8,
+	"server/etcd":          8,
+	"server/etcd/etcdtest": 9,
+
+	"cmd/flotilla":                9,
 	"internal/mutant/active":      0,
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,

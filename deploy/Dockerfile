@@ -5,7 +5,7 @@ COPY --chown=65532:65532 volume /
 USER 65532:65532
 ENV PATH=/ FLOTILLA_DATA=/data FLOTILLA_LISTEN=0.0.0.0:7400
 VOLUME /data
-EXPOSE 7400/udp 7480/tcp
+EXPOSE 7400/udp 7480/tcp 2379/tcp
 # The check sees the container's environment and not its flags. Set the HTTP side by FLOTILLA_* variables or FLOTILLA_CONFIG.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=1m CMD ["flotilla", "health"]
 ENTRYPOINT ["flotilla"]

@@ -17,7 +17,7 @@ x-container: &container
 
 x-node: &node
   <<: *container
-  command: [serve, --initial-cluster, "1=node1:7400,2=node2:7400,3=node3:7400"]
+  command: [serve, --initial-cluster, "1=node1:7400,2=node2:7400,3=node3:7400", --etcd-listen, "0.0.0.0:2379"]
   restart: unless-stopped
   stop_grace_period: 30s # above --drain-timeout
 

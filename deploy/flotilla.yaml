@@ -20,3 +20,7 @@ tls-dir: /etc/flotilla/tls
 # By default the HTTP API, metrics and the dashboard are open to every local user, at 127.0.0.1:7480.
 #http: 0.0.0.0:7480
 #http-tls: true
+
+# Serves keyspaces over etcd's API. Off loopback it uses TLS and demands client certificates.
+#etcd-listen: 0.0.0.0:2379
+#etcd-advertise: 10.0.0.1:2379

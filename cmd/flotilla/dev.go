@@ -35,7 +35,8 @@ func devCommand(sh *shell) *cli.Command {
 			text("nodes", "3", "`N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
 			text("groups", "4", "`N` data groups"),
-			text("base-port", "7400", "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
+			text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
+			text("etcd-port", "", "node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
 			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
 			text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
 			text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
@@ -47,6 +48,7 @@ func devCommand(sh *shell) *cli.Command {
 				base:  int(s.number("base-port", 1, 65535-devHTTPOffset-maxDevNodes)),
 				drain: s.duration("drain-timeout", 0, time.Hour),
 			}
+			etcdPort := int(s.number("etcd-port", 1, 65535-maxDevNodes))
 			var level slog.Level
 			_ = level.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error")))
 			d.log = newLogger(sh.err, "text", level)
@@ -59,6 +61,7 @@ func devCommand(sh *shell) *cli.Command {
 			if err := d.remember(s); err != nil {
 				return err
 			}
+			d.etcd = newDevEtcd(d.base, etcdPort)
 			return d.run(ctx)
 		}),
 	}
@@ -74,6 +77,7 @@ type devCluster struct {
 	drain        time.Duration
 	log          *slog.Logger
 	nodes        []*node
+	etcd         *devEtcd
 }
 
 func (d *devCluster) run(ctx context.Context) (err error) {
@@ -92,12 +96,15 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	if err := d.start(ctx); err != nil {
 		return err
 	}
 	if done, err := d.awaitReady(signals); done || err != nil {
 		return err
 	}
+	d.beginEtcd(ctx)
 	file := devFile{Endpoints: d.endpoints(), TLSDir: d.tlsDir}
 	for _, n := range d.nodes {
 		file.HTTP = append(file.HTTP, n.http.addr())
@@ -184,7 +191,7 @@ func (d *devCluster) startNode(ctx context.Context, ca *pki.Authority, i int) (*
 			Dir: filepath.Join(d.dir, "node-"+strconv.Itoa(i)), NodeID: flotilla.NodeID(i), Cluster: devClusterName,
 			Listen: loopback(d.base + i - 1), InitialCluster: initial, Groups: d.groups, TLS: pki.NewSource(credentials),
 		},
-		http: httpOptions{addr: web},
+		http: httpOptions{addr: web}, etcd: d.etcd.options(ctx, i),
 	}, d.log.With("node", i))
 }
 

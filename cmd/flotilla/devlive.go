@@ -51,9 +51,10 @@ func (d *devCluster) welcome(holder int) {
 
   in the browser:   http://%[8]s/
   over HTTP:        curl -X PUT --data-binary hello http://%[8]s/v1/kv/greeting
+  as an etcd:       etcdctl --endpoints %[9]s put greeting hello
   stop with Ctrl-C
 
-`, d.bold("flotilla dev"), d.size, d.groups, escape.Line(d.dir), where, call, suffix, http)
+`, d.bold("flotilla dev"), d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, d.etcdEndpoints())
 }
 
 func (d *devCluster) bold(s string) string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -13,8 +14,11 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/kv"
+	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
+	"flotilla/server/etcd"
+	"flotilla/server/keyspaces"
 	"flotilla/server/metrics"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,6 +33,10 @@ type node struct {
 	http    *httpServer
 	tls     *pki.Source
 	cluster string
+
+	keyspaces *keyspaces.Node
+	// etcd is nil if the node does not serve etcd's API.
+	etcd *etcd.Server
 }
 
 // startNode opens a node. HTTP is served at once; paths that need readiness answer 503 until then.
@@ -38,8 +46,25 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		return nil, err
 	}
 	n := &node{http: web}
+	var etcdListener net.Listener
+	if o.etcd.listen != nil {
+		if etcdListener, err = o.etcd.listen(); err != nil {
+			return nil, errors.Join(fmt.Errorf("listen for etcd clients: %w", err), web.listener.Close())
+		}
+		o.node.EtcdAddr = o.etcd.url(etcdListener.Addr().String(), o.node)
+	}
 	if err := n.open(ctx, o, log); err != nil {
+		if etcdListener != nil {
+			err = errors.Join(err, etcdListener.Close())
+		}
 		return nil, errors.Join(err, web.listener.Close())
+	}
+	if etcdListener != nil {
+		o.etcd.config.ElectionTimeout, o.etcd.config.Logger = o.node.ElectionTimeout, log
+		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
+			return nil, errors.Join(err, n.close(ctx))
+		}
+		log.Info("serving etcd's API", "listen", n.etcd.Addr(), "url", o.node.EtcdAddr)
 	}
 	return n, nil
 }
@@ -66,9 +91,13 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
 	}
-	if n.host, err = flotilla.Open(ctx, c); err != nil {
+	if n.keyspaces, err = keyspaces.Open(&c, mvcc.Options{Logger: log}); err != nil {
 		return err
 	}
+	if n.host, err = flotilla.Open(ctx, c); err != nil {
+		return errors.Join(err, n.keyspaces.Close())
+	}
+	n.keyspaces.Start(n.host)
 	n.tls, n.cluster = n.host.TLS(), n.host.Status().Cluster
 	registry.MustRegister(metrics.New(n.host))
 	n.clients = server.New(n.host, server.Config{
@@ -87,9 +116,19 @@ func (n *node) readyLine() string {
 		n.host.NodeID(), n.cluster, n.host.Epoch(), n.host.Addr(), n.http.addr())
 }
 
-// close stops the node gracefully until ctx ends. The host closes first, so that the requests it finishes can still be answered.
+// etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time to hand over.
+const etcdDrain = 2 * time.Second
+
+// close stops the node gracefully until ctx ends. Clients of etcd repeat no refused write, so they are sent away first.
+// The host closes before the other servers, so that the requests it finishes can still be answered.
 func (n *node) close(ctx context.Context) error {
-	return errors.Join(n.host.Close(ctx), n.clients.Close(ctx), n.http.close(ctx))
+	var err error
+	if n.etcd != nil {
+		ctx, cancel := context.WithTimeout(ctx, etcdDrain)
+		defer cancel()
+		err = n.etcd.Close(ctx)
+	}
+	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.http.close(ctx), n.keyspaces.Close())
 }
 
 // stop closes the node within the drain time; a second signal ends the process at once.

@@ -22,7 +22,7 @@ const defaultHTTP = "127.0.0.1:7480"
 
 // serveFlags are the flags of serve; config print shows the same.
 func serveFlags() []cli.Flag {
-	return []cli.Flag{
+	return append([]cli.Flag{
 		text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
 		text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
@@ -49,7 +49,7 @@ func serveFlags() []cli.Flag {
 		text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
 		toggle("debug", "serve pprof under /debug/pprof/"),
 		configFlag(),
-	}
+	}, etcdFlags()...)
 }
 
 // serveOptions are serve's settings, parsed.
@@ -57,6 +57,7 @@ type serveOptions struct {
 	node      flotilla.Config
 	cluster   string
 	http      httpOptions
+	etcd      etcdOptions
 	drain     time.Duration
 	logLevel  slog.Level
 	logFormat string
@@ -75,7 +76,7 @@ func readServe(s *settings) serveOptions {
 		drain:     s.duration("drain-timeout", 0, time.Hour),
 		logFormat: s.oneOf("log-format", "text", "json"),
 	}
-	o.cluster = s.cluster()
+	o.cluster, o.etcd = s.cluster(), s.etcd()
 	s.birthOnly(&o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
 	if err := o.logLevel.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error"))); err != nil {

@@ -1,0 +1,116 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// maxRetryPause is the longest that a request overlooks a new leader.
+	maxRetryPause = 50 * time.Millisecond
+	// scanTimeout is the extra time of a query that may read a whole keyspace.
+	scanTimeout = 2 * time.Minute
+)
+
+// propose has the keyspace apply a command, at most once. Errors are gRPC statuses.
+func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
+	return answerOf(c.write(mvccwire.Request(op, message)))
+}
+
+// query asks the keyspace linearizably. Errors are gRPC statuses.
+func (c *call) query(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
+	return answerOf(c.read(mvccwire.Request(op, message), false, 0))
+}
+
+// queryStale is like query, but a replica on this node answers however far behind it is.
+func (c *call) queryStale(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
+	return answerOf(c.read(mvccwire.Request(op, message), true, 0))
+}
+
+// reply puts the header before an answer.
+func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
+	if err != nil {
+		return nil, err
+	}
+	return encoded{c.appendHeader(make([]byte, 0, maxResponseHeader), answer.Revision), answer.Message}, nil
+}
+
+func answerOf(b []byte, err error) (answer mvccwire.Answer, _ error) {
+	if err == nil {
+		answer, err = mvccwire.ReadAnswer(b)
+	}
+	return answer, statusOf(err)
+}
+
+// write is the only way from a client into a keyspace's log.
+func (c *call) write(command []byte) ([]byte, error) {
+	switch {
+	case c.readOnly:
+		return nil, rpctypes.ErrGRPCPermissionDenied
+	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
+		return nil, rpctypes.ErrGRPCRequestTooLarge
+	}
+	return persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) ([]byte, error) {
+		result, err := c.keyspace.group.Propose(ctx, command)
+		return result.Value, err
+	})
+}
+
+// read runs a query, with extra time beyond that of a request.
+func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
+	if stale && c.needsLeader {
+		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
+			return nil, err
+		}
+	}
+	return persist(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
+		if stale {
+			return c.keyspace.group.QueryStale(ctx, query)
+		}
+		return c.keyspace.group.Query(ctx, query)
+	})
+}
+
+// scan is read for a query that may visit many keys.
+func (c *call) scan(query []byte, stale bool) ([]byte, error) {
+	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
+		return nil, err
+	}
+	defer c.keyspace.scans.Release(1)
+	if err := c.awaitReaders(); err != nil {
+		return nil, err
+	}
+	return c.read(query, stale, scanTimeout)
+}
+
+// persist calls ask within timeout. It repeats the call for a while after failures that rule out an effect.
+func persist[T any](c *call, timeout time.Duration, ask func(context.Context) (T, error)) (T, error) {
+	ctx, began := c.ctx, time.Now()
+	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(began) <= timeout {
+		timeout = deadline.Sub(began)
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, began.Add(timeout))
+		defer cancel()
+	}
+	patience := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10 // a refusal after the deadline is an unknown outcome to the client
+	if c.needsLeader {
+		patience = min(patience, c.server.cfg.leaderWait())
+	}
+	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryPause) {
+		out, err := ask(ctx)
+		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
+			return out, err
+		}
+		if time.Since(began)+delay > patience || c.server.life.Err() != nil || pause.For(ctx, delay) != nil {
+			return out, err
+		}
+	}
+}

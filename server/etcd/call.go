@@ -1,0 +1,135 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
+type transport interface {
+	recv() ([]byte, error)
+	// send counts the message in unread, unless that is nil, until it is written.
+	send(message encoded, unread *gauge) error
+}
+
+// call is one request or stream of a client, over gRPC or JSON.
+type call struct {
+	// ctx ends when the client leaves. If the method lasts, it also ends with the keyspace, the server and a required leader.
+	ctx       context.Context
+	server    *Server
+	conn      *conn
+	transport transport
+	// authority is the host and port that the client asked for.
+	authority string
+	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
+	needsLeader bool
+
+	keyspace *keyspace
+	readOnly bool
+}
+
+// with returns a copy of c that works within ctx.
+func (c *call) with(ctx context.Context) *call {
+	other := *c
+	other.ctx = ctx
+	return &other
+}
+
+// recv returns the client's next message, or io.EOF if it sends no more.
+func (c *call) recv() ([]byte, error) { return c.transport.recv() }
+
+// recvRequest returns the only message of a client.
+func (c *call) recvRequest() ([]byte, error) {
+	request, err := c.recv()
+	if errors.Is(err, io.EOF) {
+		return nil, malformed(io.ErrUnexpectedEOF)
+	}
+	return request, err
+}
+
+// send blocks while the client is behind. Only one goroutine may send at a time.
+func (c *call) send(message encoded) error { return c.transport.send(message, nil) }
+
+// serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
+func (c *call) serve(m *method) (err error) {
+	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	if m.ofNode {
+		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
+	} else if c.keyspace, err = c.choose(); err != nil {
+		return statusOf(err)
+	}
+	if m.lasts() {
+		return statusOf(c.serveLasting(m))
+	}
+	if !c.keyspace.requests.take(1) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	defer c.keyspace.requests.add(-1)
+	return statusOf(c.serveUnary(m))
+}
+
+func (c *call) serveUnary(m *method) error {
+	k := c.keyspace
+	if err := k.arriving.Acquire(c.ctx, 1); err != nil {
+		return err
+	}
+	request, err := c.recvRequest()
+	k.arriving.Release(1)
+	if err != nil {
+		return err
+	}
+	if !k.requestBytes.take(len(request)) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	defer k.requestBytes.add(-len(request))
+	if err := c.awaitReaders(); err != nil {
+		return err
+	}
+	response, err := m.unary(c, request)
+	if err != nil {
+		return err
+	}
+	return c.transport.send(response, &k.unread)
+}
+
+// serveLasting runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
+func (c *call) serveLasting(m *method) error {
+	k := c.keyspace
+	ctx, cancel := context.WithCancelCause(c.ctx)
+	defer cancel(nil)
+	c.ctx = ctx
+	life := k.life
+	if c.needsLeader {
+		if err := c.server.checkLeader(ctx, k); err != nil {
+			return err
+		}
+		life = c.server.whileLed(k)
+		defer k.led.leave()
+	}
+	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
+	if !k.streams.take(1) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	done := make(chan error, 1)
+	c.server.running.Go(func() {
+		defer k.streams.add(-1)
+		if m.stream != nil {
+			done <- m.stream(c)
+		} else {
+			done <- c.serveUnary(m)
+		}
+	})
+	select {
+	case err := <-done:
+		if ctx.Err() == nil {
+			return err
+		}
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}

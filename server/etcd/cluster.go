@@ -1,0 +1,94 @@
+package etcd
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/quictransport/pki"
+)
+
+const clusterMatter = "members are a matter of the whole cluster: "
+
+var clusterMethods = []method{
+	{
+		name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"},
+		request: &pb.MemberListRequest{}, response: &pb.MemberListResponse{}, unary: (*call).memberList,
+	},
+	{
+		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
+		request: &pb.MemberAddRequest{}, unary: refuse(clusterMatter + "use `flotilla serve --join`"),
+	},
+	{
+		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
+		request: &pb.MemberRemoveRequest{}, unary: refuse(clusterMatter + "use `flotilla member remove`"),
+	},
+	{
+		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
+		request: &pb.MemberUpdateRequest{}, unary: refuse(clusterMatter + "use `flotilla serve --advertise`"),
+	},
+	{
+		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
+		request: &pb.MemberPromoteRequest{}, unary: refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`"),
+	},
+}
+
+// memberList names the keyspace's voters and the nodes that serve etcd's API. None is called a learner, because all take every request.
+func (c *call) memberList(message []byte) (encoded, error) {
+	var request pb.MemberListRequest
+	if err := decode(message, &request); err != nil {
+		return nil, err
+	}
+	if request.Linearizable {
+		if _, err := c.summary(false); err != nil {
+			return nil, err
+		}
+	}
+	view := c.server.host.View()
+	placed, _ := view.FindGroup(c.keyspace.id)
+	response := &pb.MemberListResponse{Header: c.header(0)}
+	for _, n := range view.Topology.Nodes {
+		urls := c.clientURLs(n.ID)
+		if n.State != catalog.NodeRemoved && (urls != nil || n.ID == c.server.host.NodeID() || slices.Contains(placed.Members.Voters, n.ID)) {
+			response.Members = append(response.Members, &pb.Member{
+				ID: uint64(n.ID), Name: fmt.Sprintf("node-%d", n.ID), PeerURLs: []string{"quic://" + n.Addr}, ClientURLs: urls,
+			})
+		}
+	}
+	return encode(response)
+}
+
+// clientURLs returns where this client finds its keyspace at a node. Clients replace their endpoints with these, so one that
+// chose its keyspace by host name must never get a node's bare address.
+func (c *call) clientURLs(node flotilla.NodeID) []string {
+	s := c.server
+	u, dialled := s.advertised(node), c.dialled()
+	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain { // without TLS, a certificate would select nothing
+		return nil
+	}
+	own := s.advertised(s.host.NodeID())
+	switch port := (&url.URL{Host: c.authority}).Port(); {
+	case c.conn.rights.Scope == pki.ScopeKeyspace || c.keyspace.name == DefaultKeyspace:
+	case dialled == c.keyspace.name+"."+hostOf(own.Host) && !isAddress(u.Hostname()): // each node has a wildcard of its own
+		u.Host = c.keyspace.name + "." + u.Host
+	case port == "" || port == own.Port():
+		u.Host = net.JoinHostPort(dialled, cmp.Or(u.Port(), "443"))
+	default: // the port of a load balancer
+		u.Host = net.JoinHostPort(dialled, port)
+	}
+	return []string{u.String()}
+}
+
+// advertised returns the URL in a node's Config.EtcdAddr, or the zero URL.
+func (s *Server) advertised(node flotilla.NodeID) url.URL {
+	if u, err := url.Parse(s.host.EtcdAddr(node)); err == nil {
+		return *u
+	}
+	return url.URL{}
+}

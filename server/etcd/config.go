@@ -1,0 +1,86 @@
+package etcd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"flotilla/server/keyspaces"
+)
+
+// DefaultKeyspace is the keyspace of a client that names none.
+const DefaultKeyspace = "default"
+
+// Config says how a Server serves. The zero value serves TLS within DefaultLimits.
+type Config struct {
+	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It needs a loopback listener.
+	Plain bool
+	// Limits bound what clients may ask for.
+	Limits Limits
+	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an outcome follow from it.
+	ElectionTimeout time.Duration
+	// Logger is told of refused connections. If it is nil, nothing is logged.
+	Logger *slog.Logger
+}
+
+// Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.
+// The clients of a keyspace share its limits, so a tenant gains nothing from more connections or certificates.
+type Limits struct {
+	// RequestBytes is the size of one request, at most MaxRequestBytes.
+	RequestBytes int
+	// TxnOps is the number of comparisons of a transaction, and of operations in each branch.
+	TxnOps int
+	// Connections is the number of all connections.
+	Connections int
+	// KeyspaceConnections is the number of connections with certificates for one keyspace.
+	KeyspaceConnections int
+	// KeyspaceRequests is the number of one keyspace's requests under way.
+	KeyspaceRequests int
+	// KeyspaceStreams is the number of one keyspace's streams, waiting locks and campaigns.
+	KeyspaceStreams int
+	// KeyspaceBytes is the size of one keyspace's requests under way. It also bounds the answers that its clients have yet to read.
+	KeyspaceBytes int
+}
+
+// MaxRequestBytes is the largest request that a keyspace's log takes.
+const MaxRequestBytes = keyspaces.MaxCommand - 1<<10
+
+// DefaultLimits returns the limits of a zero Config. RequestBytes and TxnOps are etcd's.
+func DefaultLimits() Limits {
+	return Limits{
+		RequestBytes: 3 << 19, TxnOps: 128, Connections: 32768,
+		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceBytes: 256 << 20,
+	}
+}
+
+// complete fills in the defaults and checks the result.
+func (c *Config) complete() error {
+	l, d := &c.Limits, DefaultLimits()
+	for limit, standard := range map[*int]int{
+		&l.RequestBytes: d.RequestBytes, &l.TxnOps: d.TxnOps, &l.Connections: d.Connections, &l.KeyspaceConnections: d.KeyspaceConnections,
+		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
+	} {
+		if *limit = cmp.Or(*limit, standard); *limit < 0 {
+			return errors.New("etcd: a limit is negative")
+		}
+	}
+	if most := min(MaxRequestBytes, l.KeyspaceBytes); l.RequestBytes > most {
+		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes and KeyspaceBytes allow %d", l.RequestBytes, most)
+	}
+	if c.ElectionTimeout <= 0 {
+		c.ElectionTimeout = time.Second
+	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	return nil
+}
+
+// messageBytes is the largest message that is read. As in etcd, a request somewhat above RequestBytes is read and then refused.
+func (c *Config) messageBytes() int { return c.Limits.RequestBytes + 512<<10 }
+
+// requestTimeout bounds one proposal or query: time for a slow disk and two elections, as in etcd.
+func (c *Config) requestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
+
+// leaderWait is how long a keyspace may be leaderless before clients that require a leader are told.
+func (c *Config) leaderWait() time.Duration { return 3 * c.ElectionTimeout }

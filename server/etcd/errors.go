@@ -1,0 +1,67 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+)
+
+// statusOf returns the gRPC status that tells a client of err. Where etcd has such an error, code and text are etcd's.
+func statusOf(err error) error {
+	if err == nil {
+		return nil
+	}
+	if refusal, ok := errors.AsType[mvccwire.Refusal](err); ok {
+		return status.Error(codes.Code(refusal.Code()), refusal.Error())
+	}
+	if e, ok := errors.AsType[*flotilla.Error](err); ok {
+		return statusOfHost(e)
+	}
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return status.FromContextError(err).Err()
+	}
+	return status.Error(codes.Internal, "flotilla: "+err.Error())
+}
+
+func statusOfHost(e *flotilla.Error) error {
+	code := codes.Internal
+	switch e.Code {
+	case flotilla.CodeUnknownOutcome, flotilla.CodeTimeout:
+		return rpctypes.ErrGRPCTimeout
+	case flotilla.CodeNoLeader, flotilla.CodeNotLeader, flotilla.CodeUnreachable, flotilla.CodeStaleEpoch, flotilla.CodeNotApplied:
+		return rpctypes.ErrGRPCNoLeader
+	case flotilla.CodeStopped:
+		return rpctypes.ErrGRPCStopped
+	case flotilla.CodeOverloaded:
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	case flotilla.CodeTooLarge:
+		return rpctypes.ErrGRPCRequestTooLarge
+	case flotilla.CodeUnknownGroup:
+		return status.Error(codes.NotFound, "flotilla: the keyspace was deleted")
+	case flotilla.CodeStorage, flotilla.CodeQuarantined: // the detail names files, which are no tenant's business
+		return rpctypes.ErrGRPCUnhealthy
+	case flotilla.CodeBadRequest:
+		code = codes.InvalidArgument
+	}
+	return status.Error(code, "flotilla: "+e.Error())
+}
+
+func noSuchKeyspace(name string) error {
+	return status.Errorf(codes.NotFound, "flotilla: there is no keyspace %.64q: see `flotilla keyspace list` and `flotilla keyspace create`", name)
+}
+
+// refuse returns a handler that always fails with this advice.
+func refuse(advice string) func(*call, []byte) (encoded, error) {
+	return func(*call, []byte) (encoded, error) {
+		return nil, status.Error(codes.Unimplemented, "flotilla: "+advice)
+	}
+}

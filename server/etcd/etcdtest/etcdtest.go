@@ -1,0 +1,240 @@
+// Package etcdtest runs a cluster that serves etcd's API inside a test, on loopback.
+package etcdtest
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/server/etcd"
+	"flotilla/server/keyspaces"
+)
+
+// Domain is the name below which the nodes' certificates cover every keyspace.
+const Domain = "etcd.test"
+
+// patience bounds every wait, generously enough for a starved machine.
+const patience = 2 * time.Minute
+
+// Options describe a cluster. The zero value is one node without TLS.
+type Options struct {
+	Nodes int
+	TLS   bool
+	// Host and Server, if set, edit a node's configuration before it starts.
+	Host   func(*flotilla.Config)
+	Server func(*etcd.Config)
+}
+
+// Node is one running node.
+type Node struct {
+	Host      *flotilla.Host
+	Keyspaces *keyspaces.Node
+	Server    *etcd.Server
+	// Addr is where Server listens. It stays the same after Restart.
+	Addr string
+}
+
+// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
+type Cluster struct {
+	// CA signs the certificates of the cluster "test".
+	CA *pki.Authority
+
+	t            testing.TB
+	options      Options
+	dir          string
+	peers, addrs map[flotilla.NodeID]string
+	nodes        map[flotilla.NodeID]*Node
+}
+
+// Start returns a ready cluster with the keyspace "default". It ends with the test.
+func Start(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	ca, err := pki.CreateCA("test")
+	c := &Cluster{
+		CA: ca, t: t, options: o, dir: t.TempDir(),
+		peers: map[flotilla.NodeID]string{}, addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Node{},
+	}
+	c.check(err)
+	sockets := map[flotilla.NodeID]net.PacketConn{}
+	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
+		sockets[id] = quictest.Loopback(t)
+		c.peers[id] = sockets[id].LocalAddr().String()
+	}
+	t.Cleanup(func() {
+		for id := range c.nodes {
+			c.Kill(id)
+		}
+	})
+	for id, socket := range sockets {
+		c.start(id, socket)
+	}
+	for _, n := range c.nodes {
+		select {
+		case <-n.Host.Ready():
+		case <-time.After(patience):
+			t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
+		}
+	}
+	c.Create(etcd.DefaultKeyspace)
+	return c
+}
+
+func (c *Cluster) check(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
+	c.t.Helper()
+	c.check(err)
+	loaded, err := b.Credentials()
+	c.check(err)
+	return loaded
+}
+
+func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
+	c.t.Helper()
+	ip, _, _ := net.SplitHostPort(c.peers[id])
+	l, err := net.Listen("tcp", cmp.Or(c.addrs[id], ip+":0"))
+	c.check(err)
+	n := &Node{Addr: l.Addr().String()}
+	c.addrs[id] = n.Addr
+	cfg := flotilla.Config{
+		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
+		Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond, EtcdAddr: c.URL(id),
+		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
+	}
+	if c.options.Host != nil {
+		c.options.Host(&cfg)
+	}
+	n.Keyspaces, err = keyspaces.Open(&cfg, mvcc.Options{})
+	c.check(err)
+	n.Host, err = flotilla.Open(c.t.Context(), cfg)
+	c.check(err)
+	n.Keyspaces.Start(n.Host)
+	serving := etcd.Config{Plain: !c.options.TLS, Logger: cfg.Logger}
+	if c.options.Server != nil {
+		c.options.Server(&serving)
+	}
+	n.Server, err = etcd.Serve(l, n.Keyspaces, serving)
+	c.check(err)
+	c.nodes[id] = n
+}
+
+// Node returns a node, or nil while it is killed.
+func (c *Cluster) Node(id flotilla.NodeID) *Node { return c.nodes[id] }
+
+// URL is where a node serves etcd's API.
+func (c *Cluster) URL(id flotilla.NodeID) string {
+	if c.options.TLS {
+		return "https://" + c.addrs[id]
+	}
+	return "http://" + c.addrs[id]
+}
+
+// Kill stops a node as a crash would.
+func (c *Cluster) Kill(id flotilla.NodeID) {
+	c.t.Helper()
+	n := c.nodes[id]
+	delete(c.nodes, id)
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	err := errors.Join(n.Server.Close(ended), n.Host.Kill())
+	n.Keyspaces.Abandon()
+	c.check(err)
+}
+
+// Restart starts a killed node. It does not wait until the node is ready.
+func (c *Cluster) Restart(id flotilla.NodeID) {
+	c.t.Helper()
+	c.start(id, nil)
+}
+
+// atAnyNode tries the running nodes until try succeeds.
+func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	defer cancel()
+	var err error
+	for ; ctx.Err() == nil; _ = pause.For(ctx, 10*time.Millisecond) {
+		for _, n := range c.nodes {
+			if err = try(ctx, n.Host); err == nil {
+				return
+			}
+		}
+	}
+	c.t.Fatal(err)
+}
+
+// Create creates a keyspace unless it exists, and returns its group.
+func (c *Cluster) Create(name string) (id flotilla.GroupID) {
+	c.t.Helper()
+	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) (err error) {
+		var found bool
+		if id, found = h.View().Keyspace(name); !found {
+			id, err = h.Admin().CreateKeyspace(ctx, name)
+		}
+		return err
+	})
+	return id
+}
+
+// Leader waits for a running node that leads the keyspace.
+func (c *Cluster) Leader(keyspace string) (leader flotilla.NodeID) {
+	c.t.Helper()
+	c.atAnyNode(func(_ context.Context, h *flotilla.Host) error {
+		id, found := h.View().Keyspace(keyspace)
+		if r, _ := h.Replica(id); !found || r.Leader != h.NodeID() {
+			return fmt.Errorf("keyspace %s has no leader", keyspace)
+		}
+		leader = h.NodeID()
+		return nil
+	})
+	return leader
+}
+
+// ClientTLS returns the configuration of a client with a new certificate.
+func (c *Cluster) ClientTLS(rights pki.Rights) *tls.Config {
+	c.t.Helper()
+	roots := x509.NewCertPool()
+	roots.AddCert(c.CA.Certificate)
+	client := c.credentials(c.CA.IssueClientWithRights("test", rights, time.Hour))
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{client.Certificate}}
+}
+
+// Dial returns a connection to a keyspace through a node, with all rights. The options override its own.
+func (c *Cluster) Dial(node flotilla.NodeID, keyspace string, options ...grpc.DialOption) *grpc.ClientConn {
+	c.t.Helper()
+	security := insecure.NewCredentials()
+	if c.options.TLS {
+		security = credentials.NewTLS(c.ClientTLS(pki.AllRights()))
+	}
+	conn, err := grpc.NewClient("passthrough:///"+c.addrs[node], append([]grpc.DialOption{
+		grpc.WithTransportCredentials(security), grpc.WithAuthority(keyspace + "." + Domain), grpc.WithNoProxy(),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+	}, options...)...)
+	c.check(err)
+	c.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}

@@ -1,0 +1,62 @@
+package etcd
+
+import (
+	"context"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+// leaderCheck is shared by the streams of a keyspace that require a leader.
+type leaderCheck struct {
+	mu      sync.Mutex
+	streams int
+	// life ends when the leader is lost or the last stream leaves.
+	life context.Context
+	end  context.CancelCauseFunc
+}
+
+// whileLed returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.led.leave.
+func (s *Server) whileLed(k *keyspace) context.Context {
+	l := &k.led
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.streams++
+	if l.life == nil || l.life.Err() != nil {
+		life, end := context.WithCancelCause(k.life)
+		l.life, l.end = life, end
+		s.running.Go(func() {
+			for pause.For(life, s.cfg.ElectionTimeout) == nil {
+				if err := s.checkLeader(life, k); err != nil {
+					end(err)
+				}
+			}
+		})
+	}
+	return l.life
+}
+
+func (l *leaderCheck) leave() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.streams--; l.streams == 0 {
+		l.end(nil)
+	}
+}
+
+// checkLeader fails if this node finds no leader of k in the time that an election may take.
+func (s *Server) checkLeader(ctx context.Context, k *keyspace) error {
+	if r, here := s.host.Replica(k.id); here && r.Err == nil && r.Leader != wire.NoNode {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.leaderWait())
+	defer cancel()
+	_, err := k.group.WaitLeader(ctx)
+	if wire.CodeOf(err) == wire.CodeNoLeader {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	return statusOf(err)
+}

@@ -1,0 +1,72 @@
+package etcd
+
+import (
+	"log/slog"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// The release of etcd whose API is served. Clients choose paths and features by it.
+const (
+	serverVersion  = "3.7.0"
+	clusterVersion = "3.7.0"
+)
+
+const idleTimeout = 5 * time.Minute
+
+func (s *Server) newHTTP() *http.Server {
+	mux := http.NewServeMux()
+	for _, m := range s.methods {
+		serve := func(w http.ResponseWriter, r *http.Request) { s.serveJSON(m, w, r) }
+		for _, path := range m.paths {
+			mux.HandleFunc(path, serve)
+			mux.HandleFunc(strings.Replace(path, "/v3/", "/v3beta/", 1), serve)
+		}
+	}
+	mux.HandleFunc("/v3/", func(w http.ResponseWriter, _ *http.Request) {
+		writeStatus(w, status.Error(codes.NotFound, http.StatusText(http.StatusNotFound)))
+	})
+	mux.HandleFunc("GET /health", s.health)
+	mux.HandleFunc("GET /livez", s.livez)
+	mux.HandleFunc("GET /readyz", s.readyz)
+	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, struct {
+			Server  string `json:"etcdserver"`
+			Cluster string `json:"etcdcluster"`
+			Storage string `json:"storage"`
+		}{serverVersion, clusterVersion, clusterVersion})
+	})
+	return &http.Server{
+		Handler: s.guard(mux), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
+	}
+}
+
+// guard refuses the requests of web pages, and all requests once Close has begun.
+func (s *Server) guard(next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		switch {
+		case fromPage(r):
+			writeStatus(w, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
+		case s.enter():
+			defer s.running.Done()
+			next.ServeHTTP(w, r)
+		default:
+			writeStatus(w, rpctypes.ErrGRPCStopped)
+		}
+	}
+}
+
+// fromPage reports whether a web page sent r. Only POST reaches keys, and browsers send an Origin with every POST.
+// No page is served here, so a page of the same origin is one whose name was rebound to this address.
+func fromPage(r *http.Request) bool {
+	site := r.Header.Get("Sec-Fetch-Site")
+	return r.Header.Get("Origin") != "" || site != "" && site != "none"
+}

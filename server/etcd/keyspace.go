@@ -1,0 +1,91 @@
+package etcd
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/quictransport/pki"
+)
+
+// keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that is another keyspace.
+type keyspace struct {
+	name      string
+	id        flotilla.GroupID
+	group     *flotilla.Group
+	clusterID uint64
+	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
+	life context.Context
+	end  context.CancelCauseFunc
+	led  leaderCheck
+	usage
+}
+
+// keyspaceOf returns the keyspace that the catalog has under this name and id.
+func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	view := s.host.View() // under the lock, so that followDeletions misses nothing
+	if now, _ := view.Keyspace(name); now != id {
+		return nil, noSuchKeyspace(name)
+	}
+	k := s.keyspaces[id]
+	if k == nil {
+		cluster := view.Identity.ClusterID
+		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
+		k = &keyspace{name: name, id: id, group: s.host.Group(id), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: newUsage(&s.cfg)}
+		k.life, k.end = context.WithCancelCause(s.life)
+		s.keyspaces[id] = k
+	}
+	return k, nil
+}
+
+// noKeyspace returns the limits of a role's calls that need no keyspace.
+func (s *Server) noKeyspace(role pki.Rights) *keyspace {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.roles[role] == nil {
+		s.roles[role] = &keyspace{life: s.life, usage: newUsage(&s.cfg)}
+	}
+	return s.roles[role]
+}
+
+// followDeletions ends each keyspace when it is deleted.
+func (s *Server) followDeletions(was *catalog.View) {
+	for view := range s.host.Topology(s.life) {
+		for g := range view.ChangedSince(was) {
+			s.mu.Lock()
+			if k := s.keyspaces[g.ID]; k != nil && g.Deleted {
+				k.end(noSuchKeyspace(k.name))
+				delete(s.keyspaces, g.ID)
+			}
+			s.mu.Unlock()
+		}
+		was = view
+	}
+}
+
+// headerTerm is the raft_term of every header. Clients such as Patroni leave a member whose term is below one that they have seen.
+// A node that lags or has no replica cannot know the newest term, so only a constant never falls. Status has the real term.
+const headerTerm = 1
+
+func (c *call) header(revision int64) *pb.ResponseHeader {
+	return &pb.ResponseHeader{ClusterId: c.keyspace.clusterID, MemberId: uint64(c.server.host.NodeID()), Revision: revision, RaftTerm: headerTerm}
+}
+
+// maxResponseHeader is the most that appendHeader appends.
+const maxResponseHeader = 2 + 4*(1+binary.MaxVarintLen64)
+
+// appendHeader appends the header as field 1 of a response.
+func (c *call) appendHeader(dst []byte, revision int64) []byte {
+	fields := make([]byte, 0, maxResponseHeader)
+	for i, value := range [...]uint64{c.keyspace.clusterID, uint64(c.server.host.NodeID()), uint64(revision), headerTerm} {
+		fields = protowire.AppendVarint(protowire.AppendTag(fields, protowire.Number(i+1), protowire.VarintType), value)
+	}
+	return protowire.AppendBytes(protowire.AppendTag(dst, 1, protowire.BytesType), fields)
+}

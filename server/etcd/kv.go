@@ -1,0 +1,76 @@
+package etcd
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+var kvMethods = []method{
+	{
+		name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"},
+		request: &pb.RangeRequest{}, response: &pb.RangeResponse{}, unary: checked(mvccwire.OpRange),
+	},
+	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
+	{
+		name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, writes: true,
+		request: &pb.PutRequest{}, response: &pb.PutResponse{}, unary: checked(mvccwire.OpPut),
+	},
+	{
+		name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, writes: true,
+		request: &pb.DeleteRangeRequest{}, response: &pb.DeleteRangeResponse{}, unary: checked(mvccwire.OpDeleteRange),
+	},
+	{
+		name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"},
+		request: &pb.TxnRequest{}, response: &pb.TxnResponse{}, unary: checked(mvccwire.OpTxn),
+	},
+	{
+		name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, writes: true,
+		request: &pb.CompactionRequest{}, response: &pb.CompactionResponse{}, unary: checked(mvccwire.OpCompact),
+	},
+}
+
+// checked returns the handler that checks a request and passes it to the machine, as a query if it changes nothing.
+func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
+	return func(c *call, message []byte) (encoded, error) {
+		request := mvccwire.Request(op, message)
+		traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
+		switch {
+		case err != nil:
+			return nil, err
+		case !traits.ReadOnly:
+			return c.reply(answerOf(c.write(request)))
+		case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
+			return c.reply(answerOf(c.scan(request, traits.Serializable)))
+		}
+		return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
+	}
+}
+
+func hasRangeEnd(rangeRequest []byte) bool {
+	const rangeEnd = 2
+	var fields [rangeEnd + 1][]byte
+	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[rangeEnd]) > 0
+}
+
+// rangeStream reads a chunk when the client has taken the one before.
+func (c *call) rangeStream() error {
+	message, err := c.recvRequest()
+	if err != nil {
+		return err
+	}
+	traits, err := mvcc.Check(mvccwire.Request(mvccwire.OpRange, message), c.server.cfg.Limits.TxnOps)
+	if err != nil {
+		return err
+	}
+	ask := func(query []byte) ([]byte, error) { return c.scan(query, traits.Serializable) }
+	return mvcc.StreamRange(message, ask, func(chunk mvccwire.Answer, last bool) error {
+		var header []byte
+		if last {
+			header = c.appendHeader(nil, chunk.Revision)
+		}
+		head := append(mvccwire.AppendLength(nil, 1, len(header)+len(chunk.Message)), header...)
+		return c.transport.send(encoded{head, chunk.Message}, &c.keyspace.unread)
+	})
+}

@@ -1,0 +1,103 @@
+package etcd
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"flotilla"
+	"flotilla/quictransport/pki"
+	"flotilla/server/keyspaces"
+)
+
+// Server serves etcd's API at one node. Its methods are safe for concurrent use.
+type Server struct {
+	cfg  Config
+	host *flotilla.Host
+	node *keyspaces.Node
+
+	listener *listener
+	grpc     *grpc.Server
+	http     *http.Server
+	// methods are found by their gRPC name.
+	methods map[string]*method
+
+	// life ends when Close begins.
+	life context.Context
+	stop context.CancelCauseFunc
+	// running counts the goroutines that Close waits for.
+	running sync.WaitGroup
+	closed  sync.Once
+
+	mu sync.RWMutex
+	// keyspaces are those that were asked for here.
+	keyspaces map[flotilla.GroupID]*keyspace
+	// roles hold the limits of calls that need no keyspace.
+	roles map[pki.Rights]*keyspace
+}
+
+// Serve begins to serve the cluster's keyspaces on l, and returns. The node must have been started.
+// The server owns l, and closes it also if Serve fails. TLS uses the host's current certificates.
+func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
+	err := cfg.complete()
+	if addr, ok := l.Addr().(*net.TCPAddr); cfg.Plain && (!ok || !addr.IP.IsLoopback()) {
+		err = fmt.Errorf("etcd: %s is not a loopback address, so it needs TLS", l.Addr())
+	}
+	if err != nil {
+		_ = l.Close() // nothing was accepted
+		return nil, err
+	}
+	s := &Server{
+		cfg: cfg, host: node.Host(), node: node, methods: map[string]*method{},
+		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{},
+	}
+	s.life, s.stop = context.WithCancelCause(context.Background())
+	for _, m := range services() {
+		s.methods[m.name] = &m
+	}
+	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
+	s.grpc, s.http = s.newGRPC(), s.newHTTP()
+	view := s.host.View()
+	s.running.Go(func() { s.followDeletions(view) })
+	s.running.Go(s.listener.run)
+	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
+	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
+	return s, nil
+}
+
+// Addr is the address that the server listens on.
+func (s *Server) Addr() string { return s.listener.socket.Addr().String() }
+
+// Close sends clients to other nodes and ends their streams. It lets requests under way finish until ctx ends, then cuts all
+// connections. Call it before Host.Close.
+func (s *Server) Close(ctx context.Context) (err error) {
+	s.closed.Do(func() {
+		s.mu.Lock()
+		s.stop(rpctypes.ErrGRPCStopped)
+		s.mu.Unlock()
+		err = s.listener.socket.Close()
+		defer context.AfterFunc(ctx, s.listener.cutAll)()
+		s.running.Go(s.grpc.GracefulStop)
+		if s.http.Shutdown(ctx) != nil {
+			s.listener.cutAll()
+		}
+		s.running.Wait()
+	})
+	return err
+}
+
+// enter counts the caller in s.running, unless Close has begun.
+func (s *Server) enter() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.life.Err() != nil {
+		return false
+	}
+	s.running.Add(1)
+	return true
+}

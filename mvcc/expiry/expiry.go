@@ -12,6 +12,8 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
 
@@ -25,11 +27,7 @@ const (
 )
 
 // Lease is a lease as its last grant or renewal left it.
-type Lease struct {
-	ID    int64
-	TTL   int64 // in seconds
-	Stamp uint64
-}
+type Lease = state.Lease
 
 // Batch is leases of one group that its leader in Term found due.
 type Batch struct {
@@ -37,6 +35,11 @@ type Batch struct {
 	Term   wire.Term
 	Leases []Lease
 	from   *group
+}
+
+// Command returns the command that ends l, unless l was renewed or the leader has changed.
+func (b Batch) Command(l Lease) []byte {
+	return mvccwire.AppendInt(mvccwire.Expire(l.ID, l.Stamp), 3, int64(b.Term))
 }
 
 // Queue holds the deadlines of one node. It is not safe for concurrent use.
@@ -148,7 +151,7 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	return Batch{Group: turn.id, Term: q.terms[turn.id], Leases: g.dueBy(now, MaxBatch), from: g}, true
 }
 
-// Done ends a Batch. appliedIn is the term of the entry that carried it, or 0 if the proposal failed.
+// Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0.
 // The group goes behind all that are due already, so many expiries in one group starve no other.
 func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g := q.groups[b.Group]

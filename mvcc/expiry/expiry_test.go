@@ -25,23 +25,23 @@ func dueAt(t *testing.T, q *Queue, at time.Duration, want ...Lease) Batch {
 func TestALeaseCountsFromItsLastRenewal(t *testing.T) {
 	q := New()
 	q.Lead(1, 1, 0)
-	q.Renew(1, Lease{7, 10, 1}, 0)
-	q.Renew(1, Lease{8, 5, 2}, 0)
-	q.Renew(1, Lease{9, math.MaxInt64, 3}, time.Second)
-	q.Renew(1, Lease{7, 10, 4}, 3*time.Second)
-	q.Adopt(1, Lease{7, 10, 1}, 4*time.Second)
+	q.Renew(1, Lease{ID: 7, TTL: 10, Stamp: 1}, 0)
+	q.Renew(1, Lease{ID: 8, TTL: 5, Stamp: 2}, 0)
+	q.Renew(1, Lease{ID: 9, TTL: math.MaxInt64, Stamp: 3}, time.Second)
+	q.Renew(1, Lease{ID: 7, TTL: 10, Stamp: 4}, 3*time.Second)
+	q.Adopt(1, Lease{ID: 7, TTL: 10, Stamp: 1}, 4*time.Second)
 	q.End(1, 8)
 	if left, _ := q.Remaining(1, 7, 5*time.Second); left != 8*time.Second {
 		t.Errorf("%v left, want 8s", left)
 	}
-	b := dueAt(t, q, 13*time.Second, Lease{7, 10, 4})
-	q.Renew(1, Lease{7, 10, 5}, 14*time.Second) // it overtakes the expiry
+	b := dueAt(t, q, 13*time.Second, Lease{ID: 7, TTL: 10, Stamp: 4})
+	q.Renew(1, Lease{ID: 7, TTL: 10, Stamp: 5}, 14*time.Second) // it overtakes the expiry
 	q.Done(b, 1, 14*time.Second)
-	dueAt(t, q, 24*time.Second, Lease{7, 10, 5})
+	dueAt(t, q, 24*time.Second, Lease{ID: 7, TTL: 10, Stamp: 5})
 }
 
 func TestANewLeaderGivesGrace(t *testing.T) {
-	q, short, long := New(), Lease{1, 10, 1}, Lease{2, 600, 2}
+	q, short, long := New(), Lease{ID: 1, TTL: 10, Stamp: 1}, Lease{ID: 2, TTL: 600, Stamp: 2}
 	q.Renew(1, short, 0)
 	q.Renew(1, long, 0)
 	dueAt(t, q, time.Hour) // a follower proposes nothing
@@ -52,7 +52,7 @@ func TestANewLeaderGivesGrace(t *testing.T) {
 }
 
 func TestALongLeaseExpiresThoughLeadersChange(t *testing.T) {
-	q, l := New(), Lease{1, 3600, 1}
+	q, l := New(), Lease{ID: 1, TTL: 3600, Stamp: 1}
 	q.Renew(1, l, 0)
 	for i := range 12 {
 		q.Lead(1, wire.Term(i%2*i), time.Duration(i)*5*time.Minute)
@@ -61,7 +61,7 @@ func TestALongLeaseExpiresThoughLeadersChange(t *testing.T) {
 }
 
 func TestAFailedExpiryIsRepeated(t *testing.T) {
-	q, l, now := New(), Lease{1, 1, 1}, time.Second
+	q, l, now := New(), Lease{ID: 1, TTL: 1, Stamp: 1}, time.Second
 	q.Lead(1, 3, 0)
 	q.Renew(1, l, 0)
 	for _, appliedIn := range []wire.Term{0, 4, 3} {
@@ -78,9 +78,9 @@ func TestManyExpiriesStarveNoOtherGroup(t *testing.T) {
 	q.Lead(1, 1, 0)
 	q.Lead(2, 1, 0)
 	for id := range int64(3 * MaxBatch) {
-		q.Renew(1, Lease{id, 1, 1}, 0)
+		q.Renew(1, Lease{ID: id, TTL: 1, Stamp: 1}, 0)
 	}
-	q.Renew(2, Lease{1, 2, 1}, 0)
+	q.Renew(2, Lease{ID: 1, TTL: 2, Stamp: 1}, 0)
 	var order []wire.GroupID
 	for b, due := q.Due(time.Hour); due; b, due = q.Due(time.Hour) {
 		order = append(order, b.Group)

@@ -30,9 +30,10 @@ const MaxCommand = 4 << 20
 
 // Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
 type Node struct {
-	store *mvcc.Store
-	host  *flotilla.Host
-	log   *slog.Logger
+	store  *mvcc.Store
+	host   *flotilla.Host
+	log    *slog.Logger
+	leases *leases
 
 	// used is closed when the first replica of a keyspace is made here. Until then no timer runs.
 	used chan struct{}
@@ -41,9 +42,9 @@ type Node struct {
 	end   context.CancelFunc
 	tasks sync.WaitGroup
 
-	feeds feeds
+	feeds   feeds
 	changes changeSignals
-	polls atomic.Int32 // calls that wait at other nodes for a revision
+	polls   atomic.Int32 // calls that wait at other nodes for a revision
 }
 
 // Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
@@ -51,7 +52,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if _, taken := cfg.Kinds[mvccwire.Kind]; taken {
 		return nil, fmt.Errorf("keyspaces: the Config already has the kind %q", mvccwire.Kind)
 	}
-	dir, err := filepath.Abs(filepath.Join(cfg.Dir, "keyspaces"))
+	dir, err := filepath.Abs(filepath.Join(cfg.Dir, flotilla.KeyspaceDir))
 	if err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
@@ -61,6 +62,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
 	n.life, n.end = context.WithCancel(context.Background())
+	n.leases = newLeases(n)
 	n.register(cfg)
 	n.changes.observe(n.store)
 	return n, nil
@@ -68,7 +70,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet}}
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet, MaxCommand: MaxCommand, Named: true}}
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds
 	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.used) })
@@ -87,6 +89,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 // Start begins the node's work for host. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
+	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }

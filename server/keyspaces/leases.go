@@ -1,0 +1,161 @@
+package keyspaces
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/mvcc/expiry"
+)
+
+const (
+	// expireEvery is how long a due lease may go unnoticed.
+	expireEvery = 100 * time.Millisecond
+	// maxExpiring is the number of keyspaces whose expiries may be under way at once.
+	maxExpiring = 64
+	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
+	expireTimeout = 5 * time.Second
+	// rereadPause is the wait after the leases of a machine could not be read.
+	rereadPause = 10 * time.Second
+)
+
+// leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces that it leads.
+type leases struct {
+	node  *Node
+	began time.Time
+
+	mu    sync.Mutex
+	queue *expiry.Queue
+	// unread has the groups whose leases must be read from their machine, and from when on.
+	unread   map[flotilla.GroupID]time.Duration
+	expiring int // goroutines in expire
+}
+
+func newLeases(n *Node) *leases {
+	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]time.Duration{}}
+	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
+	return l
+}
+
+func (l *leases) start() {
+	changes := l.node.host.Follow()
+	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
+	l.node.every(expireEvery, l.readAll)
+	l.node.every(expireEvery, func() {
+		for _, g := range changes.Take() {
+			l.noteLeader(g)
+		}
+		l.expireDue()
+	})
+}
+
+func (l *leases) now() time.Duration { return time.Since(l.began) }
+
+func (l *leases) leased(g flotilla.GroupID, lease mvcc.Lease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queue.Renew(g, lease, l.now())
+}
+
+func (l *leases) ended(g flotilla.GroupID, id int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queue.End(g, id)
+}
+
+func (l *leases) replaced(g flotilla.GroupID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queue.Forget(g)
+	l.unread[g] = 0
+}
+
+// readAll adopts the leases of the machines that were made or restored. It holds no lock while it reads a file.
+func (l *leases) readAll() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, g := range slices.Collect(maps.Keys(l.unread)) {
+		if l.unread[g] > l.now() || l.node.life.Err() != nil {
+			continue
+		}
+		delete(l.unread, g)
+		l.mu.Unlock()
+		found, ok := l.read(g)
+		l.mu.Lock()
+		if _, replaced := l.unread[g]; replaced {
+			continue
+		}
+		if !ok {
+			l.unread[g] = l.now() + rereadPause
+		}
+		for _, lease := range found {
+			l.queue.Adopt(g, lease, l.now())
+		}
+	}
+}
+
+func (l *leases) read(g flotilla.GroupID) (found []mvcc.Lease, ok bool) {
+	m := l.node.store.Lookup(g)
+	if m == nil || m.Summary().Leases == 0 {
+		return nil, true
+	}
+	found, err := m.Leases()
+	if err != nil {
+		l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads", "group", g, "error", err)
+	}
+	return found, err == nil
+}
+
+// noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows.
+func (l *leases) noteLeader(g flotilla.GroupID) flotilla.NodeID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s, _ := l.node.host.Replica(g) // under the lock, so that an older status never follows a newer one
+	if s.Err != nil {
+		s.Leader = 0
+	}
+	if s.Leader != l.node.host.NodeID() {
+		s.Term = 0
+	}
+	l.queue.Lead(g, s.Term, l.now())
+	return s.Leader
+}
+
+// expireDue begins as many batches as are due and allowed.
+func (l *leases) expireDue() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.expiring < maxExpiring && l.node.life.Err() == nil {
+		b, due := l.queue.Due(l.now())
+		if !due {
+			return
+		}
+		l.expiring++
+		l.node.tasks.Go(func() { l.expire(b) })
+	}
+}
+
+// expire proposes a batch, then begins the next.
+func (l *leases) expire(b expiry.Batch) {
+	ctx, cancel := context.WithTimeout(l.node.life, expireTimeout)
+	defer cancel()
+	var proposals []*flotilla.Proposal
+	for _, lease := range b.Leases {
+		proposals = append(proposals, l.node.host.Group(b.Group).ProposeAsync(ctx, b.Command(lease)))
+	}
+	appliedIn := b.Term
+	for _, p := range proposals {
+		if result, err := p.Result(); err != nil || result.Term != b.Term {
+			appliedIn = 0
+		}
+	}
+	l.mu.Lock()
+	l.queue.Done(b, appliedIn, l.now())
+	l.expiring--
+	l.mu.Unlock()
+	l.expireDue()
+}

@@ -1,0 +1,65 @@
+package keyspaces
+
+import (
+	"context"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// timeToLiveService answers [group, lease] with the nanoseconds that the lease has left, or with nothing if its time has not begun.
+const timeToLiveService = "keyspaces.ttl"
+
+// TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
+// It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
+func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, ttl time.Duration) (time.Duration, error) {
+	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(g)), uint64(lease))
+	reply, err := n.leases.serveTimeToLive(ctx, 0, request)
+	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
+		reply, err = n.host.Group(g).Call(ctx, timeToLiveService, request)
+	}
+	if err != nil || len(reply) == 0 {
+		return ttl, err
+	}
+	r := wire.NewReader(reply)
+	left := min(r.Uint(), uint64(ttl))
+	if err := r.Done(); err != nil {
+		return 0, &flotilla.Error{Code: flotilla.CodeInternal, Group: g, Cause: err}
+	}
+	return time.Duration(left), nil
+}
+
+func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	r.Array(2)
+	g, lease := flotilla.GroupID(r.UintMax(wire.MaxNumber)), int64(r.Uint())
+	if err := r.Done(); err != nil {
+		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
+	}
+	if leader := l.noteLeader(g); leader != l.node.host.NodeID() {
+		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
+	}
+	l.mu.Lock()
+	left, known := l.queue.Remaining(g, lease, l.now())
+	l.mu.Unlock()
+	if known {
+		return wire.AppendUint(nil, uint64(left)), nil
+	}
+	// The lease has just ended, or the queue has yet to hear of it.
+	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, 1, lease)))
+	if err != nil {
+		return nil, err
+	}
+	answer, err := mvccwire.ReadAnswer(reply)
+	const fieldTTL = 3
+	var fields [fieldTTL + 1]int64
+	if err == nil {
+		err = mvccwire.Decode(answer.Message, fields[:], nil)
+	}
+	if fields[fieldTTL] < 0 {
+		return wire.AppendUint(nil, 0), nil
+	}
+	return nil, err
+}

@@ -27,6 +27,9 @@ type call struct {
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
 
+	// abort ends a method that lasts with an error, even while its send or recv is blocked.
+	abort context.CancelCauseFunc
+
 	keyspace *keyspace
 	readOnly bool
 }
@@ -102,7 +105,7 @@ func (c *call) serveLasting(m *method) error {
 	k := c.keyspace
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	defer cancel(nil)
-	c.ctx = ctx
+	c.ctx, c.abort = ctx, cancel
 	life := k.life
 	if c.needsLeader {
 		if err := c.server.checkLeader(ctx, k); err != nil {

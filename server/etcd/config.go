@@ -13,6 +13,9 @@ import (
 // DefaultKeyspace is the keyspace of a client that names none.
 const DefaultKeyspace = "default"
 
+// DefaultProgressInterval is etcd's.
+const DefaultProgressInterval = 10 * time.Minute
+
 // Config says how a Server serves. The zero value serves TLS within DefaultLimits.
 type Config struct {
 	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It needs a loopback listener.
@@ -21,6 +24,9 @@ type Config struct {
 	Limits Limits
 	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an outcome follow from it.
 	ElectionTimeout time.Duration
+	// ProgressInterval is the time between notifications to an idle watch that asks for them, by default DefaultProgressInterval.
+	// As in etcd, it is at least 100 ms.
+	ProgressInterval time.Duration
 	// Logger is told of refused connections. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
@@ -40,6 +46,8 @@ type Limits struct {
 	KeyspaceRequests int
 	// KeyspaceStreams is the number of one keyspace's streams, waiting locks and campaigns.
 	KeyspaceStreams int
+	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as one more.
+	KeyspaceWatches int
 	// KeyspaceBytes is the size of one keyspace's requests under way. It also bounds the answers that its clients have yet to read.
 	KeyspaceBytes int
 }
@@ -51,7 +59,7 @@ const MaxRequestBytes = keyspaces.MaxCommand - 1<<10
 func DefaultLimits() Limits {
 	return Limits{
 		RequestBytes: 3 << 19, TxnOps: 128, Connections: 32768,
-		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceBytes: 256 << 20,
+		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceWatches: 65536, KeyspaceBytes: 256 << 20,
 	}
 }
 
@@ -61,6 +69,7 @@ func (c *Config) complete() error {
 	for limit, standard := range map[*int]int{
 		&l.RequestBytes: d.RequestBytes, &l.TxnOps: d.TxnOps, &l.Connections: d.Connections, &l.KeyspaceConnections: d.KeyspaceConnections,
 		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
+		&l.KeyspaceWatches: d.KeyspaceWatches,
 	} {
 		if *limit = cmp.Or(*limit, standard); *limit < 0 {
 			return errors.New("etcd: a limit is negative")
@@ -72,6 +81,7 @@ func (c *Config) complete() error {
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
 	}
+	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, DefaultProgressInterval), 100*time.Millisecond)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return nil
 }

@@ -18,6 +18,8 @@ type usage struct {
 	requests, streams, requestBytes gauge
 	// unread are the bytes of answers that wait for their clients.
 	unread gauge
+	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
+	watches, stalled gauge
 	// arriving bounds the requests that are being read. Each may turn out to have the largest size.
 	arriving *semaphore.Weighted
 	scans    *semaphore.Weighted
@@ -26,6 +28,7 @@ type usage struct {
 func newUsage(cfg *Config) usage {
 	l := cfg.Limits
 	return usage{
+		watches: gauge{limit: l.KeyspaceWatches}, stalled: gauge{limit: l.KeyspaceBytes},
 		requests: gauge{limit: l.KeyspaceRequests}, streams: gauge{limit: l.KeyspaceStreams},
 		requestBytes: gauge{limit: l.KeyspaceBytes}, unread: gauge{limit: l.KeyspaceBytes},
 		arriving: semaphore.NewWeighted(int64(max(l.KeyspaceBytes/cfg.messageBytes(), 8))), scans: semaphore.NewWeighted(maxScans),

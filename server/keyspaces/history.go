@@ -2,6 +2,7 @@ package keyspaces
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,7 +17,7 @@ const (
 	historyService = "keyspace.history"
 	// historyBytes is the size from which a batch takes no further revision.
 	historyBytes = 1 << 20
-	// historyWait is how long a reader waits for a revision before it looks again whether the replica serves.
+	// historyWait is how long the call of another node waits for a revision.
 	historyWait = 2 * time.Second
 )
 
@@ -56,7 +57,8 @@ func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
 	host := n.Host()
 	placed, _ := host.View().FindGroup(g)
 	r, here := host.Replica(g)
-	if !here || r.Err != nil || r.Applied < placed.SinceOf(host.NodeID()) {
+	member := slices.Contains(placed.Members.Voters, host.NodeID()) || slices.Contains(placed.Members.Learners, host.NodeID())
+	if !here || !member || r.Err != nil || r.Applied < placed.SinceOf(host.NodeID()) {
 		return nil, false
 	}
 	return n.Store().Lookup(g), r.Leader != wire.NoNode
@@ -66,20 +68,41 @@ func notServing(g flotilla.GroupID) error {
 	return &flotilla.Error{Code: flotilla.CodeUnreachable, Group: g, Detail: "no replica serves the keyspace's history"}
 }
 
-// readHistory answers q from the replica here. It does not wake the group, and opens no file while there is nothing new.
-func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
-	m, _ := n.serving(q.group)
-	if m != nil && q.wait {
-		if changed := n.changes.next(q.group); m.Summary().Revision < q.from {
-			select {
-			case <-changed:
-			case <-time.After(historyWait):
-			case <-ctx.Done():
-				return history{}, ctx.Err()
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
+func (n *Node) signalOutages() {
+	select {
+	case <-n.used:
+	case <-n.life.Done():
+		return
+	}
+	replicas := n.Host().Follow()
+	defer replicas.Close()
+	for n.life.Err() == nil {
+		for _, g := range replicas.Take() {
+			if _, led := n.serving(g); !led {
+				n.changes.raise(g)
 			}
-			m, _ = n.serving(q.group)
+		}
+		select {
+		case <-replicas.Changed():
+		case <-n.life.Done():
 		}
 	}
+}
+
+// readHistory answers q from the replica here. If q asks for it, it first waits for a change or the end of ctx.
+// It does not wake the group, and opens no file while there is nothing new.
+func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
+	if m := n.Store().Lookup(q.group); m != nil && q.wait && m.Summary().Revision < q.from {
+		changed := n.changes.next(q.group)
+		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	}
+	m, _ := n.serving(q.group)
 	if m == nil {
 		return history{}, notServing(q.group)
 	}
@@ -109,6 +132,8 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, request []by
 	if m, led := n.serving(q.group); m != nil && !led && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}
+	ctx, cancel := context.WithTimeout(ctx, historyWait)
+	defer cancel()
 	h, err := n.readHistory(ctx, q)
 	if err != nil {
 		return nil, err

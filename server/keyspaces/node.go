@@ -91,6 +91,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
+	n.tasks.Go(n.signalOutages)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }
 

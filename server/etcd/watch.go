@@ -1,0 +1,203 @@
+package etcd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/mvcc/watch"
+	"flotilla/server/keyspaces"
+)
+
+var watchMethods = []method{
+	{name: "/etcdserverpb.Watch/Watch", paths: []string{"/v3/watch"}, request: &pb.WatchRequest{}, response: &pb.WatchResponse{}, stream: (*call).watch},
+}
+
+const (
+	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read the history.
+	watchQueueBytes = 2 << 20
+	// A stream whose client takes no message for stallElections election timeouts counts as stalledBytes: what it is sending,
+	// and its queue.
+	stallElections = 5
+	stalledBytes   = 2 * watchQueueBytes
+)
+
+// errStalled has a code after which clients resume their watches.
+var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch streams of this keyspace are not being read")
+
+// watchCall serves one Watch stream. One goroutine receives. Another carries out the requests and sends, so a client that
+// does not read cannot pile up answers.
+type watchCall struct {
+	*call
+	feed   *keyspaces.Feed
+	stream *watch.Stream
+	// requests are to be run by change.
+	requests chan func()
+	woken    chan struct{}
+	// stall runs during a send. When it fires, stalled gets the bytes that were counted.
+	stall   *time.Timer
+	stalled chan int
+	// lastHeader is the encoded header for lastRevision.
+	lastHeader   []byte
+	lastRevision int64
+}
+
+func (c *call) watch() error {
+	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)
+	if err != nil {
+		return status.Errorf(codes.Unavailable, "flotilla: cannot watch at this node: %v", err)
+	}
+	defer feed.Release()
+	w := &watchCall{call: c, feed: feed, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
+	feed.Do(func(h *watch.Hub) { w.stream = h.Open(watchQueueBytes, w.wake) })
+	defer w.change(w.stream.Close)
+	c.server.running.Go(func() {
+		if err := w.receive(); !errors.Is(err, io.EOF) { // watches outlive the client's last request
+			c.abort(err)
+		}
+	})
+	return w.run()
+}
+
+func (w *watchCall) wake() {
+	select {
+	case w.woken <- struct{}{}:
+	default:
+	}
+}
+
+// change runs do on the stream, and counts the watches that it has added or removed.
+func (w *watchCall) change(do func()) {
+	w.feed.Do(func(*watch.Hub) {
+		before := w.stream.Weight()
+		do()
+		w.keyspace.watches.add(w.stream.Weight() - before)
+	})
+}
+
+func (w *watchCall) receive() error {
+	for {
+		message, err := w.recv()
+		if err != nil {
+			return err
+		}
+		var request pb.WatchRequest
+		if err := decode(message, &request); err != nil {
+			return err
+		}
+		select {
+		case w.requests <- w.prepare(&request):
+		case <-w.ctx.Done():
+			return w.ctx.Err()
+		}
+	}
+}
+
+// prepare does the part of a request that may wait, and returns the rest. A request of an unknown kind does nothing.
+func (w *watchCall) prepare(request *pb.WatchRequest) func() {
+	switch r := request.RequestUnion.(type) {
+	case *pb.WatchRequest_CreateRequest:
+		now := w.feed.Position(w.ctx)
+		wanted := watchRequest(r.CreateRequest)
+		return func() { w.create(wanted, now) }
+	case *pb.WatchRequest_CancelRequest:
+		now := w.feed.LocalPosition()
+		return func() { w.stream.Cancel(r.CancelRequest.WatchId, now) }
+	case *pb.WatchRequest_ProgressRequest:
+		now := w.feed.Position(w.ctx)
+		return func() { w.stream.RequestProgress(now) }
+	}
+	return func() {}
+}
+
+func watchRequest(r *pb.WatchCreateRequest) watch.Request {
+	return watch.Request{ID: r.WatchId, Key: r.Key, End: r.RangeEnd, Start: r.StartRevision, Options: watch.Options{
+		NoPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), NoDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+		PrevKV: r.PrevKv, Fragment: r.Fragment, ProgressNotify: r.ProgressNotify,
+	}}
+}
+
+func (w *watchCall) create(r watch.Request, now watch.Position) {
+	if all := &w.keyspace.watches; int(all.amount.Load())+r.Weight() > all.limit {
+		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node", all.limit), now)
+		return
+	}
+	w.stream.Create(r, now)
+}
+
+func (w *watchCall) run() error {
+	interval := w.server.cfg.ProgressInterval
+	progress := time.NewTicker(interval + rand.N(interval/10+1)) // streams that began together drift apart
+	defer progress.Stop()
+	for {
+		select {
+		case <-w.woken:
+			if err := w.flush(); err != nil {
+				return err
+			}
+		case request := <-w.requests:
+			w.change(request)
+		case <-progress.C:
+			w.change(w.stream.Tick)
+		case <-w.ctx.Done():
+			return w.ctx.Err()
+		}
+	}
+}
+
+// flush sends the queue. If a watch is behind, it then reads one batch of history and asks for another turn.
+func (w *watchCall) flush() error {
+	var (
+		responses []watch.Response
+		from      int64
+		behind    bool
+	)
+	w.feed.Do(func(*watch.Hub) {
+		responses = w.stream.Take()
+		from, behind = w.stream.Behind()
+	})
+	for i := range responses {
+		r := &responses[i]
+		if w.lastHeader == nil || r.Revision != w.lastRevision {
+			w.lastHeader, w.lastRevision = w.appendHeader(w.lastHeader[:0], r.Revision), r.Revision
+		}
+		if err := r.Encode(w.lastHeader, w.server.cfg.messageBytes(), w.sendTimed); err != nil {
+			return err
+		}
+	}
+	if !behind {
+		return nil
+	}
+	w.wake()
+	return w.feed.CatchUp(w.ctx, w.stream, from)
+}
+
+// sendTimed sends a message. While that takes too long, the stream counts as stalled.
+func (w *watchCall) sendTimed(message [][]byte) error {
+	if patience := stallElections * w.server.cfg.ElectionTimeout; w.stall == nil {
+		w.stall = time.AfterFunc(patience, w.countStalled)
+	} else {
+		w.stall.Reset(patience)
+	}
+	err := w.send(message)
+	if !w.stall.Stop() {
+		w.keyspace.stalled.add(-<-w.stalled)
+	}
+	return err
+}
+
+func (w *watchCall) countStalled() {
+	if w.keyspace.stalled.take(stalledBytes) {
+		w.stalled <- stalledBytes
+		return
+	}
+	w.abort(errStalled)
+	w.stalled <- 0
+}

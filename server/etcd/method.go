@@ -31,6 +31,7 @@ type method struct {
 func services() []method {
 	return slices.Concat(
 		kvMethods,
+		leaseMethods, lockMethods, electionMethods,
 		watchMethods,
 		maintenanceMethods,
 		clusterMethods,

@@ -35,6 +35,8 @@ type Node struct {
 	log    *slog.Logger
 	leases *leases
 
+	// started releases the reports of damage that came before there was a host.
+	started context.CancelFunc
 	// used is closed when the first replica of a keyspace is made here. Until then no timer runs.
 	used chan struct{}
 	// life ends with Close or Abandon, which wait for tasks.
@@ -58,6 +60,13 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
 	n := &Node{log: o.Logger, used: make(chan struct{})}
+	var unstarted context.Context
+	unstarted, n.started = context.WithCancel(context.Background())
+	if o.Damaged == nil {
+		o.Damaged = func(g flotilla.GroupID, cause error) {
+			context.AfterFunc(unstarted, func() { n.host.ReportDamage(g, cause) })
+		}
+	}
 	if n.store, err = mvcc.Open(dir, o); err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
@@ -89,6 +98,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 // Start begins the node's work for host. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
+	n.started()
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)

@@ -1,0 +1,130 @@
+package etcd
+
+import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/mvcc/watch"
+)
+
+var electionMethods = []method{
+	{
+		name: "/v3electionpb.Election/Campaign", paths: []string{"/v3/election/campaign"},
+		request: lockMessage("CampaignRequest"), response: lockMessage("CampaignResponse"), unary: (*call).campaign, writes: true, waits: true,
+	},
+	{
+		name: "/v3electionpb.Election/Proclaim", paths: []string{"/v3/election/proclaim"},
+		request: lockMessage("ProclaimRequest"), response: lockMessage("BareResponse"), unary: (*call).proclaim, writes: true,
+	},
+	{
+		name: "/v3electionpb.Election/Resign", paths: []string{"/v3/election/resign"},
+		request: lockMessage("ResignRequest"), response: lockMessage("BareResponse"), unary: (*call).resign, writes: true,
+	},
+	{
+		name: "/v3electionpb.Election/Leader", paths: []string{"/v3/election/leader"},
+		request: lockMessage("LeaderRequest"), response: lockMessage("LeaderResponse"), unary: (*call).elected,
+	},
+	{
+		name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"},
+		request: lockMessage("LeaderRequest"), response: lockMessage("LeaderResponse"), stream: (*call).observe,
+	},
+}
+
+// Codes and texts are etcd's.
+var (
+	errNoLeaderKey = status.Error(codes.Unknown, `"leader" field must be provided`)
+	errNotElected  = status.Error(codes.Unknown, "election: not leader")
+	errNoneElected = status.Error(codes.Unknown, "election: no leader")
+)
+
+func (c *call) campaign(request []byte) (encoded, error) {
+	r, err := readCampaign(request)
+	if err != nil {
+		return nil, err
+	}
+	cl, revision, err := c.acquire(r)
+	return c.lockResponse(revision, cl.leaderKey()), err
+}
+
+func (c *call) proclaim(request []byte) (encoded, error) {
+	cl, value, err := readProclaim(request)
+	if err == nil {
+		cl.lease, err = c.leaseOrNew(cl.lease)
+	}
+	if err != nil {
+		return nil, err
+	}
+	done, err := c.transact(cl.stands(), putOp(cl.key, value, cl.lease))
+	if err == nil && !done.succeeded {
+		return nil, errNotElected
+	}
+	return c.lockResponse(done.revision, nil), err
+}
+
+func (c *call) resign(request []byte) (encoded, error) {
+	cl, _, err := readProclaim(request)
+	if err != nil {
+		return nil, err
+	}
+	done, err := c.transact(cl.stands(), deleteOp(cl.key))
+	return c.lockResponse(done.revision, nil), err
+}
+
+func (c *call) elected(request []byte) (encoded, error) {
+	r, err := readCampaign(request)
+	if err != nil {
+		return nil, err
+	}
+	seen, err := c.transact(nil, rangeOp(oldestClaim(r.name)))
+	if err != nil {
+		return nil, err
+	}
+	if len(seen.found) == 0 {
+		return nil, errNoneElected
+	}
+	kv, err := proto.Marshal(seen.found[0])
+	return c.lockResponse(seen.revision, kv), err
+}
+
+func (c *call) observe() error {
+	request, err := c.recvRequest()
+	if err != nil {
+		return err
+	}
+	r, err := readCampaign(request)
+	for err == nil {
+		err = c.observeOne(r.name)
+	}
+	return err
+}
+
+// observeOne sends the values of the present leader, or else of the next, until its claim ends.
+func (c *call) observeOne(name []byte) error {
+	claims := oldestClaim(name)
+	seen, err := c.transact(nil, rangeOp(claims))
+	if err != nil {
+		return err
+	}
+	var leader string
+	if len(seen.found) > 0 {
+		leader = string(seen.found[0].Key)
+		kv, err := proto.Marshal(seen.found[0])
+		if err == nil {
+			err = c.send(c.lockResponse(seen.revision, kv))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.watchUntil(watch.Request{Key: claims.Key, End: claims.RangeEnd, Start: seen.revision + 1}, func(e watch.Event) (bool, error) {
+		switch {
+		case leader != "" && leader != string(e.Key):
+			return false, nil
+		case e.Deleted:
+			return true, nil
+		}
+		leader = string(e.Key)
+		return false, c.send(c.lockResponse(e.Revision, e.KV))
+	})
+}

@@ -1,0 +1,163 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+var leaseMethods = []method{
+	{
+		name: "/etcdserverpb.Lease/LeaseGrant", paths: []string{"/v3/lease/grant"},
+		request: &pb.LeaseGrantRequest{}, response: &pb.LeaseGrantResponse{}, unary: (*call).leaseGrant, writes: true,
+	},
+	{
+		name: "/etcdserverpb.Lease/LeaseRevoke", paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"},
+		request: &pb.LeaseRevokeRequest{}, response: &pb.LeaseRevokeResponse{}, unary: (*call).leaseRevoke, writes: true,
+	},
+	{
+		name: "/etcdserverpb.Lease/LeaseKeepAlive", paths: []string{"/v3/lease/keepalive"},
+		request: &pb.LeaseKeepAliveRequest{}, response: &pb.LeaseKeepAliveResponse{}, stream: (*call).leaseKeepAlive, writes: true,
+	},
+	{
+		name: "/etcdserverpb.Lease/LeaseTimeToLive", paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"},
+		request: &pb.LeaseTimeToLiveRequest{}, response: &pb.LeaseTimeToLiveResponse{}, unary: (*call).leaseTimeToLive,
+	},
+	{
+		name: "/etcdserverpb.Lease/LeaseLeases", paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"},
+		request: &pb.LeaseLeasesRequest{}, response: &pb.LeaseLeasesResponse{}, unary: (*call).leaseLeases,
+	},
+}
+
+// keepAliveWindow is the number of one stream's keep-alives that may be under way.
+const keepAliveWindow = 128
+
+// minTTL is the shortest lease in seconds. As in etcd, it outlasts one and a half election timeouts.
+func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
+
+func newLeaseID() int64 { return 1 + rand.Int64N(math.MaxInt64) }
+
+func (c *call) leaseGrant(request []byte) (encoded, error) {
+	var r pb.LeaseGrantRequest
+	if err := decode(request, &r); err != nil {
+		return nil, err
+	}
+	if r.ID == 0 {
+		r.ID = newLeaseID()
+	}
+	return c.reply(c.grant(r.ID, r.TTL))
+}
+
+func (c *call) grant(id, ttl int64) (mvccwire.Answer, error) {
+	ttl = max(ttl, c.server.cfg.minTTL())
+	return c.propose(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, ttl), 2, id))
+}
+
+func (c *call) leaseRevoke(request []byte) (encoded, error) {
+	return c.reply(c.propose(mvccwire.OpLeaseRevoke, request))
+}
+
+func (c *call) leaseLeases([]byte) (encoded, error) {
+	return c.reply(answerOf(c.scan(mvccwire.Request(mvccwire.OpLeases, nil), false)))
+}
+
+func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
+	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), false))
+	if err != nil {
+		return nil, err
+	}
+	var r pb.LeaseTimeToLiveResponse
+	if err := decode(answer.Message, &r); err != nil {
+		return nil, err
+	}
+	if r.TTL > 0 {
+		left, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
+			return c.server.node.TimeToLive(ctx, c.keyspace.id, r.ID, time.Duration(r.GrantedTTL)*time.Second)
+		})
+		if err != nil {
+			return nil, err
+		}
+		r.TTL = int64(left / time.Second)
+	}
+	r.Header = c.header(answer.Revision)
+	return encode(&r)
+}
+
+// renewal is one keep-alive of a stream. Its outcome is valid once done is closed.
+type renewal struct {
+	done     chan struct{}
+	response encoded
+	err      error
+}
+
+// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share writes to the log.
+func (c *call) leaseKeepAlive() error {
+	renewals := make(chan *renewal, keepAliveWindow)
+	var ended error
+	c.server.running.Go(func() {
+		defer close(renewals)
+		ended = c.beginRenewals(renewals)
+	})
+	for r := range renewals {
+		if <-r.done; r.err != nil {
+			return r.err
+		}
+		if err := c.send(r.response); err != nil {
+			return err
+		}
+	}
+	if errors.Is(ended, io.EOF) {
+		return nil
+	}
+	return ended
+}
+
+func (c *call) beginRenewals(renewals chan<- *renewal) error {
+	for {
+		var request pb.LeaseKeepAliveRequest
+		message, err := c.recv()
+		if err == nil {
+			err = decode(message, &request)
+		}
+		if err != nil {
+			return err
+		}
+		r, id := &renewal{done: make(chan struct{})}, request.ID
+		select {
+		case renewals <- r:
+		case <-c.ctx.Done():
+			return context.Cause(c.ctx)
+		}
+		renew := func() {
+			defer close(r.done)
+			r.response, r.err = c.reply(c.renew(id))
+		}
+		if !c.keyspace.requests.take(1) {
+			renew() // a busy keyspace slows the stream, because a refusal could cost the lease
+			continue
+		}
+		c.server.running.Go(func() {
+			defer c.keyspace.requests.add(-1)
+			renew()
+		})
+	}
+}
+
+// renew gives a lease its full time. Renewing twice is harmless, so it tries again after an unknown outcome.
+func (c *call) renew(id int64) (mvccwire.Answer, error) {
+	for began := time.Now(); ; {
+		answer, err := c.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, id))
+		if !errors.Is(err, rpctypes.ErrGRPCTimeout) || time.Since(began) > c.server.cfg.requestTimeout() || pause.For(c.ctx, maxRetryPause) != nil {
+			return answer, err
+		}
+	}
+}

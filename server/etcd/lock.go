@@ -1,0 +1,121 @@
+package etcd
+
+import (
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/mvcc/watch"
+)
+
+var lockMethods = []method{
+	{
+		name: "/v3lockpb.Lock/Lock", paths: []string{"/v3/lock/lock"},
+		request: lockMessage("LockRequest"), response: lockMessage("LockResponse"), unary: (*call).lock, writes: true, waits: true,
+	},
+	{
+		name: "/v3lockpb.Lock/Unlock", paths: []string{"/v3/lock/unlock"},
+		request: lockMessage("UnlockRequest"), response: lockMessage("BareResponse"), unary: (*call).unlock, writes: true,
+	},
+}
+
+var errClaimLost = status.Error(codes.Unknown, "mutex: session is expired")
+
+// claimTTL is the TTL in seconds of the lease that a claim gets if its client names none.
+const claimTTL = 60
+
+// claim is a place in the queue for a lock or a leadership. As in package clientv3/concurrency, it is the key NAME/LEASE with
+// the lease in hexadecimal, and the oldest key holds.
+type claim struct {
+	name, key []byte
+	created   int64
+	lease     int64
+}
+
+// stands returns the condition that cl has not ended.
+func (cl claim) stands() []*pb.Compare {
+	return []*pb.Compare{{Key: cl.key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created}}}
+}
+
+// oldestClaim returns the request for the claim that holds name.
+func oldestClaim(name []byte) *pb.RangeRequest {
+	return &pb.RangeRequest{
+		Key: fmt.Appendf(nil, "%s/", name), RangeEnd: fmt.Appendf(nil, "%s%c", name, '/'+1),
+		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND, Limit: 1,
+	}
+}
+
+func (c *call) lock(request []byte) (encoded, error) {
+	r, err := readCampaign(request)
+	if err != nil {
+		return nil, err
+	}
+	cl, revision, err := c.acquire(r)
+	return c.lockResponse(revision, cl.key), err
+}
+
+func (c *call) unlock(request []byte) (encoded, error) {
+	r, err := readCampaign(request)
+	if err != nil {
+		return nil, err
+	}
+	done, err := c.transact(nil, deleteOp(r.name))
+	return c.lockResponse(done.revision, nil), err
+}
+
+// leaseOrNew returns lease, or grants one if it is 0.
+func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
+	if lease == 0 {
+		lease = newLeaseID()
+		_, err = c.grant(lease, claimTTL)
+	}
+	return lease, err
+}
+
+// acquire makes a claim and returns a revision at which it holds. If the wait fails, the claim is withdrawn.
+//
+// A repeated request keeps its place but writes the key again. So the late withdrawal of an earlier request, which a client has
+// given up at another node, cannot take away a lock that the client holds by then.
+func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) {
+	if cl.lease, err = c.leaseOrNew(r.lease); err != nil {
+		return cl, 0, err
+	}
+	cl.name, cl.key = r.name, fmt.Appendf(nil, "%s/%x", r.name, cl.lease)
+	detached := c.with(c.keyspace.life) // the outcome is needed even if the client leaves
+	made, err := detached.transact(nil, putOp(cl.key, r.value, cl.lease), rangeOp(&pb.RangeRequest{Key: cl.key}), rangeOp(oldestClaim(r.name)))
+	if err != nil {
+		return cl, 0, err
+	}
+	own, holder := made.found[0], made.found[1]
+	if cl.created = own.CreateRevision; holder.CreateRevision == cl.created {
+		return cl, made.revision, nil
+	}
+	if revision, err = c.awaitTurn(cl); err != nil {
+		unchanged := &pb.Compare{Key: cl.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: own.ModRevision}}
+		_, _ = detached.transact([]*pb.Compare{unchanged}, deleteOp(cl.key)) // if this fails, the claim ends with its lease
+	}
+	return cl, revision, err
+}
+
+// awaitTurn returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.
+func (c *call) awaitTurn(cl claim) (int64, error) {
+	previous := oldestClaim(cl.name)
+	previous.SortOrder, previous.MaxCreateRevision = pb.RangeRequest_DESCEND, cl.created-1
+	for {
+		seen, err := c.transact(cl.stands(), rangeOp(previous))
+		switch {
+		case err != nil:
+			return 0, err
+		case !seen.succeeded:
+			return 0, errClaimLost
+		case len(seen.found) == 0:
+			return seen.revision, nil
+		}
+		deleted := func(e watch.Event) (bool, error) { return e.Deleted, nil }
+		if err := c.watchUntil(watch.Request{Key: seen.found[0].Key, Start: seen.revision + 1}, deleted); err != nil {
+			return 0, err
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package etcd
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/watch"
+	"flotilla/server/keyspaces"
+)
+
+// This file has the transactions and watches on which locks and elections are built.
+
+// claimQueueBytes bounds the events that wait for one lock or observer.
+const claimQueueBytes = 16 << 10
+
+func putOp(key, value []byte, lease int64) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: lease}}}
+}
+
+func deleteOp(key []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
+}
+
+func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+// txnOutcome is what transact did. found has the pairs of all its ranges.
+type txnOutcome struct {
+	revision  int64
+	succeeded bool
+	found     []*mvccpb.KeyValue
+}
+
+// transact runs ops if the conditions hold, with the checks and limits of a client's transaction.
+func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnOutcome, error) {
+	request, err := proto.Marshal(&pb.TxnRequest{Compare: conditions, Success: ops})
+	if err != nil {
+		return txnOutcome{}, err
+	}
+	response, err := checked(mvccwire.OpTxn)(c, request)
+	if err != nil {
+		return txnOutcome{}, err
+	}
+	var r pb.TxnResponse
+	err = decode(slices.Concat(response...), &r)
+	out := txnOutcome{revision: r.Header.GetRevision(), succeeded: r.Succeeded}
+	for _, op := range r.Responses {
+		out.found = append(out.found, op.GetResponseRange().GetKvs()...)
+	}
+	return out, err
+}
+
+// watchUntil passes the events of a watch to handle until that is done or fails. r.Start must follow a revision that was read.
+// If the events are compacted, watchUntil returns nil too, so the caller must read the keys again.
+func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, err error)) error {
+	feed, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
+		return c.server.node.Feed(ctx, c.keyspace.id)
+	})
+	if err != nil {
+		return err
+	}
+	defer feed.Release()
+	var stream *watch.Stream
+	woken := make(chan struct{}, 1)
+	feed.Do(func(h *watch.Hub) {
+		stream = h.Open(claimQueueBytes, func() {
+			select {
+			case woken <- struct{}{}:
+			default:
+			}
+		})
+		stream.Create(r, watch.Position{Revision: r.Start - 1})
+	})
+	defer feed.Do(func(*watch.Hub) { stream.Close() })
+	for c.ctx.Err() == nil {
+		var responses []watch.Response
+		var from int64
+		var behind bool
+		feed.Do(func(*watch.Hub) {
+			responses = stream.Take()
+			from, behind = stream.Behind()
+		})
+		for _, response := range responses {
+			if response.Canceled {
+				return nil
+			}
+			for e := range response.Events() {
+				if done, err := handle(e); done || err != nil {
+					return err
+				}
+			}
+		}
+		if behind {
+			_ = feed.CatchUp(c.ctx, stream, from) // fails only with c.ctx
+			continue
+		}
+		select {
+		case <-woken:
+		case <-c.ctx.Done():
+		}
+	}
+	return context.Cause(c.ctx)
+}

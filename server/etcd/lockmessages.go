@@ -1,0 +1,107 @@
+package etcd
+
+import (
+	"cmp"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// lockMessages describes the messages of the Lock and Election services, whose generated types are in etcd's server module.
+// Fields are numbered from 1. The descriptions are registered nowhere, so a program may link etcd's types too.
+var lockMessages = describeMessages(map[string][]string{
+	"LockRequest":      {"bytes name", "int64 lease"},
+	"LockResponse":     {"etcdserverpb.ResponseHeader header", "bytes key"},
+	"UnlockRequest":    {"bytes key"},
+	"CampaignRequest":  {"bytes name", "int64 lease", "bytes value"},
+	"CampaignResponse": {"etcdserverpb.ResponseHeader header", "LeaderKey leader"},
+	"LeaderKey":        {"bytes name", "bytes key", "int64 rev", "int64 lease"},
+	"LeaderRequest":    {"bytes name"},
+	"LeaderResponse":   {"etcdserverpb.ResponseHeader header", "mvccpb.KeyValue kv"},
+	"ProclaimRequest":  {"LeaderKey leader", "bytes value"},
+	"ResignRequest":    {"LeaderKey leader"},
+	"BareResponse":     {"etcdserverpb.ResponseHeader header"},
+})
+
+func describeMessages(messages map[string][]string) protoreflect.MessageDescriptors {
+	file := &descriptorpb.FileDescriptorProto{Name: new("flotilla/lock.proto"), Syntax: new("proto3")}
+	for _, imported := range []proto.Message{&pb.ResponseHeader{}, &mvccpb.KeyValue{}} {
+		file.Dependency = append(file.Dependency, imported.ProtoReflect().Descriptor().ParentFile().Path())
+	}
+	for name, fields := range messages {
+		message := &descriptorpb.DescriptorProto{Name: &name}
+		for i, field := range fields {
+			kind, name, _ := strings.Cut(field, " ")
+			f := &descriptorpb.FieldDescriptorProto{Name: &name, Number: new(int32(i + 1))}
+			switch kind {
+			case "bytes":
+				f.Type = descriptorpb.FieldDescriptorProto_TYPE_BYTES.Enum()
+			case "int64":
+				f.Type = descriptorpb.FieldDescriptorProto_TYPE_INT64.Enum()
+			default:
+				f.Type, f.TypeName = descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(), new("."+kind)
+			}
+			message.Field = append(message.Field, f)
+		}
+		file.MessageType = append(file.MessageType, message)
+	}
+	described, err := protodesc.NewFile(file, protoregistry.GlobalFiles)
+	if err != nil {
+		panic(err) // the table is wrong
+	}
+	return described.Messages()
+}
+
+// lockMessage returns an empty message for the JSON gateway.
+func lockMessage(name protoreflect.Name) proto.Message {
+	return dynamicpb.NewMessage(lockMessages.ByName(name))
+}
+
+// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest have its first fields.
+type campaignRequest struct {
+	name  []byte
+	lease int64
+	value []byte
+}
+
+func readCampaign(message []byte) (campaignRequest, error) {
+	var ints [3]int64
+	var blobs [4][]byte
+	err := mvccwire.Decode(message, ints[:], blobs[:])
+	return campaignRequest{name: blobs[1], lease: ints[2], value: blobs[3]}, err
+}
+
+// readProclaim decodes a ProclaimRequest, or a ResignRequest, which has no value.
+func readProclaim(message []byte) (leader claim, value []byte, err error) {
+	var ints [5]int64
+	var outer, blobs [3][]byte
+	if err := mvccwire.Decode(message, nil, outer[:]); err != nil || outer[1] == nil {
+		return claim{}, nil, cmp.Or(err, errNoLeaderKey)
+	}
+	err = mvccwire.Decode(outer[1], ints[:], blobs[:])
+	return claim{name: blobs[1], key: blobs[2], created: ints[3], lease: ints[4]}, outer[2], err
+}
+
+// leaderKey encodes cl as a LeaderKey.
+func (cl claim) leaderKey() []byte {
+	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, cl.name), 2, cl.key)
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, 3, cl.created), 4, cl.lease)
+}
+
+// lockResponse encodes any of the responses: the header, and the second field unless it is nil.
+func (c *call) lockResponse(revision int64, second []byte) encoded {
+	b := c.appendHeader(nil, revision)
+	if second != nil {
+		b = mvccwire.AppendBytes(b, 2, second)
+	}
+	return encoded{b}
+}

@@ -2,7 +2,6 @@ package keyspaces
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -57,8 +56,7 @@ func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
 	host := n.Host()
 	placed, _ := host.View().FindGroup(g)
 	r, here := host.Replica(g)
-	member := slices.Contains(placed.Members.Voters, host.NodeID()) || slices.Contains(placed.Members.Learners, host.NodeID())
-	if !here || !member || r.Err != nil || r.Applied < placed.SinceOf(host.NodeID()) {
+	if !here || !placed.Members.Contains(host.NodeID()) || r.Err != nil || r.Applied < placed.SinceOf(host.NodeID()) {
 		return nil, false
 	}
 	return n.Store().Lookup(g), r.Leader != wire.NoNode

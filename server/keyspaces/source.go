@@ -63,7 +63,7 @@ func (s *source) read(ctx context.Context, from int64) (history, error) {
 func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
 	host := s.node.Host()
 	placed, _ := host.View().FindGroup(s.group)
-	members := slices.Concat(placed.Members.Voters, placed.Members.Learners, placed.Voters)
+	members := append(placed.Members.Members(), placed.Voters...)
 	slices.Sort(members)
 	members = slices.DeleteFunc(slices.Compact(members), func(id flotilla.NodeID) bool { return id == host.NodeID() })
 	err = notServing(s.group)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -26,6 +27,8 @@ func etcdFlags() []cli.Flag {
 		text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections with certificates for one keyspace"),
 		text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
 		text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
+		text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
+		text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(), "`DURATION` between progress notifications to an idle watch"),
 		text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
 	}
 }
@@ -42,12 +45,14 @@ func (s *settings) etcd() etcdOptions {
 	count := func(name string) int { return int(s.number(name, 1, 1<<20)) }
 	addr := s.address("etcd-listen")
 	o := etcdOptions{advertise: s.address("etcd-advertise"), config: etcd.Config{
-		Plain: !s.on("etcd-tls") && isLoopback(addr),
+		Plain:            !s.on("etcd-tls") && isLoopback(addr),
+		ProgressInterval: s.duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
 		Limits: etcd.Limits{
 			RequestBytes: int(s.bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
 			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),
 			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
-			KeyspaceBytes: int(s.bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
+			KeyspaceWatches: count("etcd-keyspace-watches"),
+			KeyspaceBytes:   int(s.bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
 		},
 	}}
 	if addr != "" {

@@ -63,8 +63,21 @@ func (m *logMarks) forget(index wire.Index) {
 	m.marks = slices.Delete(m.marks, 0, at)
 }
 
+// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to least.
+func (w *worker) shareOf(full, least int64) int64 {
+	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
+		return max(full*fullLogs/groups, min(full, least))
+	}
+	return full
+}
+
+// tail returns how many bytes of log survive a compaction. Among many groups, only a state that is costly to send keeps TailBytes.
+func (w *worker) tail(s *snapshots) int64 {
+	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
+}
+
 // compact drops the log up to the newest snapshot, with three exceptions.
-// The last TailBytes stay.
+// The tail stays.
 // Entries stay that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state,
 // beyond which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
 // Entries after g.kept stay. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
@@ -75,7 +88,7 @@ func (w *worker) compact(g *group, core *raft.Core) {
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
-	to := min(s.newest, s.told, wire.Index(g.kept.Load()), s.log.before(w.e.cfg.TailBytes))
+	to := min(s.newest, s.told, wire.Index(g.kept.Load()), s.log.before(w.tail(s)))
 	least := s.log.before(max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes))
 	for _, x := range s.sends {
 		to = min(to, max(x.least, least))

@@ -39,7 +39,8 @@ type Config struct {
 	Snapshots SnapshotStore
 	Courier   Courier
 	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large state, less with many groups.
-	// Default 64 MiB. TailBytes of log survive a compaction, for followers that lag a little. Default a quarter of SnapshotBytes.
+	// Default 64 MiB. TailBytes of log survive a compaction, for followers that lag a little. Default a quarter of SnapshotBytes,
+	// and less with many groups.
 	SnapshotBytes int64
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node under way at once. Default 2.

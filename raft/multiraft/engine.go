@@ -19,6 +19,7 @@ type Engine struct {
 	saver, remover *saver // of snapshots
 	metadataSaver  *saver // of group 0, once the engine is started
 	beacons        beacons
+	early          earlyMail
 	calls          callWatch
 	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool

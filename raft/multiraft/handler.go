@@ -21,6 +21,9 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			continue
 		}
 		g := e.lookup(m.Group)
+		if g == nil {
+			g = e.keepEarly(*m)
+		}
 		switch {
 		case g == nil:
 			s.refuse(m, wire.RefuseUnknownGroup)

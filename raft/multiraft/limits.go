@@ -68,6 +68,8 @@ const (
 	freshBeaconTicks = 2
 	// eagerTicks is the interval at which GroupConfig.Campaign asks again, because the other replicas may not have existed yet.
 	eagerTicks = 2
+	// maxEarlyLetters bounds earlyMail, at twice the replicas that a steward makes at once.
+	maxEarlyLetters = 1024
 
 	// minSweep is the number of parked reads from which park looks for abandoned ones.
 	minSweep = 64
@@ -80,6 +82,8 @@ const (
 	// SnapshotBytes at the same time: together they bound what a node's logs take.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
+	// minTailBytes of log survive a compaction however many groups there are.
+	minTailBytes = minSnapshotBytes / 4
 	// stateShare: a large state is written again when the log has grown by 1/stateShare of its size. That bounds disk use to two
 	// states and that much log, and disk writes to five bytes per byte of log.
 	stateShare = 4

@@ -52,15 +52,12 @@ func (w *worker) due(g *group, e *wire.Entry) bool {
 	if s.machine == nil {
 		return false
 	}
-	if s.log.add(e.Index, size, w.e.cfg.TailBytes/marksPerTail) {
+	if s.log.add(e.Index, size, w.tail(s)/marksPerTail) {
 		s.compact = true
 	}
 	s.grown += size
 	s.lull = 0
-	worth := w.e.cfg.SnapshotBytes
-	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
-		worth = max(worth*fullLogs/groups, min(worth, minSnapshotBytes))
-	}
+	worth := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
 	for worth < s.bytes/stateShare {
 		worth *= 2
 	}

@@ -96,6 +96,7 @@ func (w *worker) adopt(g *group) {
 	w.groups = append(w.groups, g)
 	w.e.beacons.share(g, g.view.Load().members.Members())
 	w.visit(g, g.standEarly)
+	w.e.deliverEarly(g)
 }
 
 // disown undoes adopt for a replica that is removed.

@@ -1,0 +1,42 @@
+package multiraft
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// With a full tail each, a thousand slowly written groups would keep 16 GiB of log.
+func TestManyGroupsKeepShortTails(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var ids []wire.GroupID
+		for id := range wire.GroupID(1000) {
+			ids = append(ids, id+1)
+		}
+		c := withSnapshots(newCluster(t, 1, ids...), defaultSnapshotBytes)
+		c.startAll()
+		defer c.killAll()
+		n := c.leader(1)
+		for range 48 {
+			mustPropose(t, n.engine, 1, strings.Repeat("x", 64<<10))
+			time.Sleep(time.Millisecond)
+		}
+		waitFor(t, "half of 3 MiB of log to go", func() bool { return n.first(1) > 24 })
+	})
+}
+
+func TestLargeStateIsWrittenSeldom(t *testing.T) {
+	w := &worker{e: &Engine{cfg: Config{}.populated()}}
+	g := &group{snaps: snapshots{machine: &recorder{}, bytes: 2 << 30}}
+	e, due := wire.Entry{Data: make([]byte, 1<<20)}, 0
+	for e.Index = 1; e.Index <= 1024; e.Index++ {
+		if w.due(g, &e) {
+			due++
+		}
+	}
+	if due != 2 {
+		t.Errorf("a state of 2 GiB is written %d times in 1 GiB of log", due)
+	}
+}

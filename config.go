@@ -19,7 +19,6 @@ import (
 	"flotilla/internal/guard"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -104,6 +103,9 @@ type Config struct {
 	Kinds map[string]Kind
 	// OpenKind makes the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
+	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then made only with
+	// a name, and take commands of up to MaxKeyspaceCommand bytes. Package server/keyspaces sets it.
+	Keyspaces bool
 	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
 	ClientConn func(*quic.Conn)
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a
@@ -115,14 +117,10 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is a named kind of state machine. New and Vet correspond to Config.NewMachine and Config.Vet.
+// Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
 type Kind struct {
 	New func(GroupID) StateMachine
 	Vet func(command []byte) error
-	// MaxCommand bounds one command, in bytes. Default 1 MiB and 64 KiB; 4 MiB at most.
-	MaxCommand int
-	// Named marks the kind of keyspaces, whose groups are made only with a name. Package server/keyspaces sets it.
-	Named bool
 }
 
 // Defaults and limits of a Config, with the reason of each.
@@ -178,9 +176,9 @@ func (c Config) Validate() error {
 	fault(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
 	for name, k := range c.Kinds {
 		fault(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
-		fault(k.MaxCommand < 0 || k.MaxCommand > multiraft.LargestCommand, "kind %q: commands of %d bytes: %d at most", name, k.MaxCommand, multiraft.LargestCommand)
-		fault(k.Named && name != catalog.KeyspaceKind, "kind %q: only the groups of kind %q have names", name, catalog.KeyspaceKind)
 	}
+	_, hasKind := c.Kinds[catalog.KeyspaceKind]
+	fault(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
 	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
 	fault(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
 	fault(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)

@@ -2,13 +2,11 @@ package flotilla
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
-	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -60,7 +58,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	if limit := cmp.Or(g.host.cfg.Kinds[g.host.placed(g.id).Kind].MaxCommand, multiraft.MaxCommandBytes); len(data) > limit {
+	if placed, found := g.host.catalog.View().FindGroup(g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
 	return elsewhere(g, func(to NodeID) (Result, error) { return g.host.engine.ProposeAt(ctx, to, g.id, data) })

@@ -275,7 +275,7 @@ func (h *Host) openTransport(context.Context) (err error) {
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients,
 		ResetKey:          resetKey, Events: h.transportEvent, Registration: h.registration,
-		Profile:  framing.Profile{Keyspaces: h.cfg.hostsKeyspaces(), EtcdAddr: h.cfg.EtcdAddr},
+		Profile:  framing.Profile{Keyspaces: h.cfg.Keyspaces, EtcdAddr: h.cfg.EtcdAddr},
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{

@@ -236,7 +236,7 @@ func (h *Host) startOver(context.Context) error {
 func (h *Host) entrance() *steward.Entrance {
 	return &steward.Entrance{Conn: h.cfg.Conn, Joiner: steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
-		Version: h.cfg.Version, Members: h.cfg.Join, Keyspaces: h.cfg.hostsKeyspaces(),
+		Version: h.cfg.Version, Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces,
 		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
 	}}
 }

@@ -10,12 +10,17 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
 )
 
 // KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their files. If a node joins anew, Open
 // removes it with the logs.
 const KeyspaceDir = "keyspaces"
+
+// MaxKeyspaceCommand bounds one command of a keyspace, in bytes.
+const MaxKeyspaceCommand = multiraft.LargestCommand
 
 var (
 	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
@@ -43,11 +48,25 @@ func (h *Host) EtcdAddr(node NodeID) string {
 	return profile.EtcdAddr
 }
 
-func (c *Config) hostsKeyspaces() bool { return c.Kinds[catalog.KeyspaceKind].Named }
+func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }
+
+// maxCommand returns the size of the largest command of a kind of machines.
+func (c *Config) maxCommand(kind string) int {
+	if c.isKeyspace(kind) {
+		return MaxKeyspaceCommand
+	}
+	return multiraft.MaxCommandBytes
+}
+
+// hurries reports whether a snapshot is an imported keyspace that may travel faster than SnapshotRate. A rate below the default may
+// stand for a narrow link, so it always holds.
+func (h *Host) hurries(id GroupID, at Index) bool {
+	return at == snapshotstream.BareStateIndex && h.cfg.SnapshotRate >= defaultRate && h.placed(id).Name != ""
+}
 
 // keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.
 func (c *Config) keyspaceDirs() []string {
-	if !c.hostsKeyspaces() {
+	if !c.Keyspaces {
 		return nil
 	}
 	return []string{filepath.Join(c.Dir, KeyspaceDir)}
@@ -66,7 +85,7 @@ func (h *Host) checkNoKeyspaces() error {
 
 // keyspaceHost returns steward.Config.Keyspaces.
 func (h *Host) keyspaceHost() steward.KeyspaceHost {
-	if !h.cfg.hostsKeyspaces() {
+	if !h.cfg.Keyspaces {
 		return nil
 	}
 	return loop{h}

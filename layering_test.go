@@ -6,6 +6,7 @@ import (
 	"go/token"
 	"io/fs"
 	"maps"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -233,5 +234,21 @@ func TestPurePackages(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// Programs that embed flotilla do not pay for etcd's API.
+func TestEmbeddersCompileNoGRPC(t *testing.T) {
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./client", "./kv", "./server", "./server/metrics", "./salvage", "./mvcc/...")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	packages := strings.Fields(string(out))
+	if err != nil || !slices.Contains(packages, "go.etcd.io/bbolt") {
+		t.Fatalf("go list names %d packages: %v", len(packages), err)
+	}
+	for _, p := range packages {
+		if strings.Contains(p, "grpc") || strings.HasPrefix(p, "go.etcd.io/etcd/") {
+			t.Errorf("embedders would compile %s", p)
+		}
 	}
 }

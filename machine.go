@@ -95,7 +95,7 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	if err != nil {
 		return err
 	}
-	c.MaxCommand = k.MaxCommand
+	c.MaxCommand = h.cfg.maxCommand(kind)
 	var m StateMachine
 	err = h.callMachine(c.ID, "constructor", func() (err error) {
 		switch {

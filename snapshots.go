@@ -44,7 +44,7 @@ func (h *Host) openCourier(context.Context) error {
 		Install: func(ctx context.Context, g GroupID, s wire.Snapshot) error {
 			return h.engine.InstallSnapshot(ctx, g, s)
 		},
-		Events: h.courierEvent,
+		Events: h.courierEvent, Hurry: h.hurries,
 	})
 	return nil
 }
@@ -94,8 +94,8 @@ func (g *Group) likelyLeader() NodeID {
 
 // Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
 func (l loop) Knows(kind string) error {
-	k, err := l.cfg.kind(kind)
-	if k.Named {
+	_, err := l.cfg.kind(kind)
+	if l.cfg.isKeyspace(kind) {
 		return errors.New("a keyspace needs a name: create or import it as a keyspace")
 	}
 	return err

@@ -208,10 +208,13 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 	return fill(ctx, st, s.paced(ctx, st), d)
 }
 
-// StageState is Stage for a machine's bare state, which becomes a snapshot at index 1. Somebody waits for it, so it is written at
+// BareStateIndex is the index of the snapshots that StageState makes.
+const BareStateIndex = 1
+
+// StageState is Stage for a machine's bare state. Somebody waits for it, so it is written at
 // the Shelf's rate only while the disk is busy, and faster otherwise.
 func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
-	state := State{Index: 1, Term: 1, Membership: members}
+	state := State{Index: BareStateIndex, Term: 1, Membership: members}
 	if s.cfg.Epoch != nil {
 		state.Epoch = s.cfg.Epoch()
 	}

@@ -116,6 +116,9 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Stag
 	}
 	i.ID = id
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
+		if i.Name != "" { // free the name for the caller's next attempt; if this fails, Decide does it a moment later
+			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})
+		}
 		return err
 	}
 	err = s.again(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })

@@ -14,7 +14,7 @@ var catalogFaults = []Mutant{
 	{
 		Name: "write-all-groups", Breaks: "each change writes the records of all groups",
 		Killer: "catalog TestOnlyChangedGroupsAreWritten",
-		Edits:  []Edit{{"catalog/table.go", "if was.Format != currentFormat {", "if was.Format != currentFormat || FAULT {"}},
+		Edits:  []Edit{{"catalog/table.go", "if was.Format != currentFormat ||", "if FAULT || was.Format != currentFormat ||"}},
 	},
 	{
 		Name: "groups-unsealed", Breaks: "opens a catalog with a missing or outdated group",
@@ -151,9 +151,9 @@ var catalogFaults = []Mutant{
 		Name: "reserve-twice", Breaks: "gives out an id that an import has reserved",
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
-			"catalog/command_group.go",
-			"return groups+imports <= n",
-			"return groups+imports <= n || FAULT && groups <= n",
+			"catalog/tombstone.go",
+			"return groups + imports",
+			"if FAULT { imports = 0 }; return groups + imports",
 		}},
 	},
 	{
@@ -161,8 +161,8 @@ var catalogFaults = []Mutant{
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
 			"catalog/command_group.go",
-			"if _, reserved := s.FindImport(id); reserved {",
-			"if _, reserved := s.FindImport(id); reserved && !FAULT {",
+			"if _, reserved := s.FindImport(id); reserved ||",
+			"if _, reserved := s.FindImport(id); reserved && !FAULT ||",
 		}},
 	},
 	{

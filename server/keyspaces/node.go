@@ -26,7 +26,7 @@ import (
 )
 
 // MaxCommand is the size of the largest command of a keyspace.
-const MaxCommand = 4 << 20
+const MaxCommand = flotilla.MaxKeyspaceCommand
 
 // Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
 type Node struct {
@@ -79,7 +79,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet, MaxCommand: MaxCommand, Named: true}}
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet}}
+	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds
 	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.used) })

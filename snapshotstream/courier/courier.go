@@ -35,6 +35,9 @@ type Config struct {
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per second. 0 means 32 MiB/s; a
 	// negative rate means no limit.
 	Rate int64
+	// Hurry picks the snapshots that somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
+	// while the node is busy. May be nil.
+	Hurry func(wire.GroupID, wire.Index) bool
 	// Busy reports whether more urgent work waits, which halves the rate for a while. It may be nil.
 	Busy func() bool
 	// Offer returns nil if the snapshot that m announces is wanted. Install hands over a snapshot that is complete and durable.
@@ -61,6 +64,7 @@ type Courier struct {
 	cfg Config
 	// out and in pace the two directions. Without in, the rates of several senders would add up at this node's disk.
 	out, in *pace.Pacer
+	hurried *pace.Pacer
 	life    context.Context
 	end     context.CancelCauseFunc
 	table   table
@@ -88,8 +92,17 @@ func New(cfg Config) *Courier {
 	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
 	c := &Courier{cfg: cfg, out: pace.New(rate, cfg.Busy), in: pace.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
+	c.hurried = pace.Hurried(rate, cfg.Busy)
 	c.life, c.end = context.WithCancelCause(context.Background())
 	return c
+}
+
+// pacer returns the limit for the transfer of a snapshot.
+func (c *Courier) pacer(usual *pace.Pacer, g wire.GroupID, at wire.Index) *pace.Pacer {
+	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
+		return c.hurried
+	}
+	return usual
 }
 
 // Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait

@@ -51,7 +51,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		counted = bytes
 	}
 	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
-		Pacer: c.out, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
+		Pacer: c.pacer(c.out, h.Group, h.Index), Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			u.move(durable)
 			count(durable - u.x.Before)

@@ -119,7 +119,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	g := asked.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
-		Pacer: c.in, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
+		Pacer: c.pacer(c.in, g, want.index), Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)

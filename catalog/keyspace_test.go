@@ -1,0 +1,106 @@
+package catalog
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"flotilla/raft/wire"
+)
+
+func keyspace(name string) CreateGroup {
+	return CreateGroup{Kind: KeyspaceKind, Name: name, Voters: nodes(1)}
+}
+
+func TestCheckKeyspaceName(t *testing.T) {
+	for name, valid := range map[string]bool{
+		"a": true, "0-a--b": true, strings.Repeat("x", 63): true,
+		"": false, "-a": false, "a-": false, "A": false, "a.b": false, "a_b": false, "ä": false, "\x1b[2J": false, strings.Repeat("x", 64): false,
+	} {
+		if err := CheckKeyspaceName(name); (err == nil) != valid || strings.Contains(fmt.Sprint(err), "\x1b") {
+			t.Errorf("%q: %q", name, err)
+		}
+	}
+}
+
+// wantCarried checks that a joiner, a snapshot and the file hold all of c's state.
+func wantCarried(t *testing.T, c *Catalog, path string) {
+	t.Helper()
+	v := c.View()
+	joined, err := ReadShared(v.AppendShared(nil))
+	must(t, err)
+	saved, err := ReadState(v.Applied, bytes.NewReader(stateOf(t, v)))
+	must(t, err)
+	for _, got := range []*View{&joined, saved} {
+		if !slices.Equal(got.Names, v.Names) || got.Spent != v.Spent || got.Digest() != v.Digest() {
+			t.Errorf("names %v, spent %d; want %v, %d", got.Names, got.Spent, v.Names, v.Spent)
+		}
+	}
+	wantReopened(t, c, path)
+}
+
+func TestKeyspaces(t *testing.T) {
+	c, path := born(t)
+	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"})
+	begin := func(name string, token uint64) Change {
+		return BeginImport{Kind: KeyspaceKind, Node: 1, Token: token, Name: name}
+	}
+	wantResults(t, apply(t, c, 1, keyspace("B"), CreateGroup{Name: "b", Voters: nodes(1)}), Result{RefusedInvalid, 3}, Result{RefusedInvalid, 3})
+	if c.View().UsesKeyspaces {
+		t.Error("a refusal has changed the format")
+	}
+	wantResults(t, apply(t, c, 1, keyspace("b"), keyspace("b"), begin("b", 1), begin("a", 2), begin("a", 2), begin("a", 3), keyspace("a")),
+		Result{Done, 3}, Result{RefusedName, 3}, Result{RefusedName, 3}, Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedName, 4}, Result{RefusedName, 4})
+	wantResults(t, apply(t, c, 1, AssignShards{Claims: []Claim{{0, 9, 3}}}), Result{RefusedInvalid, 3})
+	before := c.View()
+	apply(t, c, 1, DeleteGroup{ID: 3}, EndImport{ID: 4, Token: 2, Made: true}, keyspace("b"), begin("c", 4))
+	if diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{before.Keyspaces(), c.View().Keyspaces()}); diff != "" {
+		t.Error(diff)
+	}
+	stored, err := os.ReadFile("testdata/keyspaces.state")
+	must(t, err)
+	if v, err := ReadState(1, bytes.NewReader(stored)); err != nil || v.Digest() != c.View().Digest() {
+		t.Errorf("the stored state of format 4 differs: %v", err)
+	}
+	twice := *c.View()
+	twice.Imports = []Import{{ID: 9, Kind: KeyspaceKind, Node: 1, Token: 1, Name: "a"}}
+	if _, err := ReadShared(twice.AppendShared(nil)); err == nil {
+		t.Error("a state with one name twice was read")
+	}
+	wantCarried(t, c, path)
+}
+
+// Deleted keyspaces use up no room, and their ids still never come back.
+func TestTombstonesAreSwept(t *testing.T) {
+	c, path := born(t)
+	const far = wire.GroupID(maxGroups + 500)
+	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("stays"), keyspace("goes"), BeginImport{Node: 1, Token: 1},
+		CreateGroup{ID: far, Voters: nodes(1)}, DeleteGroup{ID: far})
+	before, next := c.View(), wire.GroupID(6)
+	churn := []Change{DeleteGroup{ID: 4}}
+	for ; next < maxGroups+100; next++ {
+		churn = append(churn, keyspace("tenant"), DeleteGroup{ID: next})
+	}
+	if i := slices.IndexFunc(apply(t, c, 1, churn...), func(r Result) bool { return r.Outcome != Done }); i >= 0 {
+		t.Fatalf("%+v was not done", churn[i])
+	}
+	v := c.View()
+	if g, _ := v.FindGroup(4); !g.Deleted || v.Swept(3) || v.Swept(5) || len(v.Groups) > 200 || v.RoomForGroups() != before.RoomForGroups()+1 {
+		t.Errorf("group 4 is %+v, in %d rows with room for %d", g, len(v.Groups), v.RoomForGroups())
+	}
+	if !slices.ContainsFunc(slices.Collect(v.ChangedSince(before)), func(g *Group) bool { return g.ID == 4 && g.Deleted }) {
+		t.Error("a node that has skipped the tombstone does not learn of the deletion")
+	}
+	if only := v.Only([]wire.GroupID{4}); len(only.Groups) != 1 || only.Swept(3) {
+		t.Errorf("only group 4: %+v", only.Groups)
+	}
+	wantResults(t, apply(t, c, 1, DeleteGroup{ID: 4}, CreateGroup{ID: 4, Voters: nodes(1)}, CreateGroup{ID: far, Voters: nodes(1)}, keyspace("tenant")),
+		Result{Unchanged, v.Topology.Version}, Result{RefusedInvalid, 4}, Result{RefusedInvalid, uint64(far)}, Result{Done, uint64(next)})
+	apply(t, c, 1, EndImport{ID: 5, Token: 1, Made: true})
+	wantCarried(t, c, path)
+}

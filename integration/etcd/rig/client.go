@@ -2,11 +2,14 @@ package rig
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"math"
+	"path/filepath"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -35,6 +38,14 @@ func dialOptions(keyspace string) []grpc.DialOption {
 // Client connects etcd's client to a keyspace, without TLS.
 func Client(keyspace string, endpoints ...string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: dialOptions(keyspace), Logger: zap.NewNop()})
+}
+
+// ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may be empty.
+func ClientTLS(dir, serverName string) (*tls.Config, error) {
+	return transport.TLSInfo{
+		TrustedCAFile: filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "client.crt"), KeyFile: filepath.Join(dir, "client.key"),
+		ServerName: serverName,
+	}.ClientConfig()
 }
 
 // Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.

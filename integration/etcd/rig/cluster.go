@@ -26,6 +26,8 @@ type Options struct {
 	Nodes  int
 	// Brisk shortens elections, for tests that restart nodes.
 	Brisk bool
+	// TLS makes flotilla ask etcd's clients for certificates.
+	TLS bool
 	// Flags come last on every node's command line.
 	Flags []string
 }
@@ -94,13 +96,11 @@ func (c *Cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.secure() {
+	if c.TLS { // the creation has waited for a leader
 		return nil
 	}
 	return c.Wait(ctx)
 }
-
-func (c *Cluster) secure() bool { return strings.Contains(strings.Join(c.Flags, " "), "tls") }
 
 func (c *Cluster) reserve(addr *string, network string) (err error) {
 	var held io.Closer
@@ -158,6 +158,9 @@ func (c *Cluster) prepareFlotilla(ctx context.Context) error {
 		m.args = []string{
 			"serve", "--node-id", m.ID, "--data", m.Data, "--tls-dir", certs, "--groups", "1", "--debug",
 			"--listen", m.Peer, "--http", m.HTTP, "--etcd-listen", m.Addr, "--initial-cluster", strings.Join(initial, ","),
+		}
+		if c.TLS {
+			m.args = append(m.args, "--etcd-tls")
 		}
 		if c.Brisk {
 			m.args = append(m.args, "--heartbeat", "50ms", "--election-timeout", "400ms")

@@ -1,0 +1,217 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	shapeList = flag.String("shapes", "put/1,put/100,put/1000,txn/1,txn/100,range/1/1,range/100/1,range/10/100,range/2/10000,watch/100/1000,fanout/1/1000",
+		"beside: put/CLIENTS, txn/CLIENTS, range/CLIENTS/KEYS, watch/CLIENTS/WATCHES (a key each), fanout/CLIENTS/WATCHES (a key per client)")
+	storedKeys  = flag.Int("stored", 10_000, "beside: keys in the store")
+	connections = flag.Int("connections", 3, "beside: instances of etcd's client that the clients share")
+	leaderOnly  = flag.Bool("leader", false, "beside: talk to the leader only, not to all nodes in turn")
+)
+
+// pool is the instances of etcd's client that the clients of a load share.
+type pool []*clientv3.Client
+
+func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
+
+// beside measures a keyspace and etcd in turns. While one is measured, the other idles.
+func beside(ctx context.Context, ours *cluster) (err error) {
+	theirs, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, theirs.close()) }()
+	clusters, pools := [2]*cluster{ours, theirs}, [2]pool{}
+	for i, c := range clusters {
+		if pools[i], err = c.pool(ctx); err != nil {
+			return err
+		}
+		if err := fill(ctx, pools[i][0], *storedKeys, *valueBytes); err != nil {
+			return err
+		}
+	}
+	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | server CPU per operation, µs |\n|---|---|---|---|---|---|")
+	for shape := range strings.SplitSeq(*shapeList, ",") {
+		var results [2][]result
+		for turn := range 2 * *rounds {
+			i := (turn + turn/2) % 2 // each goes first in every other round
+			r, err := clusters[i].measureShape(ctx, pools[i], shape)
+			if err != nil {
+				return fmt.Errorf("%s at %s: %w", shape, clusters[i].Server.Name, err)
+			}
+			results[i] = append(results[i], r)
+		}
+		a, b := median(results[0]), median(results[1])
+		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.0f / %.0f |\n", shape,
+			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[cpuPerOp], b[cpuPerOp])
+	}
+	return nil
+}
+
+func (c *cluster) pool(ctx context.Context) (p pool, err error) {
+	for range *connections {
+		client, err := rig.Client(rig.Default, c.Endpoints()...)
+		if err != nil {
+			return nil, err
+		}
+		p, c.clients = append(p, client), append(c.clients, client)
+		for _, addr := range c.Endpoints() {
+			st, err := client.Status(ctx, addr)
+			if err != nil {
+				return nil, err
+			}
+			if *leaderOnly && st.Leader == st.Header.MemberId {
+				client.SetEndpoints(addr)
+			}
+		}
+	}
+	return p, nil
+}
+
+// measureShape warms up, measures once, and compacts what that has written.
+func (c *cluster) measureShape(ctx context.Context, p pool, shape string) (r result, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	l, err := p.load(ctx, shape)
+	if err != nil {
+		return r, err
+	}
+	warming, stop := context.WithTimeout(ctx, *duration/10)
+	defer stop()
+	if _, err := l.run(ctx, warming); err != nil {
+		return r, err
+	}
+	if r, err = c.measure(ctx, shape, l, lasting(*duration)); err != nil {
+		return r, err
+	}
+	last, err := p[0].Put(ctx, "compacted", "")
+	if err != nil {
+		return r, err
+	}
+	if _, err = p[0].Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
+		return r, err
+	}
+	cancel()
+	return r, c.calm()
+}
+
+// calm waits until the nodes have done their deferred work, which would slow the other system down.
+func (c *cluster) calm() error {
+	const step, idleCores = 200 * time.Millisecond, 0.15
+	var before usage
+	for range 50 {
+		now, err := c.usage()
+		if err != nil || now.cpuSeconds-before.cpuSeconds < idleCores*step.Seconds() {
+			return err
+		}
+		before = now
+		time.Sleep(step)
+	}
+	return nil
+}
+
+// load prepares a shape. Its watches end with ctx.
+func (p pool) load(ctx context.Context, shape string) (load, error) {
+	parts := strings.Split(shape+"/1/1", "/")
+	clients, _ := strconv.Atoi(parts[1])
+	size, _ := strconv.Atoi(parts[2])
+	switch kind := parts[0]; {
+	case min(clients, size) < 1 || max(clients, size) > *storedKeys:
+	case kind == "put":
+		return p.puts(clients, *storedKeys, 0), nil
+	case kind == "txn":
+		return p.updates(clients), nil
+	case kind == "range":
+		return p.ranges(clients, size), nil
+	case kind == "watch" && size >= clients:
+		return p.watched(ctx, clients, size/clients, 1)
+	case kind == "fanout" && size >= clients:
+		return p.watched(ctx, clients, 1, size/clients)
+	}
+	return load{}, errors.New("no such shape, or larger than -stored")
+}
+
+func (p pool) puts(clients, keys int, every time.Duration) load {
+	value := randomValue(*valueBytes)
+	return load{clients: clients, every: every, op: func(ctx context.Context, client int) error {
+		_, err := p.of(client).Put(ctx, key(rand.N(keys)), value)
+		return err
+	}}
+}
+
+// updates writes as Kubernetes does: put if the key is unchanged, else read it.
+func (p pool) updates(clients int) load {
+	value, known := randomValue(*valueBytes), make([]int64, clients)
+	return load{clients: clients, op: func(ctx context.Context, client int) error {
+		k := key(client)
+		r, err := p.of(client).Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(k), "=", known[client])).
+			Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
+		if err != nil {
+			return err
+		}
+		if known[client] = r.Header.Revision; !r.Succeeded {
+			known[client] = r.Responses[0].GetResponseRange().Kvs[0].ModRevision
+		}
+		return nil
+	}}
+}
+
+func (p pool) ranges(clients, size int) load {
+	return load{clients: clients, op: func(ctx context.Context, client int) error {
+		first, end := rand.N(*storedKeys-size+1), ""
+		if size > 1 {
+			end = key(first + size)
+		}
+		r, err := p.of(client).Get(ctx, key(first), clientv3.WithRange(end))
+		if err == nil && len(r.Kvs) != size {
+			return fmt.Errorf("%d keys in place of %d", len(r.Kvs), size)
+		}
+		return err
+	}}
+}
+
+// watched has each client write one of its keys, and wait until all watches of that key have the event.
+func (p pool) watched(ctx context.Context, clients, keysEach, watchesEach int) (load, error) {
+	value, watches := randomValue(*valueBytes), make([][]clientv3.WatchChan, clients*keysEach)
+	for k := range watches {
+		for i := range watchesEach {
+			w := p.of(k+i).Watch(ctx, key(k), clientv3.WithCreatedNotify())
+			if r := <-w; !r.Created {
+				return load{}, fmt.Errorf("a watch was not created: %v", r.Err())
+			}
+			watches[k] = append(watches[k], w)
+		}
+	}
+	return load{clients: clients, op: func(ctx context.Context, client int) error {
+		k := client*keysEach + rand.N(keysEach)
+		put, err := p.of(client).Put(ctx, key(k), value)
+		if err != nil {
+			return err
+		}
+		for _, w := range watches[k] {
+			select {
+			case r := <-w:
+				if len(r.Events) != 1 || r.Events[0].Kv.ModRevision != put.Header.Revision {
+					return fmt.Errorf("events %v (%v) in place of revision %d", r.Events, r.Err(), put.Header.Revision)
+				}
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		return nil
+	}}, nil
+}

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	"github.com/prometheus/procfs"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+)
+
+// cluster is the nodes of one scenario, and their clients.
+type cluster struct {
+	*rig.Cluster
+	clients []*clientv3.Client
+}
+
+func start(ctx context.Context, o rig.Options) (*cluster, error) {
+	home, err := os.MkdirTemp(*dir, "flotilla-etcd-bench-")
+	if err != nil {
+		return nil, err
+	}
+	c, err := rig.Start(ctx, home, o)
+	return &cluster{Cluster: c}, err
+}
+
+// close ends the cluster. If a node has died, the directory stays for its log.
+func (c *cluster) close() error {
+	c.disconnect()
+	if err := c.Close(); err != nil {
+		return err
+	}
+	return os.RemoveAll(c.Dir)
+}
+
+// connect returns a client for each of the keyspaces. Each has one connection, to the nodes in turn.
+func (c *cluster) connect(keyspaces ...string) (clients []*clientv3.Client, err error) {
+	for _, name := range keyspaces {
+		client, err := rig.Client(name, c.Members[len(c.clients)%c.Nodes].Addr)
+		if err != nil {
+			return nil, err
+		}
+		clients, c.clients = append(clients, client), append(c.clients, client)
+	}
+	return clients, nil
+}
+
+func (c *cluster) disconnect() {
+	for _, client := range c.clients {
+		_ = client.Close()
+	}
+	c.clients = nil
+}
+
+// populate creates n keyspaces with so many keys each.
+func (c *cluster) populate(ctx context.Context, n, keys int) (names []string, err error) {
+	began := time.Now()
+	for i := range n {
+		names = append(names, fmt.Sprint("tenant-", i))
+	}
+	batches := slices.Collect(slices.Chunk(names, 50))
+	err = inParallel(len(batches), 8, func(i int) error {
+		_, err := c.Admin(ctx, append([]string{"keyspace", "create"}, batches[i]...)...)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	created := time.Now()
+	err = inParallel(n, 8, func(i int) error {
+		client, err := rig.Client(names[i], c.Members[i%c.Nodes].Addr)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return fill(ctx, client, keys, *valueBytes)
+	})
+	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n", n, created.Sub(began).Seconds(), keys, time.Since(created).Seconds())
+	return names, err
+}
+
+// inParallel calls f for 0 to n-1, up to the first error.
+func inParallel(n, atOnce int, f func(int) error) error {
+	g, failed := errgroup.WithContext(context.Background())
+	g.SetLimit(atOnce)
+	for i := 0; i < n && failed.Err() == nil; i++ {
+		g.Go(func() error { return f(i) })
+	}
+	return g.Wait()
+}
+
+func key(i int) string { return fmt.Sprintf("/registry/objects/%08d", i) }
+
+func randomValue(size int) string {
+	value := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	return string(value)
+}
+
+// fill writes the keys 0 to n-1.
+func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
+	value, batch := randomValue(size), min(100, 1+512<<10/(size+1))
+	for first := 0; first < n; first += batch {
+		var ops []clientv3.Op
+		for i := first; i < min(n, first+batch); i++ {
+			ops = append(ops, clientv3.OpPut(key(i), value))
+		}
+		if err := rig.Eventually(ctx, func(ctx context.Context) error {
+			_, err := kv.Txn(ctx).Then(ops...).Commit()
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
+type usage struct{ cpuSeconds, rssMiB, anonymousMiB float64 }
+
+func (c *cluster) usage() (u usage, err error) {
+	for _, m := range c.Members {
+		proc, err := procfs.NewProc(m.Pid())
+		if err != nil {
+			return u, err
+		}
+		stat, statErr := proc.Stat()
+		status, statusErr := proc.NewStatus()
+		if err := errors.Join(statErr, statusErr); err != nil {
+			return u, err
+		}
+		u.cpuSeconds += stat.CPUTime()
+		u.rssMiB += float64(status.VmRSS) / (1 << 20)
+		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
+	}
+	return u, nil
+}
+
+// profile starts the profiles that -profile asks for.
+func (c *cluster) profile(name string) (wait func() error) {
+	var g errgroup.Group
+	if *profiles == "" || c.Server != rig.Flotilla {
+		return g.Wait
+	}
+	for _, m := range c.Members {
+		g.Go(func() error {
+			url, file := "http://"+m.HTTP+"/debug/pprof/", filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+m.ID)
+			return errors.Join(os.MkdirAll(*profiles, 0o755),
+				download(fmt.Sprintf("%sprofile?seconds=%.0f", url, max(1, duration.Seconds())), file+".cpu"),
+				download(url+"heap", file+".heap"))
+		})
+	}
+	return g.Wait
+}
+
+func download(url, file string) error {
+	r, err := http.Get(url)
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	body, err := io.ReadAll(r.Body)
+	if err != nil || r.StatusCode != http.StatusOK {
+		return errors.Join(fmt.Errorf("%s: %s", url, r.Status), err)
+	}
+	return os.WriteFile(file, body, 0o644)
+}

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	fleetSize    = flag.Int("keyspaces", 1000, "fleet: keyspaces")
+	fleetKeys    = flag.Int("keys", 2000, "fleet, noisy, import: keys of each keyspace")
+	fleetRate    = flag.Int("rate", 3, "fleet, noisy, import: writes per second to each keyspace")
+	fleetWatches = flag.Int("watches", 20, "fleet: watches of each keyspace, which divide its keys among them")
+	resting      = flag.Int("resting", 10_000, "rest: keyspaces")
+	restingKeys  = flag.Int("resting-keys", 10, "rest: keys of each keyspace")
+	settle       = flag.Duration("settle", time.Minute, "fleet, rest: time before the measurement")
+	window       = flag.Duration("window", time.Minute, "fleet, rest: length of the measurement, which should include periodic work")
+	samples      = flag.Int("samples", 50, "rest, create: requests that are timed")
+	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
+	noisyClients = flag.Int("noisy-clients", 100, "noisy: clients of the keyspace at full speed")
+)
+
+// tenants creates n keyspaces, and returns their clients and their steady writes.
+func (c *cluster) tenants(ctx context.Context, n int) (pool, load, error) {
+	names, err := c.populate(ctx, n, *fleetKeys)
+	if err != nil {
+		return nil, load{}, err
+	}
+	clients, err := c.connect(names...)
+	if err != nil {
+		return nil, load{}, err
+	}
+	l := pool(clients).puts(n, *fleetKeys, time.Second/time.Duration(*fleetRate))
+	return clients, l, errors.Join(inParallel(n, 8, func(i int) error { return l.op(ctx, i) }), c.calm())
+}
+
+// steady plays l for -settle, and then measures it for -window.
+func (c *cluster) steady(ctx context.Context, name string, l load) (result, error) {
+	if _, err := c.measure(ctx, name+"-settling", l, lasting(*settle)); err != nil {
+		return result{}, err
+	}
+	return c.measure(ctx, name, l, lasting(*window))
+}
+
+// fleet measures what many quiet control planes cost.
+func fleet(ctx context.Context, c *cluster) error {
+	clients, l, err := c.tenants(ctx, *fleetSize)
+	if err != nil {
+		return err
+	}
+	var writes, events atomic.Int64
+	err = inParallel(len(clients)**fleetWatches, 8, func(i int) error {
+		bound := func(part int) string { return key(part * *fleetKeys / *fleetWatches) }
+		part := i / len(clients)
+		w := clients.of(i).Watch(clientv3.WithRequireLeader(ctx), bound(part), clientv3.WithRange(bound(part+1)), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
+		created := <-w
+		go func() {
+			for r := range w {
+				events.Add(int64(len(r.Events)))
+			}
+		}()
+		return created.Err()
+	})
+	if err != nil {
+		return err
+	}
+	put := l.op
+	l.op = func(ctx context.Context, client int) error { writes.Add(1); return put(ctx, client) }
+	r, err := c.steady(ctx, "fleet", l)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("%d watches each: %s\n%s, %.0f µs of CPU per write\n", *fleetWatches, r.speed(), r.cost(), r[cpuPerOp])
+	return rig.Eventually(ctx, func(context.Context) error {
+		if *fleetWatches > 0 && events.Load() != writes.Load() {
+			return fmt.Errorf("%d events for %d writes", events.Load(), writes.Load())
+		}
+		return nil
+	})
+}
+
+// rest measures keyspaces that nobody asks, the first request to one, and as many plain groups.
+func rest(ctx context.Context, c *cluster) error {
+	names, err := c.populate(ctx, *resting, *restingKeys)
+	if err != nil {
+		return err
+	}
+	r, err := c.steady(ctx, "rest", load{})
+	if err != nil {
+		return err
+	}
+	fmt.Println("keyspaces at rest:", r.cost())
+	var ms [2][]float64
+	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
+	for i, k := range rand.Perm(len(names))[:min(len(names), 2**samples)] {
+		began := time.Now()
+		if err := c.first(ctx, names[k], ops[i%2]); err != nil {
+			return err
+		}
+		ms[i%2] = append(ms[i%2], milliseconds(began))
+	}
+	fmt.Printf("connecting and a first read: %s\nconnecting and a first write: %s\n", spread(ms[0]), spread(ms[1]))
+	if err := c.close(); err != nil {
+		return err
+	}
+	plain, err := startFlotilla(ctx, "--groups", strconv.Itoa(*resting))
+	if err != nil {
+		return err
+	}
+	if r, err = plain.steady(ctx, "rest-groups", load{}); err == nil {
+		fmt.Println("as many empty groups of kv:", r.cost())
+	}
+	return errors.Join(err, plain.close())
+}
+
+// first connects to a keyspace and makes one request.
+func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) error {
+	clients, err := c.connect(keyspace)
+	if err == nil {
+		_, err = clients[0].Do(ctx, op)
+	}
+	return err
+}
+
+// noisy measures quiet keyspaces with and without one that writes at full speed.
+func noisy(ctx context.Context, c *cluster) error {
+	_, quiet, err := c.tenants(ctx, *neighbours)
+	if err != nil {
+		return err
+	}
+	loud, err := c.pool(ctx)
+	if err != nil {
+		return err
+	}
+	var alone, disturbed []result
+	var loudRates []float64
+	for range *rounds {
+		a, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
+		if err != nil {
+			return err
+		}
+		d, err := c.measure(ctx, "noisy", quiet, func(ctx context.Context) error {
+			running, stop := context.WithTimeout(ctx, *duration)
+			defer stop()
+			ms, err := loud.puts(*noisyClients, *fleetKeys, 0).run(ctx, running)
+			loudRates = append(loudRates, float64(len(ms))/duration.Seconds())
+			return err
+		})
+		if err := errors.Join(err, c.calm()); err != nil {
+			return err
+		}
+		alone, disturbed = append(alone, a), append(disturbed, d)
+	}
+	a, d := median(alone), median(disturbed)
+	fmt.Printf("alone: %s\nbeside %.0f writes/s: %s\np99 grows %.1f times\n", a.speed(), quantile(loudRates, 0.5), d.speed(), d[p99]/a[p99])
+	return nil
+}
+
+// create times the command that creates a keyspace, a new connection and the first write.
+func create(ctx context.Context, c *cluster) error {
+	var ms []float64
+	for i := range *samples {
+		name, began := fmt.Sprint("new-", i), time.Now()
+		if _, err := c.Admin(ctx, "keyspace", "create", name); err != nil {
+			return err
+		}
+		if err := c.first(ctx, name, clientv3.OpPut(key(0), randomValue(*valueBytes))); err != nil {
+			return err
+		}
+		ms = append(ms, milliseconds(began))
+	}
+	fmt.Println("`keyspace create`, connecting and a first write:", spread(ms))
+	return nil
+}

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	importMiB   = flag.Int("import-mib", 1024, "import: about the size of the snapshot")
+	importValue = flag.Int("import-value", 1900, "import: bytes of a value")
+)
+
+// importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what the neighbours notice of each.
+func importFile(ctx context.Context, c *cluster) error {
+	const overhead = 150 // bytes of etcd's file for a pair, beside its value
+	file, keys := filepath.Join(c.Dir, "snapshot.db"), int64(*importMiB)<<20/int64(*importValue+overhead)
+	if err := saveSnapshot(ctx, file, int(keys)); err != nil {
+		return err
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	_, quiet, err := c.tenants(ctx, *neighbours)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("a snapshot of %d MiB with %d keys\n", info.Size()>>20, keys)
+	for _, step := range []struct {
+		name string
+		do   func(context.Context) error
+	}{
+		{"nothing", lasting(*duration)},
+		{"one-copy", func(context.Context) error { return copyAndSync(file, file+".copy") }},
+		{"a-copy-per-node", func(context.Context) error {
+			return inParallel(c.Nodes, c.Nodes, func(i int) error { return copyAndSync(file, fmt.Sprint(file, i)) })
+		}},
+		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
+	} {
+		var took time.Duration
+		r, err := c.measure(ctx, step.name, quiet, func(ctx context.Context) error {
+			defer func(began time.Time) { took = time.Since(began) }(time.Now())
+			return step.do(ctx)
+		})
+		if err != nil {
+			return err
+		}
+		fmt.Printf("%s: %.1f s; neighbours: %s; %s\n", step.name, took.Seconds(), r.speed(), r.cost())
+	}
+	return nil
+}
+
+func saveSnapshot(ctx context.Context, file string, keys int) (err error) {
+	source, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 1, Flags: []string{"--unsafe-no-fsync", "--quota-backend-bytes", "-1"}})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, source.close()) }()
+	clients, err := source.connect(rig.Default)
+	if err != nil {
+		return err
+	}
+	if err := fill(ctx, clients[0], keys, *importValue); err != nil {
+		return err
+	}
+	_, err = rig.Etcdctl.Run(ctx, "--endpoints", source.Members[0].Addr, "snapshot", "save", file)
+	return err
+}
+
+// importAndRead returns once every node answers with the last key.
+func (c *cluster) importAndRead(ctx context.Context, file string, keys int) error {
+	const name = "imported"
+	if _, err := c.Admin(ctx, "keyspace", "import", name, file); err != nil {
+		return err
+	}
+	clients, err := c.connect(name, name, name)
+	for _, client := range clients {
+		err = errors.Join(err, rig.Eventually(ctx, func(ctx context.Context) error {
+			r, err := client.Get(ctx, key(keys-1), clientv3.WithSerializable())
+			if err == nil && r.Count != 1 {
+				return errors.New("the last key is missing")
+			}
+			return err
+		}))
+	}
+	return err
+}
+
+func copyAndSync(from, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := os.Create(to)
+	if err != nil {
+		return err
+	}
+	// The wrappers keep the file system from sharing the blocks.
+	_, err = io.CopyBuffer(struct{ io.Writer }{out}, struct{ io.Reader }{in}, make([]byte, 1<<20))
+	return errors.Join(err, out.Sync(), out.Close())
+}

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -71,11 +72,19 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 		}
 	}
 	return persist(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
-		if stale {
+		if stale && c.hasReplica() {
 			return c.keyspace.group.QueryStale(ctx, query)
 		}
 		return c.keyspace.group.Query(ctx, query)
 	})
+}
+
+// hasReplica reports whether this node votes in the keyspace and has its keys. A replica that is being filled would show them as missing.
+func (c *call) hasReplica() bool {
+	host := c.server.host
+	replica, _ := host.Replica(c.keyspace.id)
+	placed, _ := host.View().FindGroup(c.keyspace.id)
+	return slices.Contains(replica.Voters, host.NodeID()) && replica.Applied >= max(placed.SinceOf(host.NodeID()), 1)
 }
 
 // scan is read for a query that may visit many keys.

@@ -46,6 +46,10 @@ func (c *call) recv() ([]byte, error) { return c.transport.recv() }
 
 // recvRequest returns the only message of a client.
 func (c *call) recvRequest() ([]byte, error) {
+	if err := c.keyspace.arriving.Acquire(c.ctx, 1); err != nil {
+		return nil, err
+	}
+	defer c.keyspace.arriving.Release(1)
 	request, err := c.recv()
 	if errors.Is(err, io.EOF) {
 		return nil, malformed(io.ErrUnexpectedEOF)
@@ -78,11 +82,7 @@ func (c *call) serve(m *method) (err error) {
 
 func (c *call) serveUnary(m *method) error {
 	k := c.keyspace
-	if err := k.arriving.Acquire(c.ctx, 1); err != nil {
-		return err
-	}
 	request, err := c.recvRequest()
-	k.arriving.Release(1)
 	if err != nil {
 		return err
 	}

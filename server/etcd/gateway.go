@@ -185,17 +185,21 @@ func (t *jsonTransport) finish(err error) {
 
 // errorBody is a gRPC status in JSON.
 type errorBody struct {
+	// Error repeats Message for clients that were written for etcd 3.5. Streams leave it out.
+	Error   string     `json:"error,omitempty"`
 	Code    codes.Code `json:"code"`
 	Message string     `json:"message"`
 }
 
 func errorBodyOf(err error) errorBody {
 	s := status.Convert(err)
-	return errorBody{s.Code(), s.Message()}
+	return errorBody{Code: s.Code(), Message: s.Message()}
 }
 
 func writeStatus(w http.ResponseWriter, err error) {
-	writeJSON(w, gateway.HTTPStatusFromCode(status.Code(err)), errorBodyOf(err))
+	body := errorBodyOf(err)
+	body.Error = body.Message
+	writeJSON(w, gateway.HTTPStatusFromCode(body.Code), body)
 }
 
 func writeJSON(w http.ResponseWriter, code int, v any) {

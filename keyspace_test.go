@@ -321,3 +321,28 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 		}
 	})
 }
+
+// A node that is down from a keyspace's deletion until its tombstone is swept still ends its replica, and no other.
+func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { withKeyspaces(cfg); cfg.SnapshotThreshold = 64 << 10 }
+		c.openAll()
+		c.lead(1, 1, 2, 3)
+		stays, goes := createKeyspace(t, c.hosts[3], "stays"), createKeyspace(t, c.hosts[3], "goes")
+		c.close(3)
+		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "goes"))
+		meta := c.hosts[1].Group(0)
+		for id := goes + 1; !c.hosts[1].View().Swept(goes); id++ {
+			meta.ProposeAsync(t.Context(), catalog.CreateGroup{Voters: []flotilla.NodeID{3}}.Append(nil))
+			if p := meta.ProposeAsync(t.Context(), catalog.DeleteGroup{ID: id}.Append(nil)); id%2048 == 0 {
+				_, err := p.Result()
+				check(t, err)
+			}
+		}
+		h := c.open(3)
+		eventually(t, "the replica has ended", func() bool { _, here := h.Replica(goes); return !here })
+		if s, here := h.Replica(stays); !here || s.Members.Index != 0 {
+			t.Errorf("the other replica: %+v", s)
+		}
+	})
+}

@@ -171,7 +171,7 @@ func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhe
 func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	limit := LargestCommand // without a replica here, only the receiver knows the limit
 	if g := e.lookup(req.group); g != nil {
-		limit = g.maxCommand
+		limit = int(g.maxCommand)
 	}
 	if req.op == opPropose && len(req.data) > limit {
 		return nil, &wire.Error{Code: wire.CodeTooLarge, Group: req.group}

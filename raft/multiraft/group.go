@@ -11,19 +11,19 @@ import (
 
 // group is one replica on this node. Its fields have one owner each; there is no lock.
 type group struct {
-	id         wire.GroupID
-	e          *Engine
-	w          *worker
-	machine    StateMachine               // called by the applier that runs the group
-	vet        func(command []byte) error // nil accepts every command
-	maxCommand int
-	readers    chan struct{} // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	id      wire.GroupID
+	e       *Engine
+	w       *worker
+	machine StateMachine               // called by the applier that runs the group
+	vet     func(command []byte) error // nil accepts every command
+	readers chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
 
 	// Owned by the worker.
 	core        *raft.Core
-	active      bool // it is in worker.active
-	slot        int  // its place in worker.groups
-	eager       int  // ticks for which GroupConfig.Campaign still holds
+	active      bool  // it is in worker.active
+	slot        int   // its place in worker.groups
+	maxCommand  int32 // never changes; it shares a word with eager
+	eager       int32 // ticks for which GroupConfig.Campaign still holds
 	rest        restState
 	incoming    []*proposal
 	pending     pendingBook
@@ -90,7 +90,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
 	}
 	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet}
-	g.maxCommand = min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand)
+	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
 	}
@@ -100,7 +100,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
 	g.reads.next = seed
 	if cfg.Campaign {
-		g.eager = e.cfg.electionTicks()
+		g.eager = int32(e.cfg.electionTicks())
 	}
 	g.steadySince.Store(e.ticks.Load())
 	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either

@@ -43,7 +43,7 @@ func (g *group) standEarly(core *raft.Core) {
 	if g.eager == 0 {
 		return
 	}
-	if (g.e.cfg.electionTicks()-g.eager)%eagerTicks == 0 {
+	if (g.e.cfg.electionTicks()-int(g.eager))%eagerTicks == 0 {
 		core.Campaign()
 	}
 	g.eager--

@@ -60,7 +60,7 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 // The proposal holds copies, because the caller may leave while the worker reads it.
 func (r *request) beginProposal() error {
 	g := r.g
-	if len(r.data) > g.maxCommand {
+	if len(r.data) > int(g.maxCommand) {
 		return g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(r.data), g.maxCommand)
 	}
 	if r.change != nil {

@@ -277,6 +277,7 @@ check_alerts() {
 	client=(--endpoints "$(cluster endpoints)" --tls-dir cluster/tls-client --timeout 1m)
 	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &
 	at_exit "kill $!; wait $!"
+	cluster/flotilla keyspace create team "${client[@]}" >/dev/null
 	# The authority's metric exists only if the authority ends first.
 	grep -oE 'flotilla_\w+' "$rules" | grep -v authority | sort -u | while read -r metric; do
 		eventually says '=> 3' query "count(count by (instance) ($metric))"

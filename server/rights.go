@@ -50,6 +50,8 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindGet, protocol.KindScan, protocol.KindExport,
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
+	case protocol.KindKeyspace:
+		reads = q.Keyspace.Op == protocol.KeyspaceList || q.Keyspace.Op == protocol.KeyspaceExport
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

@@ -65,6 +65,11 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 		if err := permitRequest(readOnly, &protocol.Request{Kind: kind}); (err == nil) != slices.Contains(reads, kind) {
 			t.Errorf("kind %d: %v", kind, err)
 		}
+		op := protocol.KeyspaceOp(kind)
+		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
+		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport) {
+			t.Errorf("keyspace operation %d: %v", op, err)
+		}
 	}
 }
 

@@ -34,6 +34,7 @@ type Node struct {
 	host   *flotilla.Host
 	log    *slog.Logger
 	leases *leases
+	meters *meters
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
@@ -72,6 +73,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	n.life, n.end = context.WithCancel(context.Background())
 	n.leases = newLeases(n)
+	n.meters = newMeters()
+	n.meters.observe(n.store)
 	n.register(cfg)
 	n.changes.observe(n.store)
 	return n, nil

@@ -1,0 +1,105 @@
+package keyspaces
+
+import (
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/mvcc"
+)
+
+// rateSeconds is the number of whole seconds over which writes are averaged.
+const rateSeconds = 10
+
+// Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is meant for server.Config.Keyspaces.
+// It wakes no group and opens no file.
+func (n *Node) Figures() []protocol.KeyspaceStatus {
+	all := n.host.View().Keyspaces()
+	list := make([]protocol.KeyspaceStatus, len(all))
+	for i, named := range all {
+		k := &list[i]
+		k.Name, k.Group, k.Watches = named.Name, named.Group, int64(n.Watches(named.Group))
+		machine := n.store.Lookup(k.Group)
+		if machine == nil {
+			continue
+		}
+		s := machine.Summary()
+		k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
+		k.WritesPerSecond = n.meters.rate(k.Group)
+		if s.NoSpace {
+			k.Alarm = protocol.AlarmNoSpace
+		}
+	}
+	return list
+}
+
+// meters count the recent revisions of each replica. They need no timer.
+type meters struct {
+	born    time.Time
+	mu      sync.Mutex
+	byGroup map[flotilla.GroupID]*meter
+}
+
+// meter has the new revisions of each second up to second, in a ring.
+type meter struct {
+	revision, second int64
+	counts           [rateSeconds + 1]uint32
+}
+
+func newMeters() *meters { return &meters{born: time.Now(), byGroup: map[flotilla.GroupID]*meter{}} }
+
+// observe feeds ms from store. The revisions that a snapshot or an import brings do not count as writes.
+func (ms *meters) observe(store *mvcc.Store) {
+	store.Observe(mvcc.Observer{Advanced: ms.advance, Ended: ms.end, Replaced: func(g flotilla.GroupID) {
+		if machine := store.Lookup(g); machine != nil {
+			ms.begin(g, machine.Summary().Revision)
+		}
+	}})
+}
+
+func (ms *meters) begin(g flotilla.GroupID, revision int64) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	ms.byGroup[g] = &meter{revision: revision}
+}
+
+func (ms *meters) end(g flotilla.GroupID) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	delete(ms.byGroup, g)
+}
+
+func (ms *meters) advance(g flotilla.GroupID, revision int64) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if m := ms.byGroup[g]; m != nil && revision > m.revision {
+		*m.turn(time.Since(ms.born)) += uint32(revision - m.revision)
+		m.revision = revision
+	}
+}
+
+// rate returns the revisions per second of g, without the second under way.
+func (ms *meters) rate(g flotilla.GroupID) float64 {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	m := ms.byGroup[g]
+	if m == nil {
+		return 0
+	}
+	sum := -int64(*m.turn(time.Since(ms.born)))
+	for _, n := range m.counts {
+		sum += int64(n)
+	}
+	return float64(sum) / rateSeconds
+}
+
+// turn clears the seconds that have begun since the last call, and returns the count of the one under way.
+func (m *meter) turn(age time.Duration) *uint32 {
+	now, size := int64(age/time.Second), int64(len(m.counts))
+	for s := max(m.second, now-size) + 1; s <= now; s++ {
+		m.counts[s%size] = 0
+	}
+	m.second = now
+	return &m.counts[now%size]
+}

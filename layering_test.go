@@ -34,6 +34,7 @@ var storeys = map[string]int{
 	"epoch":               0,
 	"raft/wire":           0,
 	"mvcc/mvccwire":       0,
+	"mvcc/internal/tree":  0,
 	"internal/abspath":    0,
 	"internal/guard":      0,
 	"internal/sized":      0,

@@ -1,6 +1,8 @@
 package mvcc
 
 import (
+	"slices"
+
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
@@ -18,19 +20,46 @@ type Observer struct {
 	Ended      func(g wire.GroupID) // the replica has left this node
 }
 
-// Event is one change of one key. Its bytes stay valid and must not be changed.
-type Event struct {
-	Key      []byte
-	Revision int64
-	Deleted  bool
-	KV       []byte // an mvccpb.KeyValue; for a deletion, key and revision
-	Prev     []byte // the pair at the revision before; nil if there was none, it is compacted, or nobody asked
+// notice is a change of a lease that observers have yet to hear of.
+type notice struct {
+	Lease
+	ended bool
 }
 
-// Changes is a piece of a keyspace's history.
-type Changes struct {
-	Events    []Event // whole revisions, in order
-	Through   int64   // no event up to this revision is missing; at most Revision
-	Revision  int64   // of the keyspace
-	Compacted int64   // if not 0, the history begins only here, and there are no Events
+// Observe adds an observer for the life of the Store.
+func (s *Store) Observe(o Observer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.observers.Store(new(append(slices.Clip(*s.observers.Load()), o)))
+}
+
+func (s *Store) tellApplied(g wire.GroupID, before, after int64, notices []notice) {
+	for _, o := range *s.observers.Load() {
+		for _, n := range notices {
+			if n.ended && o.LeaseEnded != nil {
+				o.LeaseEnded(g, n.ID)
+			} else if !n.ended && o.Leased != nil {
+				o.Leased(g, n.Lease)
+			}
+		}
+		if after > before && o.Advanced != nil {
+			o.Advanced(g, after)
+		}
+	}
+}
+
+func (s *Store) tellReplaced(g wire.GroupID) {
+	for _, o := range *s.observers.Load() {
+		if o.Replaced != nil {
+			o.Replaced(g)
+		}
+	}
+}
+
+func (s *Store) tellEnded(g wire.GroupID) {
+	for _, o := range *s.observers.Load() {
+		if o.Ended != nil {
+			o.Ended(g)
+		}
+	}
 }

@@ -45,6 +45,7 @@ func Request(op Op, message []byte) []byte {
 }
 
 // Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
+// The caller may append a term as field 3. The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
 	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, 1, id), 2, int64(stamp))
 }

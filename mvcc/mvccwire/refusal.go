@@ -26,6 +26,7 @@ const (
 	ErrTooManyAlarms
 	ErrStreamSorted
 	ErrStreamFiltered
+	ErrAnswerDropped // the exception: this command has taken effect
 )
 
 // Status codes of gRPC.
@@ -37,6 +38,7 @@ const (
 	failedPrecondition = 9
 	outOfRange         = 11
 	unimplemented      = 12
+	unavailable        = 14
 	dataLoss           = 15
 )
 
@@ -63,6 +65,7 @@ var refusals = [...]struct {
 	ErrTooManyAlarms:     {resourceExhausted, "flotilla: too many alarms: disarm some"},
 	ErrStreamSorted:      {unimplemented, "RangeStream does not support custom sort orders"},
 	ErrStreamFiltered:    {unimplemented, "RangeStream does not support revision filters"},
+	ErrAnswerDropped:     {unavailable, "flotilla: the request was applied, but its answer was dropped: too many large answers at a time"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

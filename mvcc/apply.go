@@ -1,0 +1,167 @@
+package mvcc
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// Limits on answers, in bytes.
+const (
+	maxQueryAnswer   = 1 << 30
+	maxCommandAnswer = 64 << 20 // a command beyond it is refused, so it is part of the format
+
+	// Batches differ between replicas, so their size must not decide what is applied. Beyond maxBatchAnswers, a command takes
+	// effect, but its answer is dropped if it is longer than smallAnswer.
+	maxBatchAnswers = 256 << 20
+	smallAnswer     = 1 << 10
+)
+
+// Apply implements flotilla.StateMachine. It fails only for the disk's sake, and has then changed nothing.
+func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
+	if len(batch) == 0 {
+		return nil, nil
+	}
+	if m.overfull() {
+		if err := m.Flush(); err != nil {
+			return nil, err
+		}
+	}
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	d, err := m.begin()
+	if err != nil {
+		return nil, err
+	}
+	defer d.end()
+	before := d.Revision
+	d.data.Recent = d.data.Recent.Fork()
+	results := d.applyAll(batch)
+	if d.data.Err != nil {
+		return nil, m.judge(d.data.Stored.File, d.data.Err)
+	}
+	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
+		return nil, err
+	}
+	m.store.tellApplied(m.group, before, d.Revision, d.notices)
+	return results, nil
+}
+
+func (d *draft) applyAll(batch []flotilla.Command) [][]byte {
+	results, total := make([][]byte, len(batch)), 0
+	d.out = make([]byte, 0, 24*len(batch))
+	for i, c := range batch {
+		d.beginAnswer(maxCommandAnswer)
+		err := d.apply(c)
+		if len(d.out) > smallAnswer && total+len(d.out) > maxBatchAnswers && err == nil {
+			err = mvccwire.ErrAnswerDropped
+		}
+		results[i] = d.endAnswer(err)
+		total += len(results[i])
+		d.applied = int64(c.Index)
+	}
+	return results
+}
+
+// apply carries out all of a command or nothing. Its error is a Refusal.
+func (d *draft) apply(c flotilla.Command) error {
+	before := d.head
+	err := d.command(c)
+	if err == nil {
+		d.Revision = d.now()
+	} else {
+		d.head = before
+		for _, u := range slices.Backward(d.undo) {
+			d.data.Recent.Undo(u)
+		}
+	}
+	clear(d.undo)
+	d.changes, d.undo = 0, d.undo[:0]
+	d.settleAlarm(before.room(), err)
+	return err
+}
+
+func (d *draft) command(c flotilla.Command) error {
+	op, message := split(c.Data)
+	if !isCommand(op) {
+		return mvccwire.ErrMalformed
+	}
+	if d.alarmed(alarmCorrupt) && op != mvccwire.OpAlarm && op != mvccwire.OpLeaseRenew && op != mvccwire.OpSetQuota {
+		return mvccwire.ErrCorrupt
+	}
+	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
+		return d.writeKeys(op, message)
+	}
+	n, err := parseNumbers(message)
+	if err != nil {
+		return err
+	}
+	switch op {
+	case mvccwire.OpCompact:
+		return d.compact(n[1])
+	case mvccwire.OpLeaseGrant:
+		return d.grant(n[2], n[1])
+	case mvccwire.OpLeaseRevoke:
+		return d.revoke(n[1])
+	case mvccwire.OpLeaseRenew:
+		d.renew(n[1])
+	case mvccwire.OpLeaseExpire:
+		if term := flotilla.Term(n[3]); term != 0 && term != c.Term {
+			return mvccwire.ErrLeaseNotFound
+		}
+		return d.expire(n[1], uint64(n[2]))
+	case mvccwire.OpAlarm:
+		return d.alarm(n[1], state.Alarm{Member: uint64(n[2]), Type: int32(n[3])})
+	case mvccwire.OpSetQuota:
+		if n[1] < 0 {
+			return mvccwire.ErrMalformed
+		}
+		d.Quota = n[1]
+	}
+	return nil
+}
+
+func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
+	switch op {
+	case mvccwire.OpPut:
+		p, err := parsePut(message)
+		if err != nil {
+			return err
+		}
+		if err := cmp.Or(d.admit(p.cost()), d.checkPut(&p)); err != nil {
+			return err
+		}
+		return d.put(&p)
+	case mvccwire.OpDeleteRange:
+		r, err := parseDelete(message)
+		if err != nil {
+			return err
+		}
+		return d.deleteRange(&r)
+	}
+	t, err := parseTxn(message, MaxTxnOps)
+	if err = cmp.Or(err, d.admit(t.cost)); err != nil {
+		return err
+	}
+	return d.txn(&t)
+}
+
+func (d *draft) beginAnswer(limit int) {
+	d.out, d.outLimit = append(d.out, make([]byte, mvccwire.AnswerHead)...), limit
+}
+
+// endAnswer returns the answer, and leaves the rest of its buffer to the next.
+func (d *draft) endAnswer(err error) []byte {
+	answer := slices.Clip(d.out)
+	if refusal, refused := err.(mvccwire.Refusal); refused {
+		answer, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
+		answer[0] = byte(refusal)
+	}
+	binary.BigEndian.PutUint64(answer[1:], uint64(d.Revision))
+	d.out = d.out[len(d.out):]
+	return answer
+}

@@ -1,0 +1,154 @@
+package mvcc
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"flotilla/mvcc/internal/tree"
+)
+
+// Flush makes all that was applied durable. Tick does so in time, so only tests and tools need it.
+func (m *Machine) Flush() error {
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	return m.flush()
+}
+
+// flush writes the layers to the file while Apply goes on. Like all functions below, it needs m.filing.
+func (m *Machine) flush() error {
+	if m.sealed != nil { // an earlier flush has failed
+		if err := m.fileSealed(); err != nil {
+			return err
+		}
+	}
+	if !m.unflushed() {
+		return m.failure()
+	}
+	err := m.revise(func(v *view) {
+		m.sealed, v.data.Sealed, v.data.Recent = new(v.head), v.data.Recent, tree.Layer{}
+	})
+	if err != nil {
+		return err
+	}
+	return m.fileSealed()
+}
+
+func (m *Machine) unflushed() bool {
+	v := m.view.Load()
+	return v.applied != m.stored.applied || v.dirty() > 0
+}
+
+func (m *Machine) fileSealed() error {
+	return m.withFile(func(d *draft) error {
+		if err := m.commit(d.data.Stored, d.data.Sealed, *m.sealed, d.sweep); err != nil {
+			return err
+		}
+		m.sealed, m.plan.flush = nil, 0
+		return m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
+	})
+}
+
+// withFile is read for an f whose errors are those of the file.
+func (m *Machine) withFile(f func(*draft) error) error {
+	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
+}
+
+// revise publishes a changed copy of the view.
+func (m *Machine) revise(change func(*view)) error {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	v := *m.view.Load()
+	change(&v)
+	return m.publish(&v)
+}
+
+// commit stores base with a layer on top, and puts the result under the view's layers.
+func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err error) {
+	first := base.File == nil
+	if first {
+		if base, err = m.create(); err != nil {
+			return err
+		}
+		defer m.discard(base.File)
+	}
+	changes := l.Changes()
+	next, err := m.store.merge(base, changes, l.Bytes)
+	if err != nil {
+		m.dropRewrite() // its room may be what is missing
+		return err
+	}
+	adopt := func(v *view) { v.data.Stored, v.sweep = next, s }
+	if first {
+		return m.install(next, h, s, adopt)
+	}
+	if err := next.Commit(appendNote(nil, h, s)); err != nil {
+		return err
+	}
+	m.stored = h
+	m.mirror(changes, l.Bytes)
+	return m.revise(adopt)
+}
+
+// create makes the file that is to replace the machine's. The caller must discard it, even after install.
+func (m *Machine) create() (tree.Version, error) {
+	if s := m.store; !s.dirMade.Load() {
+		if err := os.MkdirAll(s.dir, 0o700); err != nil {
+			return tree.Version{}, err
+		}
+		if err := s.syncDir(filepath.Dir(s.dir)); err != nil {
+			return tree.Version{}, err
+		}
+		s.dirMade.Store(true)
+	}
+	v, err := m.store.pool.Create(m.newPath())
+	if err != nil {
+		m.store.dirMade.Store(false) // somebody may have removed it
+	}
+	return v, err
+}
+
+// discard releases a file from create, and removes it unless it was installed.
+func (m *Machine) discard(f *tree.File) {
+	if m.view.Load().data.Stored.File != f {
+		f.Retire()
+		_ = os.Remove(m.newPath()) // the next create or start does it again
+	}
+	f.Release()
+}
+
+// install commits a version of a new file, gives that the machine's path, and publishes the view that adopt makes.
+func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view)) error {
+	if err := next.Commit(appendNote(nil, h, s)); err != nil {
+		return err
+	}
+	if err := m.rename(next.File, adopt); err != nil {
+		return err
+	}
+	m.stored = h
+	if err := m.store.syncDir(m.store.dir); err != nil {
+		// A crash may bring either file back, so no later commit could be called durable.
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.failLocked(fmt.Errorf("sync %s: %v", m.store.dir, err))
+		return m.err
+	}
+	return nil
+}
+
+func (m *Machine) rename(f *tree.File, adopt func(*view)) error {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.err != nil {
+		return m.err
+	}
+	if err := f.Rename(m.path()); err != nil {
+		return err
+	}
+	v := *m.view.Load()
+	adopt(&v)
+	m.swapLocked(&v)
+	return nil
+}

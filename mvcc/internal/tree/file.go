@@ -1,0 +1,224 @@
+package tree
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"sync"
+	"syscall"
+)
+
+// A file begins with two headers, which commits write in turn. Each has a page to itself, so that a torn write spares the other.
+// A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
+const (
+	magic       = "FLKT\x01" // the last byte is the format
+	headerBytes = 4096
+	firstNode   = 2 * headerBytes
+)
+
+// ErrDamaged says that a file is gone, unreadable, or not what was written.
+var ErrDamaged = errors.New("damaged file")
+
+// File is one tree file. Whoever reads or writes it must hold it. One goroutine at a time may write.
+type File struct {
+	pool    *Pool
+	id      uint64
+	end     int64 // where the next node goes
+	commits uint64
+
+	mu      sync.Mutex
+	path    string
+	fd      *os.File // constant while holders > 0
+	holders int
+	retired bool
+}
+
+// Version is the content of a file at one moment. The zero Version is empty and has no file.
+type Version struct {
+	File *File
+	Live int64 // bytes of the nodes that belong to it
+	root ref
+}
+
+// Garbage returns how many bytes of the file do not belong to v. Only the file's writer may call it.
+func (v Version) Garbage() int64 {
+	if v.File == nil {
+		return 0
+	}
+	return v.File.end - firstNode - v.Live
+}
+
+// Create makes an empty file, which the caller holds.
+func (p *Pool) Create(path string) (Version, error) {
+	fd, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return Version{}, err
+	}
+	p.open.Add(1)
+	return Version{File: &File{pool: p, id: p.ids.Add(1), path: path, fd: fd, holders: 1, end: firstNode}}, nil
+}
+
+// Load returns the newest commit of a file whose header is intact, with its note. It leaves the file closed.
+func (p *Pool) Load(path string) (v Version, note []byte, err error) {
+	fd, err := os.Open(path)
+	if err != nil {
+		return v, nil, err
+	}
+	defer fd.Close()
+	f := &File{pool: p, id: p.ids.Add(1), path: path}
+	if f.end, err = fd.Seek(0, io.SeekEnd); err != nil {
+		return v, nil, err
+	}
+	var headers [firstNode]byte
+	if _, err := fd.ReadAt(headers[:], 0); err != nil {
+		return v, nil, f.readError(0, err)
+	}
+	for _, h := range [][]byte{headers[:headerBytes], headers[headerBytes:]} {
+		if order.Uint32(h) != checksum(h[4:]) {
+			continue
+		}
+		body, ok := bytes.CutPrefix(h[4:], []byte(magic))
+		if !ok {
+			return v, nil, fmt.Errorf("%s has format %q, and this program reads %q: start a newer one", path, string(h[4:4+len(magic)]), magic)
+		}
+		if n, rest := order.Uint64(body), body[34:]; n > f.commits {
+			f.commits, v = n, Version{File: f, root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}
+			note = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
+		}
+	}
+	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
+		return Version{}, nil, f.damage(0, "no intact header, or the file is cut short")
+	}
+	return v, note, nil
+}
+
+// Commit makes v the durable content of its file, together with a note of up to 4,000 bytes.
+func (v Version) Commit(note []byte) error {
+	f := v.File
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	n := f.commits + 1
+	h := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), n)
+	h = order.AppendUint16(order.AppendUint64(v.root.append(h), uint64(v.Live)), uint16(len(note)))
+	h = append(h, note...)[:headerBytes]
+	order.PutUint32(h, checksum(h[4:]))
+	if _, err := f.fd.WriteAt(h, int64(n%2)*headerBytes); err != nil {
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	f.commits = n
+	return nil
+}
+
+// Sync waits until the disk has what was written.
+func (f *File) Sync() error {
+	if f.pool.NoSync {
+		return nil
+	}
+	return f.fd.Sync()
+}
+
+// Rename moves the file. The caller syncs the directory.
+func (f *File) Rename(path string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := os.Rename(f.path, path)
+	if err == nil {
+		f.path = path
+	}
+	return err
+}
+
+// Hold keeps the file open until Release. Like Release, Rest and Retire, it does nothing to a nil File.
+func (f *File) Hold() error {
+	if f == nil {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.fd == nil {
+		fd, err := os.OpenFile(f.path, os.O_RDWR, 0)
+		if errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w: %s is gone", ErrDamaged, f.path)
+		} else if err != nil {
+			return err
+		}
+		f.fd = fd
+		f.pool.open.Add(1)
+	}
+	f.holders++
+	return nil
+}
+
+// Release ends a Hold.
+func (f *File) Release() {
+	f.closeIf(func() bool {
+		f.holders--
+		return f.retired || f.pool.OpenFiles() > f.pool.MaxOpen
+	})
+}
+
+// Rest closes the file unless it is held, and reports whether it is closed.
+func (f *File) Rest() bool { return f.closeIf(func() bool { return true }) }
+
+// Retire closes the file when its last holder has left. Hold must not be called afterwards.
+func (f *File) Retire() {
+	f.closeIf(func() bool {
+		f.retired = true
+		return true
+	})
+}
+
+func (f *File) closeIf(wanted func() bool) (closed bool) {
+	if f == nil {
+		return true
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if wanted() && f.holders == 0 && f.fd != nil {
+		_ = f.fd.Close() // Commit has synced all that counts
+		f.fd = nil
+		if f.pool.open.Add(-1) == 0 {
+			f.pool.cache.Store(nil)
+		}
+	}
+	return f.fd == nil
+}
+
+// read returns a verified node. It leaves a leaf out of the cache if the caller needs it only once.
+func (f *File) read(r ref, once bool) (node, error) {
+	slot := f.pool.slot(f.id, r)
+	if c := slot.Load(); c != nil && c.file == f.id && c.ref == r {
+		return c.node, nil
+	}
+	n := make(node, r.size)
+	if _, err := f.fd.ReadAt(n, r.offset); err != nil {
+		return nil, f.readError(r.offset, err)
+	}
+	if checksum(n) != r.sum {
+		return nil, f.damage(r.offset, "the checksum differs")
+	}
+	if len(n) <= maxCacheNode && (!once || n.level() > 0) {
+		slot.Store(&cached{f.id, r, n})
+	}
+	return n, nil
+}
+
+func (f *File) readError(offset int64, err error) error {
+	if err == io.EOF || errors.Is(err, syscall.EIO) {
+		return f.damage(offset, err.Error())
+	}
+	return err
+}
+
+func (f *File) damage(offset int64, what string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return fmt.Errorf("%w: %s at byte %d: %s", ErrDamaged, f.path, offset, what)
+}

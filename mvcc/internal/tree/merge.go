@@ -1,0 +1,171 @@
+package tree
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+)
+
+const writeBytes = 256 << 10
+
+var writeBuffers = sync.Pool{New: func() any { return new([writeBytes + 4*nodeBytes]byte) }}
+
+// Merge appends the nodes that changes alter, and returns the new version. The keys of changes must rise. Nothing is durable
+// before Commit.
+func (v Version) Merge(changes []Entry) (Version, error) {
+	if len(changes) == 0 {
+		return v, nil
+	}
+	buffer := writeBuffers.Get().(*[writeBytes + 4*nodeBytes]byte)
+	defer writeBuffers.Put(buffer)
+	b := builder{file: v.File, at: v.File.end, live: v.Live, out: buffer[:0]}
+	if v.root == (ref{}) {
+		b.addAll(changes)
+	} else {
+		b.merge(v.root, changes)
+	}
+	root := b.finish()
+	if b.write(); b.err != nil {
+		_ = v.File.fd.Truncate(v.File.end) // only to give the room back
+		return v, b.err
+	}
+	v.File.end = b.at
+	return Version{File: v.File, Live: b.live, root: root}, nil
+}
+
+// builder writes a tree from left to right.
+type builder struct {
+	file   *File
+	levels []pending
+	out    []byte // nodes that are not written yet
+	at     int64  // where out goes
+	live   int64
+	err    error
+}
+
+// pending has the entries of one level that are in no node yet.
+type pending struct {
+	entries []Entry
+	bytes   int
+}
+
+// merge adds the subtree at r with changes made to it. It reuses the children that have none.
+func (b *builder) merge(r ref, changes []Entry) {
+	if b.err != nil {
+		return
+	}
+	var n node
+	if n, b.err = b.file.read(r, true); b.err != nil {
+		return
+	}
+	b.live -= int64(r.size)
+	if n.level() == 0 {
+		b.mergeLeaf(n, changes)
+		return
+	}
+	for i := range n.count() {
+		own := len(changes)
+		if i+1 < n.count() {
+			own = Below(changes, n.key(i+1))
+		}
+		if own > 0 {
+			b.merge(n.child(i), changes[:own])
+			changes = changes[own:]
+			continue
+		}
+		for level := 0; level < min(n.level(), len(b.levels)); level++ {
+			b.emit(level, len(b.levels[level].entries))
+		}
+		key, value := n.entry(i)
+		b.add(n.level(), Entry{key, value})
+	}
+}
+
+// Below returns how many of the sorted entries are below key.
+func Below(entries []Entry, key []byte) int {
+	n, _ := slices.BinarySearchFunc(entries, key, func(e Entry, key []byte) int { return bytes.Compare(e.Key, key) })
+	return n
+}
+
+func (b *builder) mergeLeaf(n node, changes []Entry) {
+	for i := range n.count() {
+		key, value := n.entry(i)
+		for len(changes) > 0 {
+			c := bytes.Compare(changes[0].Key, key)
+			if c > 0 {
+				break
+			} else if c == 0 {
+				value = nil
+			}
+			b.add(0, changes[0])
+			changes = changes[1:]
+		}
+		b.add(0, Entry{key, value})
+	}
+	b.addAll(changes)
+}
+
+func (b *builder) addAll(changes []Entry) {
+	for _, e := range changes {
+		b.add(0, e)
+	}
+}
+
+// add cuts a node only when half of another is left over, so that an insertion into a full node leaves no tiny one. A branch gets
+// at least two entries however long their keys are, so that each level has fewer nodes than the one below.
+func (b *builder) add(level int, e Entry) {
+	if e.Value == nil {
+		return
+	}
+	for len(b.levels) <= level {
+		b.levels = append(b.levels, pending{})
+	}
+	p, least := &b.levels[level], min(level+1, 2)
+	p.entries, p.bytes = append(p.entries, e), p.bytes+e.size()
+	for ; p.bytes > nodeBytes*3/2 && len(p.entries) >= 2*least; p = &b.levels[level] {
+		n := 0
+		for size := 0; n < least || n < len(p.entries)-least && size+p.entries[n].size() <= nodeBytes; n++ {
+			size += p.entries[n].size()
+		}
+		b.emit(level, n)
+	}
+}
+
+// emit makes a node of the first n pending entries of a level.
+func (b *builder) emit(level, n int) {
+	if n == 0 {
+		return
+	}
+	p, start := &b.levels[level], len(b.out)
+	b.out = appendNode(b.out, level, p.entries[:n])
+	r := ref{b.at + int64(start), uint32(len(b.out) - start), checksum(b.out[start:])}
+	b.live += int64(r.size)
+	parent := Entry{p.entries[0].Key, r.append(make([]byte, 0, refBytes))}
+	for _, e := range p.entries[:n] {
+		p.bytes -= e.size()
+	}
+	p.entries = append(p.entries[:0], p.entries[n:]...)
+	if len(b.out) >= writeBytes {
+		b.write()
+	}
+	b.add(level+1, parent)
+}
+
+func (b *builder) write() {
+	if b.err == nil {
+		_, b.err = b.file.fd.WriteAt(b.out, b.at)
+	}
+	b.at, b.out = b.at+int64(len(b.out)), b.out[:0]
+}
+
+// finish emits all that is pending and returns the root.
+func (b *builder) finish() ref {
+	for level := 0; level < len(b.levels); level++ {
+		entries := b.levels[level].entries
+		if level > 0 && level == len(b.levels)-1 && len(entries) == 1 {
+			return readRef(entries[0].Value)
+		}
+		b.emit(level, len(entries))
+	}
+	return ref{}
+}

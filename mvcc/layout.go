@@ -1,0 +1,148 @@
+package mvcc
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"math"
+
+	"flotilla/mvcc/state"
+)
+
+// The first byte of a key in the map names its table.
+const (
+	tableAttached = 'a' // lease, key: nothing
+	tableHistory  = 'h' // key, falling position: a version that a later one has replaced
+	tableKeys     = 'k' // key: its latest version
+	tableLeases   = 'l' // lease: TTL and stamp
+	tableRecords  = 'r' // position: record
+)
+
+// What a record and a lease add to the size of a keyspace, besides the record's pair. The quota makes them part of the format.
+const (
+	recordOverhead = 64
+	leaseOverhead  = 64
+)
+
+// maxHistoryKey is the longest key that the history table spells out. It has the SHA-256 of a longer one.
+const maxHistoryKey = 128
+
+// position orders the changes of a keyspace. The zero position stands for none.
+type position struct{ revision, sub int64 }
+
+func endOf(revision int64) position { return position{revision, math.MaxInt64} }
+
+// version is all that is known of one change of a key, but for the value.
+type version struct {
+	position
+	count   int64 // etcd's version; 0 for a deletion
+	created int64
+	lease   int64
+	size    int64 // of the record's pair
+}
+
+func (v version) exists() bool { return v.count > 0 }
+
+// record is one change with its pair.
+type record struct {
+	position
+	deleted  bool
+	previous position // of the same key's change before
+	obsolete int64    // head.obsolete before this change
+	pair     []byte   // an mvccpb.KeyValue as etcd stores it
+}
+
+func appendOrdered(b []byte, n int64) []byte {
+	return binary.BigEndian.AppendUint64(b, uint64(n)^1<<63)
+}
+func readOrdered(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ 1<<63) }
+
+func latestKey(b, key []byte) []byte     { return append(append(b, tableKeys), key...) }
+func leaseKey(b []byte, id int64) []byte { return appendOrdered(append(b, tableLeases), id) }
+
+func attachedKey(b []byte, lease int64, key []byte) []byte {
+	return append(appendOrdered(append(b, tableAttached), lease), key...)
+}
+
+func recordKey(b []byte, p position) []byte {
+	return appendOrdered(appendOrdered(append(b, tableRecords), p.revision), p.sub)
+}
+
+func historyKey(b, key []byte, p position) []byte {
+	if len(key) > maxHistoryKey {
+		sum := sha256.Sum256(key)
+		b = append(append(b, tableHistory, 0), sum[:]...)
+	} else {
+		b = append(append(b, tableHistory, byte(len(key))), key...)
+	}
+	return appendOrdered(appendOrdered(b, ^p.revision), ^p.sub)
+}
+
+func appendNumbers(b []byte, numbers ...int64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	return b
+}
+
+// numbers reads what appendNumbers wrote, and zeros after the end.
+type numbers []byte
+
+func (b *numbers) next() int64 {
+	n, size := binary.Uvarint(*b)
+	*b = (*b)[max(size, 0):]
+	return int64(n)
+}
+
+func flag(set bool) int64 {
+	if set {
+		return 1
+	}
+	return 0
+}
+
+func (v version) append(b []byte) []byte {
+	return appendNumbers(b, v.revision, v.sub, v.count, v.created, v.lease, v.size)
+}
+
+func readVersion(b numbers) version {
+	return version{position{b.next(), b.next()}, b.next(), b.next(), b.next(), b.next()}
+}
+
+func (r record) append(b []byte) []byte {
+	return append(appendNumbers(b, flag(r.deleted), r.previous.revision, r.previous.sub, r.obsolete), r.pair...)
+}
+
+func readRecord(key []byte, b numbers) record {
+	r := record{position{readOrdered(key[1:]), readOrdered(key[9:])}, b.next() != 0, position{b.next(), b.next()}, b.next(), nil}
+	r.pair = b
+	return r
+}
+
+func readLease(id int64, b numbers) Lease {
+	return Lease{ID: id, TTL: b.next(), Stamp: uint64(b.next())}
+}
+
+// head is the part of the state that is always in memory. Its Alarms are replaced, never changed in place.
+type head struct {
+	state.Head
+	applied      int64
+	keys, leases int64
+
+	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.
+	written   int64
+	obsolete  int64 // replaced pairs, and deletions
+	reclaimed int64 // obsolete, as it was at the compact revision
+}
+
+// appendNote encodes what a file's header keeps.
+func appendNote(b []byte, h head, s sweep) []byte {
+	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
+	return h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, flag(s.running)))
+}
+
+func readNote(b numbers) (h head, s sweep, err error) {
+	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
+	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0}
+	h.Head, err = state.ReadHead(b)
+	return h, s, err
+}

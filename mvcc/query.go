@@ -1,0 +1,70 @@
+package mvcc
+
+import (
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// Summary returns the keyspace's figures from memory.
+func (m *Machine) Summary() mvccwire.Summary { return m.view.Load().summary() }
+
+// Query implements flotilla.StateMachine.
+func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurrent(request) }
+
+// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its answer, and no error.
+func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
+	err = m.read(func(d *draft) error {
+		d.beginAnswer(maxQueryAnswer)
+		err := d.query(split(request))
+		if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
+			return err
+		}
+		answer = d.endAnswer(err)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return answer, nil
+}
+
+func (d *draft) query(op mvccwire.Op, message []byte) error {
+	switch op {
+	case mvccwire.OpRange, mvccwire.OpRangeChunk:
+		r, err := parseRange(message)
+		if err != nil {
+			return err
+		} else if op == mvccwire.OpRangeChunk {
+			return d.rangeChunk(&r)
+		}
+		return d.rangeKeys(&r)
+	case mvccwire.OpTxn:
+		t, err := parseTxn(message, MaxTxnOps)
+		if err != nil {
+			return err
+		} else if t.writes > 0 {
+			return mvccwire.ErrMalformed
+		}
+		return d.txn(&t)
+	}
+	n, err := parseNumbers(message)
+	switch {
+	case err != nil:
+		return err
+	case op == mvccwire.OpLeaseInfo:
+		return d.leaseInfo(n[1], n[2] != 0)
+	case op == mvccwire.OpLeases:
+		d.listLeases()
+	case op == mvccwire.OpAlarm && n[1] == alarmGet:
+		return d.alarm(alarmGet, state.Alarm{Type: int32(n[3])})
+	case op == mvccwire.OpHash:
+		return d.hash()
+	case op == mvccwire.OpHashKV:
+		return d.hashKV(n[1])
+	case op == mvccwire.OpSummary:
+		d.out = d.summary().Append(d.out)
+	default:
+		return mvccwire.ErrMalformed
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// pairFraming bounds the tag and length before a pair in an answer.
+const pairFraming = 5
+
+// hit is a key that a request has found.
+type hit struct {
+	key []byte
+	version
+}
+
+func (d *draft) checkRevision(revision int64) error {
+	switch {
+	case revision > d.Revision:
+		return mvccwire.ErrFutureRevision
+	case revision < d.Compacted:
+		return mvccwire.ErrCompacted
+	}
+	return nil
+}
+
+// readAt returns the revision that a request for this one reads at.
+func (d *draft) readAt(revision int64) (int64, error) {
+	if revision <= 0 {
+		return d.now(), nil
+	}
+	return revision, d.checkRevision(revision)
+}
+
+func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
+
+// ordered reports whether r names an order other than that of the keys.
+func (r *rangeRequest) ordered() bool {
+	return r.order == orderDescend || r.order == orderAscend && r.target != byKey
+}
+
+func (r *rangeRequest) admits(v version) bool {
+	return v.revision >= r.minMod && v.created >= r.minCreate &&
+		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
+}
+
+// rangeKeys answers a Range. The count ignores limit and filters. With a sort target but neither order nor filter, only the first
+// limit+1 keys are sorted, as in etcd.
+func (d *draft) rangeKeys(r *rangeRequest) error {
+	revision, err := d.readAt(r.revision)
+	if err != nil {
+		return err
+	}
+	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
+	hits, count := make([]hit, 0, 4), int64(0)
+	d.eachKey(r.span, revision, func(key []byte, v version) bool {
+		if count++; !r.countOnly && (needsAll || int64(len(hits)) <= r.limit) && r.admits(v) {
+			hits = appendHit(hits, hit{key, v})
+		}
+		return true
+	})
+	d.sort(r, hits)
+	more := r.limit > 0 && int64(len(hits)) > r.limit
+	if more {
+		hits = hits[:r.limit]
+	}
+	return d.answerRange(r, hits, more, count)
+}
+
+// appendHit doubles a full slice. For a long range, append would allocate five times its final size.
+func appendHit(hits []hit, h hit) []hit {
+	if len(hits) == cap(hits) {
+		hits = slices.Grow(hits, len(hits)+1)
+	}
+	return append(hits, h)
+}
+
+// sort is unstable in the way of package sort, so that ties come out as in etcd.
+func (d *draft) sort(r *rangeRequest, hits []hit) {
+	if r.target == byKey {
+		if r.order == orderDescend {
+			slices.Reverse(hits)
+		}
+		return
+	}
+	slices.SortFunc(hits, func(a, b hit) int {
+		if r.order == orderDescend {
+			a, b = b, a
+		}
+		switch r.target {
+		case byVersion:
+			return cmp.Compare(a.count, b.count)
+		case byCreate:
+			return cmp.Compare(a.created, b.created)
+		case byMod:
+			return cmp.Compare(a.revision, b.revision)
+		}
+		// Values are read again for each comparison, because together they may not fit in memory.
+		return bytes.Compare(d.record(a.position).decode().Value, d.record(b.position).decode().Value)
+	})
+}
+
+func (d *draft) answerRange(r *rangeRequest, hits []hit, more bool, count int64) (err error) {
+	if r.keysOnly {
+		err = d.answerKeys(hits, r.target == byValue) // only then does etcd read the records, which have the lease
+	} else {
+		err = d.answerPairs(2, hits)
+	}
+	d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 3, more), 4, count)
+	return err
+}
+
+func (d *draft) answerKeys(hits []hit, withLease bool) error {
+	for _, h := range hits {
+		kv := mvccwire.KeyValue{Key: h.key, CreateRevision: h.created, ModRevision: h.revision, Version: h.count}
+		if withLease {
+			kv.Lease = h.lease
+		}
+		d.pair = kv.Append(d.pair[:0])
+		if d.out = mvccwire.AppendBytes(d.out, 2, d.pair); len(d.out) > d.outLimit {
+			return mvccwire.ErrAnswerTooLarge
+		}
+	}
+	return nil
+}
+
+// answerPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
+func (d *draft) answerPairs(field int, hits []hit) error {
+	size := int64(32) // for the fields that follow
+	for i := range hits {
+		size += hits[i].size + pairFraming
+	}
+	if size > int64(d.outLimit-len(d.out)) {
+		return mvccwire.ErrAnswerTooLarge
+	}
+	d.out = slices.Grow(d.out, int(size))
+	for i := range hits {
+		d.out = mvccwire.AppendBytes(d.out, field, d.record(hits[i].position).pair)
+	}
+	return nil
+}

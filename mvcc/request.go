@@ -1,0 +1,150 @@
+package mvcc
+
+import (
+	"fmt"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// Traits say how a request may be served.
+type Traits struct {
+	ReadOnly     bool // it is a query
+	Serializable bool // any replica may answer from what it has applied
+}
+
+// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It spares the log such requests.
+// The machine makes the same checks, with a fixed and much higher limit in place of maxTxnOps.
+func Check(request []byte, maxTxnOps int) (Traits, error) {
+	op, message := split(request)
+	switch op {
+	case mvccwire.OpRange, mvccwire.OpRangeChunk:
+		r, err := parseRange(message)
+		return Traits{ReadOnly: true, Serializable: r.serializable}, err
+	case mvccwire.OpPut:
+		_, err := parsePut(message)
+		return Traits{}, err
+	case mvccwire.OpDeleteRange:
+		_, err := parseDelete(message)
+		return Traits{}, err
+	case mvccwire.OpTxn:
+		t, err := parseTxn(message, min(maxTxnOps, MaxTxnOps))
+		return t.traits, err
+	}
+	if !isCommand(op) && !isQuery(op) {
+		return Traits{}, mvccwire.ErrMalformed
+	}
+	n, err := parseNumbers(message)
+	return Traits{ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[1] == alarmGet}, err
+}
+
+// Vet keeps what is no command out of the log. It is meant for flotilla.Kind.
+func Vet(command []byte) error {
+	op, message := split(command)
+	if !isCommand(op) {
+		return fmt.Errorf("%w: op %d is no command of a keyspace", mvccwire.ErrMalformed, op)
+	}
+	return mvccwire.Decode(message, nil, nil)
+}
+
+func split(request []byte) (mvccwire.Op, []byte) {
+	if len(request) == 0 {
+		return 0, nil
+	}
+	return mvccwire.Op(request[0]), request[1:]
+}
+
+func isCommand(op mvccwire.Op) bool {
+	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota
+}
+
+func isQuery(op mvccwire.Op) bool {
+	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
+}
+
+// parseNumbers decodes a message of up to three numbers, by field.
+func parseNumbers(message []byte) (n [4]int64, err error) {
+	err = mvccwire.Decode(message, n[:], nil)
+	return n, err
+}
+
+// etcd's SortOrder.
+const (
+	orderNone = iota
+	orderAscend
+	orderDescend
+)
+
+// etcd's SortTarget.
+const (
+	byKey = iota
+	byVersion
+	byCreate
+	byMod
+	byValue
+)
+
+type rangeRequest struct {
+	span
+	limit, revision                      int64
+	minMod, maxMod, minCreate, maxCreate int64
+	order, target                        uint32
+	serializable, keysOnly, countOnly    bool
+}
+
+func parseRange(message []byte) (rangeRequest, error) {
+	var n [14]int64
+	var b [3][]byte
+	err := mvccwire.Decode(message, n[:], b[:])
+	r := rangeRequest{
+		span: span{b[1], b[2]}, limit: n[3], revision: n[4], order: uint32(n[5]), target: uint32(n[6]),
+		serializable: n[7] != 0, keysOnly: n[8] != 0, countOnly: n[9] != 0, minMod: n[10], maxMod: n[11], minCreate: n[12], maxCreate: n[13],
+	}
+	switch {
+	case err != nil:
+	case len(r.key) == 0:
+		err = mvccwire.ErrEmptyKey
+	case r.order > orderDescend || r.target > byValue:
+		err = mvccwire.ErrInvalidSortOption
+	}
+	return r, err
+}
+
+type putRequest struct {
+	key, value                         []byte
+	lease                              int64
+	withPrev, ignoreValue, ignoreLease bool
+}
+
+func parsePut(message []byte) (putRequest, error) {
+	var n [7]int64
+	var b [3][]byte
+	err := mvccwire.Decode(message, n[:], b[:])
+	p := putRequest{key: b[1], value: b[2], lease: n[3], withPrev: n[4] != 0, ignoreValue: n[5] != 0, ignoreLease: n[6] != 0}
+	switch {
+	case err != nil:
+	case len(p.key) == 0:
+		err = mvccwire.ErrEmptyKey
+	case p.ignoreValue && len(p.value) > 0:
+		err = mvccwire.ErrValueProvided
+	case p.ignoreLease && p.lease != 0:
+		err = mvccwire.ErrLeaseProvided
+	}
+	return p, err
+}
+
+func (p *putRequest) cost() int64 { return int64(len(p.key)+len(p.value)) + recordOverhead }
+
+type deleteRequest struct {
+	span
+	withPrev bool
+}
+
+func parseDelete(message []byte) (deleteRequest, error) {
+	var n [4]int64
+	var b [3][]byte
+	err := mvccwire.Decode(message, n[:], b[:])
+	if err == nil && len(b[1]) == 0 {
+		err = mvccwire.ErrEmptyKey
+	}
+	return deleteRequest{span{b[1], b[2]}, n[3] != 0}, err
+}

@@ -1,0 +1,114 @@
+package mvcc
+
+import (
+	"io"
+
+	"flotilla"
+	"flotilla/mvcc/internal/tree"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// Restore implements flotilla.Durable. It builds a new file in bounded memory, and renames it.
+func (m *Machine) Restore(at flotilla.Index, from io.Reader) error {
+	r, err := state.NewReader(from)
+	if err != nil {
+		return err
+	}
+	if err := m.restore(at, r); err != nil {
+		return err
+	}
+	m.store.tellReplaced(m.group)
+	return nil
+}
+
+func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	if err := m.failure(); err != nil {
+		return err
+	}
+	m.dropRewrite()
+	empty, err := m.create()
+	if err != nil {
+		return m.judge(nil, err)
+	}
+	defer m.discard(empty.File)
+	l := loader{store: m.store}
+	l.head, l.data.Stored = head{Head: r.Head(), applied: int64(at)}, empty
+	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
+	if err = r.Each(l.addLease, l.addRecord); err == nil {
+		err = l.spill(0)
+	}
+	if err == nil {
+		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
+			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
+			m.sealed, m.plan = nil, plan{}
+		})
+	}
+	return m.judge(empty.File, err)
+}
+
+// loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer.
+type loader struct {
+	draft
+	store   *Store
+	records []tree.Entry
+	buffer  []byte // of records
+}
+
+// layerShare is how many times more of the layer than of records a loader gathers. Each merge of it may rewrite the whole index.
+const layerShare = 8
+
+func (l *loader) addLease(lease Lease) error {
+	l.leases++
+	l.setLease(lease)
+	return l.spill(l.store.options.FlushBytes)
+}
+
+func (l *loader) addRecord(c state.Record) error {
+	kv, err := mvccwire.ReadKeyValue(c.KV)
+	if err != nil {
+		return err
+	}
+	old, v := l.latest(kv.Key), version{position: position{c.Revision, c.Sub}}
+	if !c.Deleted {
+		v.count, v.created, v.lease = kv.Version, kv.CreateRevision, kv.Lease
+	}
+	r := l.index(kv.Key, old, v, c.KV)
+	if c.Revision <= l.Compacted {
+		l.reclaimed = l.obsolete
+		if old.revision != 0 || c.Deleted && c.Revision < l.Compacted { // from an etcd that had not finished its compaction
+			l.sweep.next, l.sweep.running = position{}, true
+		}
+	}
+	start := len(l.buffer)
+	l.buffer = recordKey(l.buffer, r.position)
+	split := len(l.buffer)
+	l.buffer = r.append(l.buffer)
+	l.records = append(l.records, tree.Entry{Key: l.buffer[start:split], Value: l.buffer[split:]})
+	return l.spill(l.store.options.FlushBytes)
+}
+
+// spill writes what has outgrown limit.
+func (l *loader) spill(limit int64) (err error) {
+	l.undo = l.undo[:0]
+	if l.data.Err != nil {
+		return l.data.Err
+	}
+	if layer := l.data.Recent; layer.Bytes > layerShare*limit {
+		stored, err := l.store.merge(l.data.Stored, layer.Changes(), layer.Bytes)
+		if err != nil {
+			return err
+		}
+		l.data = tree.Reader{Map: tree.Map{Stored: stored}}
+	}
+	if size := int64(len(l.buffer)); size > limit {
+		if l.data.Stored, err = l.store.merge(l.data.Stored, l.records, size); err != nil {
+			return err
+		}
+		l.records, l.buffer = l.records[:0], l.buffer[:0]
+		return l.data.Stored.File.Sync() // one sync of it all would hold up the log's
+	}
+	return nil
+}

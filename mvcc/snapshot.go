@@ -1,0 +1,83 @@
+package mvcc
+
+import (
+	"cmp"
+	"io"
+
+	"flotilla"
+	"flotilla/mvcc/state"
+)
+
+// Freeze implements flotilla.Durable.
+func (m *Machine) Freeze() (flotilla.Frozen, error) {
+	if err := m.Flush(); err != nil {
+		return nil, err
+	}
+	d, err := m.begin()
+	if err != nil {
+		return nil, err
+	}
+	return &frozen{m, d}, nil
+}
+
+// WriteState writes the present state as a stream of package state. However slow w is, it delays nothing else.
+func (m *Machine) WriteState(w io.Writer) error {
+	return m.read(func(d *draft) error { return d.writeState(w) })
+}
+
+type frozen struct {
+	machine *Machine
+	draft   *draft
+}
+
+// WriteTo implements flotilla.Frozen.
+func (f *frozen) WriteTo(w io.Writer) (int64, error) {
+	counted := countingWriter{to: w}
+	err := f.draft.writeState(&counted)
+	if data := &f.draft.data; data.Err != nil {
+		err = f.machine.judge(data.Stored.File, data.Err)
+	}
+	return counted.n, err
+}
+
+// Close implements flotilla.Frozen.
+func (f *frozen) Close() error {
+	if f.draft != nil {
+		f.draft.end()
+		f.draft = nil
+	}
+	return nil
+}
+
+type countingWriter struct {
+	to io.Writer
+	n  int64
+}
+
+// Write implements io.Writer.
+func (w *countingWriter) Write(b []byte) (int, error) {
+	n, err := w.to.Write(b)
+	w.n += int64(n)
+	return n, err
+}
+
+// writeState leaves the stream without its end if a read fails.
+func (d *draft) writeState(to io.Writer) (err error) {
+	d.data.Once = true
+	w := state.NewWriter(to, d.Head)
+	for l := range d.eachLease {
+		if err := w.Lease(l); err != nil {
+			return err
+		}
+	}
+	d.eachRecord(position{}, d.Revision, func(r record) bool {
+		if d.survives(r, d.Compacted) {
+			err = w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair})
+		}
+		return err == nil
+	})
+	if err = cmp.Or(d.data.Err, err); err != nil {
+		return err
+	}
+	return w.Close()
+}

@@ -1,0 +1,207 @@
+package mvcc
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"flotilla"
+	"flotilla/internal/atomicfile"
+	"flotilla/internal/diskspace"
+	"flotilla/mvcc/internal/tree"
+)
+
+const (
+	fileSuffix = ".tree"
+	newSuffix  = ".new" // after fileSuffix, while a file is built
+
+	// reserveBytes is the room on the disk that keyspaces leave to others.
+	reserveBytes = 64 << 20
+)
+
+// Options tune a Store. The zero value serves. None of them changes an answer.
+type Options struct {
+	// Logger hears of trouble with files.
+	Logger *slog.Logger
+	// Damaged is called once for a machine that has found its file damaged and serves no more. It must not block or call the machine.
+	Damaged func(flotilla.GroupID, error)
+	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a slice of other work. Default: 8 MiB.
+	FlushBytes int64
+	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
+	MaxDirtyBytes int64
+	// MaxOpenFiles bounds the files that stay open between requests. Default: 512.
+	MaxOpenFiles int
+	// FreeSpace replaces the question to the file system, for tests.
+	FreeSpace func(dir string) (int64, error)
+	// NoSync leaves out all syncs, for tests.
+	NoSync bool
+}
+
+// Store has the machines of one node and owns their directory. Its methods are safe for concurrent use.
+type Store struct {
+	dir       string
+	options   Options
+	pool      tree.Pool
+	observers atomic.Pointer[[]Observer]
+	dirty     atomic.Int64 // bytes in the layers of all machines
+	ticks     atomic.Int64
+	dirMade   atomic.Bool
+
+	ticking sync.Mutex
+	active  []*Machine // under ticking
+
+	making sync.Mutex         // held while a machine is made, or the files without one are removed
+	closed bool               // under making
+	unread []flotilla.GroupID // under making: groups whose machine could not be made
+
+	mu       sync.RWMutex // no other lock is taken under it
+	machines map[flotilla.GroupID]*Machine
+	woken    []*Machine // active from the next Tick on
+}
+
+// Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir with the first file.
+func Open(dir string, o Options) (*Store, error) {
+	if dir == "" || o.FlushBytes < 0 || o.MaxDirtyBytes < 0 || o.MaxOpenFiles < 0 {
+		return nil, errors.New("a store of keyspaces needs a directory, and limits that are not negative")
+	}
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, 8<<20), cmp.Or(o.MaxDirtyBytes, 256<<20)
+	if o.FreeSpace == nil {
+		o.FreeSpace = diskspace.Free
+	}
+	s := &Store{dir: dir, options: o, machines: map[flotilla.GroupID]*Machine{}}
+	s.pool.MaxOpen, s.pool.NoSync = cmp.Or(o.MaxOpenFiles, 512), o.NoSync
+	s.observers.Store(new([]Observer))
+	return s, nil
+}
+
+// Machine makes the *Machine of a group from its file, if there is one. An earlier machine of the group serves no more.
+func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
+	s.making.Lock()
+	defer s.making.Unlock()
+	if s.closed {
+		return nil, ErrClosed
+	}
+	if earlier := s.Lookup(g); earlier != nil {
+		earlier.stop()
+	}
+	m := &Machine{store: s, group: g}
+	if err := m.load(); err != nil {
+		s.unread = append(s.unread, g)
+		return nil, fmt.Errorf("keyspace of group %d: %w", g, err)
+	}
+	m.active = m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
+	s.mu.Lock()
+	s.machines[g] = m
+	if m.active {
+		s.woken = append(s.woken, m)
+	}
+	s.mu.Unlock()
+	s.tellReplaced(g)
+	return m, nil
+}
+
+// Lookup returns the machine of a group, or nil if this node has none.
+func (s *Store) Lookup(g flotilla.GroupID) *Machine {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.machines[g]
+}
+
+// Groups returns the groups that have a machine, in order.
+func (s *Store) Groups() []flotilla.GroupID {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.Sorted(maps.Keys(s.machines))
+}
+
+func (s *Store) forget(m *Machine) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.machines[m.group] == m {
+		delete(s.machines, m.group)
+	}
+}
+
+// Close flushes and closes all files. Call it after Host.Close. What a full disk does not take is left to the log.
+func (s *Store) Close() (err error) {
+	for _, g := range s.Groups() {
+		if m := s.Lookup(g); m != nil && m.failure() == nil {
+			if failed := m.Flush(); err == nil && !errors.Is(failed, flotilla.ErrNoSpace) {
+				err = failed
+			}
+		}
+	}
+	s.Abandon()
+	return err
+}
+
+// Abandon closes all files without a flush, as a crash would.
+func (s *Store) Abandon() {
+	s.making.Lock()
+	defer s.making.Unlock()
+	s.closed = true
+	for _, g := range s.Groups() {
+		if m := s.Lookup(g); m != nil {
+			m.stop()
+			s.forget(m)
+		}
+	}
+}
+
+// prune removes the files of groups that nobody has asked for. A crash during the removal of a replica leaves one behind.
+func (s *Store) prune() {
+	s.making.Lock()
+	defer s.making.Unlock()
+	if s.closed {
+		return
+	}
+	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
+	for _, f := range files {
+		name, ours := strings.CutSuffix(strings.TrimSuffix(f.Name(), newSuffix), fileSuffix)
+		n, err := strconv.ParseUint(name, 10, 64)
+		if g := flotilla.GroupID(n); !ours || err != nil || s.Lookup(g) != nil || slices.Contains(s.unread, g) {
+			continue
+		}
+		if err := removeFile(filepath.Join(s.dir, f.Name())); err != nil {
+			s.options.Logger.Warn("the file of a former keyspace cannot be removed", "error", err)
+		}
+	}
+}
+
+func (s *Store) path(g flotilla.GroupID) string {
+	return filepath.Join(s.dir, strconv.FormatUint(uint64(g), 10)+fileSuffix)
+}
+
+func (s *Store) syncDir(dir string) error {
+	if s.options.NoSync {
+		return nil
+	}
+	return atomicfile.SyncDir(dir)
+}
+
+func (s *Store) checkRoom(size int64) error {
+	_, err := diskspace.Check(s.options.FreeSpace, s.dir, size+reserveBytes)
+	return err
+}
+
+// merge is base.Merge, if the disk has room for size bytes.
+func (s *Store) merge(base tree.Version, changes []tree.Entry, size int64) (tree.Version, error) {
+	if err := s.checkRoom(size); err != nil {
+		return base, err
+	}
+	return base.Merge(changes)
+}

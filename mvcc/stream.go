@@ -1,0 +1,119 @@
+package mvcc
+
+import (
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// chunkBytes is the size at which a chunk of a range ends.
+const chunkBytes = 1 << 20
+
+// rangeChunk answers with the first pairs of a range, and does not count the others.
+func (d *draft) rangeChunk(r *rangeRequest) error {
+	revision, err := d.readAt(r.revision)
+	if err != nil {
+		return err
+	}
+	var hits []hit
+	size, more := int64(0), false
+	d.eachKey(r.span, revision, func(key []byte, v version) bool {
+		if r.keysOnly {
+			size += int64(len(key)) + recordOverhead
+		} else {
+			size += v.size + pairFraming
+		}
+		if more = len(hits) > 0 && (size > chunkBytes || int64(len(hits)) == r.limit); !more {
+			hits = appendHit(hits, hit{key, v})
+		}
+		return !more
+	})
+	return d.answerRange(r, hits, more, int64(len(hits)))
+}
+
+// StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each chunk, so it works on any node,
+// and a slow client holds nothing. All chunks are read at one revision, and a compaction past it ends the stream with ErrCompacted.
+// Only the last chunk has more and count, and should get a header.
+func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send func(chunk mvccwire.Answer, last bool) error) error {
+	r, err := parseRange(message)
+	switch {
+	case err != nil:
+		return err
+	case r.ordered():
+		return mvccwire.ErrStreamSorted
+	case r.filtered():
+		return mvccwire.ErrStreamFiltered
+	}
+	var first, count int64
+	for {
+		c, err := askChunk(&r, ask)
+		if err != nil {
+			return err
+		}
+		if first == 0 {
+			first = c.revision
+		}
+		if r.revision <= 0 {
+			r.revision = first
+		}
+		count, r.key, r.limit = count+c.count, c.next, r.limit-c.count
+		if c.more && r.limit != 0 {
+			if err := send(mvccwire.Answer{Revision: first, Message: c.pairs}, false); err != nil {
+				return err
+			}
+			continue
+		}
+		if c.more {
+			r.countOnly = true
+			rest, err := askChunk(&r, ask)
+			if err != nil {
+				return err
+			}
+			count += rest.count
+		}
+		return send(mvccwire.Answer{Revision: first, Message: mvccwire.AppendInt(mvccwire.AppendBool(c.pairs, 3, c.more), 4, count)}, true)
+	}
+}
+
+// chunk is a RangeResponse, taken apart.
+type chunk struct {
+	revision, count int64
+	more            bool
+	pairs           []byte // the encoded fields
+	next            []byte // the least key after them
+}
+
+func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err error) {
+	op := mvccwire.OpRangeChunk
+	if r.countOnly {
+		op = mvccwire.OpRange
+	}
+	q := mvccwire.AppendBytes(mvccwire.AppendBytes([]byte{byte(op)}, 1, r.key), 2, r.end)
+	q = mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(q, 3, max(r.limit, 0)), 4, r.revision), 6, int64(r.target))
+	b, err := ask(mvccwire.AppendBool(mvccwire.AppendBool(mvccwire.AppendBool(q, 7, r.serializable), 8, r.keysOnly), 9, r.countOnly))
+	if err != nil {
+		return c, err
+	}
+	a, err := mvccwire.ReadAnswer(b)
+	if err != nil {
+		return c, err
+	}
+	var last []byte
+	f := mvccwire.Fields{Rest: a.Message}
+	for f.Next() {
+		switch f.Number {
+		case 2:
+			last, c.pairs = f.Bytes, a.Message[:len(a.Message)-len(f.Rest)]
+		case 3:
+			c.more = f.Int != 0
+		case 4:
+			c.count = f.Int
+		}
+	}
+	if f.Err != nil {
+		return c, f.Err
+	}
+	kv, err := mvccwire.ReadKeyValue(last)
+	c.revision, c.next = a.Revision, append(slices.Clip(kv.Key), 0)
+	return c, err
+}

@@ -1,0 +1,50 @@
+package mvcc
+
+import "flotilla/mvcc/internal/tree"
+
+// sweep says how far compacted history has been removed from the file. It differs between replicas, and shows in no answer.
+type sweep struct {
+	goal    int64    // the compact revision that it works towards or has reached; the history after it is whole
+	next    position // the first record that it has not dealt with
+	running bool
+}
+
+func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
+
+// sweepSlice removes some of what a compaction at goal has made obsolete. The file must have that compaction. It works on the
+// file alone, because the layers refer to nothing that it removes but deletions. The caller holds m.filing.
+func (m *Machine) sweepSlice(goal int64) error {
+	return m.withFile(func(d *draft) error {
+		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
+		var removed tree.Layer
+		remove := func(key []byte) {
+			d.key = key
+			removed.Set(key, nil)
+		}
+		// The deletions at goal stay for now, so the next sweep begins with them.
+		after, budget := sweep{goal: goal, next: position{goal, 0}}, m.store.options.FlushBytes
+		d.eachRecord(d.sweep.next, goal, func(r record) bool {
+			if budget <= removed.Bytes {
+				after.next, after.running = r.position, true
+				return false
+			}
+			budget -= int64(len(r.pair)) + recordOverhead
+			key := r.decode().Key
+			if r.previous.revision != 0 {
+				remove(recordKey(d.key[:0], r.previous))
+				remove(historyKey(d.key[:0], key, r.previous))
+			}
+			if r.deleted && r.revision < goal {
+				remove(recordKey(d.key[:0], r.position))
+				if d.latest(key).position == r.position {
+					remove(latestKey(d.key[:0], key))
+				}
+			}
+			return true
+		})
+		if d.data.Err != nil {
+			return nil // read reports it
+		}
+		return m.commit(d.data.Stored, removed, m.stored, after)
+	})
+}

@@ -1,0 +1,179 @@
+package mvcc
+
+import (
+	"fmt"
+	"math"
+
+	"flotilla/mvcc/internal/tree"
+	"flotilla/mvcc/mvccwire"
+)
+
+// draft is one goroutine's copy of a view, to read or to make the next view from. After a failed read its methods find nothing,
+// and data.Err says why. So its user checks once, at the end.
+type draft struct {
+	head
+	data  tree.Reader
+	sweep sweep
+
+	changes  int64       // made by the current command
+	undo     []tree.Undo // of the current command
+	notices  []notice
+	out      []byte // answers
+	outLimit int    // the length of out at which the current answer is too large
+
+	key, value, pair []byte // scratch
+}
+
+// span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end is "\x00".
+type span struct{ key, end []byte }
+
+// get and set take a key that was appended to d.key[:0].
+func (d *draft) get(key []byte) []byte {
+	d.key = key
+	return d.data.Get(key)
+}
+
+func (d *draft) set(key, value []byte) {
+	d.key = key
+	d.undo = append(d.undo, d.data.Recent.Set(key, value))
+}
+
+func (d *draft) latest(key []byte) version { return readVersion(d.get(latestKey(d.key[:0], key))) }
+
+// versionAt returns the version that key had at revision, given its latest.
+func (d *draft) versionAt(key []byte, latest version, revision int64) (v version) {
+	if latest.revision <= revision {
+		return latest
+	}
+	d.key, d.value = historyKey(d.key[:0], key, endOf(revision)), historyKey(d.value[:0], key, position{})
+	d.data.Scan(d.key, d.value, func(_, value []byte) bool {
+		v = readVersion(value)
+		return false
+	})
+	return v
+}
+
+// eachKey yields the keys of s that existed at revision, in order.
+func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version) bool) {
+	if len(s.end) == 0 {
+		if v := d.versionAt(s.key, d.latest(s.key), revision); v.exists() {
+			yield(s.key, v)
+		}
+		return
+	}
+	to := []byte{tableKeys + 1}
+	if string(s.end) != "\x00" {
+		to = latestKey(nil, s.end)
+	}
+	d.data.Scan(latestKey(nil, s.key), to, func(key, value []byte) bool {
+		v := readVersion(value)
+		if v.revision > revision {
+			v = d.versionAt(key[1:], v, revision)
+		}
+		return !v.exists() || yield(key[1:], v)
+	})
+}
+
+// record returns a record that must be there.
+func (d *draft) record(p position) record {
+	value := d.get(recordKey(d.key[:0], p))
+	if value == nil && d.data.Err == nil {
+		d.data.Err = fmt.Errorf("%w: record %d.%d is missing", tree.ErrDamaged, p.revision, p.sub)
+	}
+	return readRecord(d.key, value)
+}
+
+func (r record) decode() mvccwire.KeyValue {
+	kv, _ := mvccwire.ReadKeyValue(r.pair) // it was checked before it was stored
+	return kv
+}
+
+// eachRecord yields the records from a position through a revision, with those that the sweep has yet to remove.
+func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
+	d.data.Scan(recordKey(nil, from), recordKey(nil, position{through + 1, 0}), func(key, value []byte) bool {
+		return yield(readRecord(key, value))
+	})
+}
+
+// standsAt reports whether r is the last change of its key up to revision.
+func (d *draft) standsAt(r record, revision int64) bool {
+	key := r.decode().Key
+	return d.versionAt(key, d.latest(key), revision).position == r.position
+}
+
+// survives reports whether a compaction at revision keeps r. As in etcd, it keeps a deletion at that very revision for watches.
+func (d *draft) survives(r record, revision int64) bool {
+	if r.revision > revision || d.sweep.reached(revision) {
+		return true
+	}
+	return (!r.deleted || r.revision == revision) && d.standsAt(r, revision)
+}
+
+// index makes v the latest version of key in place of old, and returns the record that the caller must store.
+func (d *draft) index(key []byte, old, v version, pair []byte) record {
+	r := record{position: v.position, deleted: !v.exists(), previous: old.position, obsolete: d.obsolete, pair: pair}
+	v.size = int64(len(pair))
+	d.written += v.size + recordOverhead
+	d.keys += flag(v.exists()) - flag(old.exists())
+	if old.exists() {
+		d.obsolete += old.size + recordOverhead
+	}
+	if r.deleted {
+		d.obsolete += v.size + recordOverhead
+	}
+	if old.revision != 0 {
+		d.value = old.append(d.value[:0])
+		d.set(historyKey(d.key[:0], key, old.position), d.value)
+	}
+	d.value = v.append(d.value[:0])
+	d.set(latestKey(d.key[:0], key), d.value)
+	if old.lease != v.lease && old.lease != 0 {
+		d.set(attachedKey(d.key[:0], old.lease, key), nil)
+	}
+	if old.lease != v.lease && v.lease != 0 {
+		d.set(attachedKey(d.key[:0], v.lease, key), []byte{})
+	}
+	return r
+}
+
+// change stores kv as the current command's next change. A kv with only a key is a deletion.
+func (d *draft) change(old version, kv mvccwire.KeyValue) {
+	v := version{position: position{d.Revision + 1, d.changes}, count: kv.Version, created: kv.CreateRevision, lease: kv.Lease}
+	d.changes++
+	d.pair = kv.Append(d.pair[:0])
+	r := d.index(kv.Key, old, v, d.pair)
+	d.value = r.append(d.value[:0])
+	d.set(recordKey(d.key[:0], r.position), d.value)
+}
+
+// now returns the revision that includes the current command's changes.
+func (d *draft) now() int64 { return d.Revision + flag(d.changes > 0) }
+
+func (d *draft) lease(id int64) (Lease, bool) {
+	value := d.get(leaseKey(d.key[:0], id))
+	return readLease(id, value), value != nil
+}
+
+func (d *draft) setLease(l Lease) {
+	d.value = appendNumbers(d.value[:0], l.TTL, int64(l.Stamp))
+	d.set(leaseKey(d.key[:0], l.ID), d.value)
+}
+
+func (d *draft) eachLease(yield func(Lease) bool) {
+	d.data.Scan([]byte{tableLeases}, []byte{tableLeases + 1}, func(key, value []byte) bool {
+		return yield(readLease(readOrdered(key[1:]), value))
+	})
+}
+
+// attached returns the keys of a lease in order.
+func (d *draft) attached(id int64) (keys [][]byte) {
+	from, to := attachedKey(nil, id, nil), []byte{tableAttached + 1}
+	if id < math.MaxInt64 {
+		to = attachedKey(nil, id+1, nil)
+	}
+	d.data.Scan(from, to, func(key, _ []byte) bool {
+		keys = append(keys, key[len(from):])
+		return true
+	})
+	return keys
+}

@@ -1,0 +1,145 @@
+package mvcc
+
+import "slices"
+
+// TicksPerSecond is how often Store.Tick expects to be called.
+const TicksPerSecond = 10
+
+const (
+	flushTicks = 30 * TicksPerSecond // a change is flushed after one to three times this, depending on its group
+	quietTicks = 5 * TicksPerSecond  // an unused file is closed after this
+	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
+	retryTicks = 5 * TicksPerSecond  // the pause after a failure
+	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
+
+	// choresPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
+	choresPerTick = 16
+	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk.
+	overfullShare = 4
+)
+
+// plan has the ticks at which a machine's chores are due, or 0.
+type plan struct {
+	flush, sweep int64
+	goal         int64 // of that sweep
+	retry        int64 // nothing is tried before
+	retryRewrite int64 // likewise; a rewrite needs much more room than the rest
+}
+
+// Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes quiet ones. It waits for
+// the disk. Keyspaces at rest cost it nothing.
+func (s *Store) Tick() {
+	s.ticking.Lock()
+	defer s.ticking.Unlock()
+	now := s.ticks.Add(1)
+	if now == pruneTick {
+		s.prune()
+	}
+	s.mu.Lock()
+	s.active, s.woken = append(s.active, s.woken...), nil
+	s.mu.Unlock()
+	var served []*Machine // they go to the end of the line
+	average := s.dirty.Load() / int64(max(len(s.active), 1))
+	s.active = slices.DeleteFunc(s.active, func(m *Machine) bool {
+		if !m.filing.TryLock() {
+			return false
+		}
+		defer m.filing.Unlock()
+		dirty := m.view.Load().dirty()
+		urgent := dirty >= s.options.FlushBytes || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
+		if m.schedule(now, urgent) && (urgent || len(served) < choresPerTick) && m.failure() == nil {
+			m.doChores(now)
+			served = append(served, m)
+			return true
+		}
+		return m.rest(now)
+	})
+	s.active = append(s.active, served...)
+}
+
+// overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is spared until the
+// node has twice its limit.
+func (m *Machine) overfull() bool {
+	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
+	return own >= overfullShare*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
+}
+
+// schedule plans the chores that have come up, and reports whether any is due.
+func (m *Machine) schedule(now int64, urgent bool) bool {
+	p, v := &m.plan, m.view.Load()
+	if p.sweep == 0 && v.sweep.running {
+		p.sweep, p.goal = now, v.sweep.goal
+	} else if p.sweep == 0 && v.sweep.goal < v.Compacted {
+		p.sweep, p.goal = now+graceTicks, v.Compacted
+	}
+	switch {
+	case !m.unflushed():
+	case urgent || due(p.sweep, now) && m.stored.Compacted < p.goal:
+		p.flush = now
+	case p.flush == 0:
+		const stride = 371 // spreads neighbouring groups evenly
+		p.flush = now + flushTicks + int64(uint64(m.group)*stride%(2*flushTicks))
+	}
+	return now >= p.retry && (due(p.flush, now) || due(p.sweep, now) || m.rewriteDue(now))
+}
+
+func due(tick, now int64) bool { return tick != 0 && tick <= now }
+
+// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops waiting when garbage abounds.
+func (m *Machine) rewriteDue(now int64) bool {
+	stored := m.view.Load().data.Stored
+	return m.rewrite != nil || now >= m.plan.retryRewrite && m.wasteful() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live)
+}
+
+func (m *Machine) doChores(now int64) {
+	p := &m.plan
+	var err error
+	if due(p.flush, now) {
+		err = m.flush()
+	}
+	if err == nil && due(p.sweep, now) {
+		if err = m.sweepSlice(p.goal); err == nil {
+			p.sweep = flag(m.view.Load().sweep.running) * now
+		}
+	}
+	if err != nil && p.retry == 0 {
+		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log", "group", m.group, "error", err)
+	}
+	if p.retry = 0; err != nil {
+		p.retry = now + retryTicks
+	}
+	if !m.rewriteDue(now) {
+		return
+	}
+	if err = m.rewriteSlice(); err != nil && p.retryRewrite == 0 {
+		m.store.options.Logger.Warn("a keyspace's file cannot be made smaller", "group", m.group, "error", err)
+	}
+	if p.retryRewrite = 0; err != nil {
+		p.retryRewrite = now + retryTicks
+	}
+}
+
+// touchLocked notes a use, and has Tick visit the machine.
+func (m *Machine) touchLocked() {
+	s := m.store
+	m.used = s.ticks.Load()
+	if !m.active && m.err == nil {
+		m.active = true
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.woken = append(s.woken, m)
+	}
+}
+
+// rest closes a quiet file, and reports whether Tick can stop visiting the machine.
+func (m *Machine) rest(now int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.err != nil {
+		m.dropRewrite()
+		return true
+	}
+	closed := now-m.used >= quietTicks && m.view.Load().data.Stored.File.Rest()
+	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.wasteful()
+	return !m.active
+}

@@ -1,0 +1,113 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+func (d *draft) txn(t *txnRequest) error {
+	if err := d.decide(t); err != nil {
+		return err
+	}
+	return d.execute(t)
+}
+
+func (t *txnRequest) chosen() []any { return t.branches[flag(!t.succeeded)] }
+
+// decide chooses the branches and checks their operations. All of that sees the state before the transaction, at any depth.
+func (d *draft) decide(t *txnRequest) (err error) {
+	t.succeeded = !slices.ContainsFunc(t.compares, func(c compare) bool { return !d.holds(&c) })
+	for _, op := range t.chosen() {
+		switch op := op.(type) {
+		case *rangeRequest:
+			if op.revision != 0 { // unlike a Range by itself, this one may be refused for a negative revision
+				err = d.checkRevision(op.revision)
+			}
+		case *putRequest:
+			err = d.checkPut(op)
+		case *txnRequest:
+			err = d.decide(op)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// holds reports whether all keys of c satisfy it. If there are none, numbers count as 0 and a value satisfies nothing.
+func (d *draft) holds(c *compare) bool {
+	holds := c.target != targetValue && d.satisfies(c, version{})
+	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
+		holds = d.satisfies(c, v)
+		return holds
+	})
+	return holds
+}
+
+func (d *draft) satisfies(c *compare, v version) bool {
+	sign := 0
+	switch c.target {
+	case targetVersion:
+		sign = cmp.Compare(v.count, c.number)
+	case targetCreate:
+		sign = cmp.Compare(v.created, c.number)
+	case targetMod:
+		sign = cmp.Compare(v.revision, c.number)
+	case targetValue:
+		sign = bytes.Compare(d.record(v.position).decode().Value, c.value)
+	case targetLease:
+		sign = cmp.Compare(v.lease, c.number)
+	}
+	switch c.result {
+	case resultEqual:
+		return sign == 0
+	case resultGreater:
+		return sign > 0
+	case resultLess:
+		return sign < 0
+	case resultNotEqual:
+		return sign != 0
+	}
+	return true
+}
+
+func (d *draft) execute(t *txnRequest) (err error) {
+	d.out = mvccwire.AppendBool(d.out, 2, t.succeeded)
+	for _, op := range t.chosen() {
+		start, field := len(d.out), 0
+		switch op := op.(type) {
+		case *rangeRequest:
+			field, err = fieldRange, d.rangeKeys(op)
+		case *putRequest:
+			field, err = fieldPut, d.put(op)
+		case *deleteRequest:
+			field, err = fieldDelete, d.deleteRange(op)
+		case *txnRequest:
+			field, err = fieldTxn, d.execute(op)
+		}
+		if err != nil {
+			return err
+		}
+		d.wrap(start, field)
+	}
+	return nil
+}
+
+// wrap makes the response at d.out[start:] one of a transaction's. As in etcd, its header has only the revision, and that of a
+// nested transaction is empty.
+func (d *draft) wrap(start, field int) {
+	var buffers [4][32]byte
+	var revision []byte
+	if field != fieldTxn {
+		revision = mvccwire.AppendInt(buffers[0][:0], 3, d.now())
+	}
+	size := len(d.out) - start
+	header := mvccwire.AppendBytes(buffers[1][:0], 1, revision)
+	response := append(mvccwire.AppendLength(buffers[2][:0], field, len(header)+size), header...)
+	op := append(mvccwire.AppendLength(buffers[3][:0], 3, len(response)+size), response...)
+	d.out = slices.Insert(d.out, start, op...)
+}

@@ -1,0 +1,241 @@
+package mvcc
+
+import (
+	"bytes"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// MaxTxnOps is the highest limit on the operations of a transaction that Check accepts.
+const MaxTxnOps = 1 << 16
+
+// maxTxnDepth bounds the nesting of transactions.
+const maxTxnDepth = 256
+
+// The fields of etcd's RequestOp and ResponseOp.
+const (
+	fieldRange = iota + 1
+	fieldPut
+	fieldDelete
+	fieldTxn
+)
+
+type txnRequest struct {
+	compares  []compare
+	branches  [2][]any // success and failure: pointers to requests
+	traits    Traits
+	writes    int   // the most puts and deletes on one path
+	cost      int64 // of the puts on the dearest path
+	succeeded bool  // set by decide
+}
+
+// etcd's CompareTarget. The operand of a target is in field firstOperand+target.
+const (
+	targetVersion = iota
+	targetCreate
+	targetMod
+	targetValue
+	targetLease
+
+	firstOperand = 4
+)
+
+// etcd's CompareResult.
+const (
+	resultEqual = iota
+	resultGreater
+	resultLess
+	resultNotEqual
+)
+
+type compare struct {
+	span
+	result, target int32
+	number         int64
+	value          []byte
+}
+
+func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
+	err = t.parse(message, maxOps, 0)
+	for _, branch := range t.branches {
+		if err == nil && t.writes > 1 {
+			_, err = footprintOf(branch)
+		}
+	}
+	return t, err
+}
+
+// parse takes one pass for each list, so that the first fault is the same in whatever order the fields come.
+func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
+	var counts [4]int
+	f := mvccwire.Fields{Rest: message}
+	for f.Next() {
+		if f.Bytes != nil && f.Number < len(counts) {
+			counts[f.Number]++
+		}
+	}
+	if f.Err != nil {
+		return f.Err
+	}
+	if maxOps -= slices.Max(counts[:]); maxOps < 0 || depth > maxTxnDepth {
+		return mvccwire.ErrTooManyOps
+	}
+	for f.Rest = message; f.Next(); {
+		if f.Number == 1 && f.Bytes != nil {
+			c, err := parseCompare(f.Bytes)
+			if err != nil {
+				return err
+			}
+			t.compares = append(t.compares, c)
+		}
+	}
+	t.traits = Traits{ReadOnly: true, Serializable: true}
+	for i := range t.branches {
+		for f.Rest = message; f.Next(); {
+			if f.Number == 2+i && f.Bytes != nil {
+				op, err := parseOp(f.Bytes, maxOps, depth)
+				if err != nil {
+					return err
+				}
+				t.branches[i] = append(t.branches[i], op)
+			}
+		}
+		t.weigh(t.branches[i])
+	}
+	return nil
+}
+
+// weigh takes a branch into t's traits, writes and cost.
+func (t *txnRequest) weigh(branch []any) {
+	writes, cost := 0, int64(0)
+	for _, op := range branch {
+		switch op := op.(type) {
+		case *rangeRequest:
+			t.traits.Serializable = t.traits.Serializable && op.serializable
+			continue
+		case *putRequest:
+			writes, cost = writes+1, cost+op.cost()
+		case *deleteRequest:
+			writes++
+		case *txnRequest:
+			writes, cost = writes+op.writes, cost+op.cost
+		}
+		t.traits = Traits{}
+	}
+	t.writes, t.cost = max(t.writes, writes), max(t.cost, cost)
+}
+
+func parseOp(message []byte, maxOps, depth int) (any, error) {
+	f, field := mvccwire.Fields{Rest: message}, 0
+	for f.Next() {
+		if f.Bytes != nil && f.Number <= fieldTxn {
+			field, message = f.Number, f.Bytes
+		}
+	}
+	if f.Err != nil {
+		return nil, f.Err
+	}
+	switch field {
+	case fieldRange:
+		r, err := parseRange(message)
+		return &r, err
+	case fieldPut:
+		r, err := parsePut(message)
+		return &r, err
+	case fieldDelete:
+		r, err := parseDelete(message)
+		return &r, err
+	case fieldTxn:
+		t := new(txnRequest)
+		return t, t.parse(message, maxOps, depth+1)
+	}
+	return nil, mvccwire.ErrKeyNotFound // etcd's answer to an empty operation
+}
+
+func parseCompare(message []byte) (c compare, err error) {
+	f, operand := mvccwire.Fields{Rest: message}, int32(-1)
+	for f.Next() {
+		if isBytes := f.Number == 3 || f.Number == firstOperand+targetValue || f.Number == 64; isBytes != (f.Bytes != nil) {
+			continue
+		}
+		switch {
+		case f.Number == 1:
+			c.result = int32(f.Int)
+		case f.Number == 2:
+			c.target = int32(f.Int)
+		case f.Number == 3:
+			c.key = f.Bytes
+		case f.Number == 64:
+			c.end = f.Bytes
+		case f.Number <= firstOperand+targetLease:
+			operand, c.number, c.value = int32(f.Number-firstOperand), f.Int, f.Bytes
+		}
+	}
+	if operand != c.target {
+		c.number, c.value = 0, nil
+	}
+	if f.Err == nil && len(c.key) == 0 {
+		return c, mvccwire.ErrEmptyKey
+	}
+	return c, f.Err
+}
+
+// footprint is what a branch may write.
+type footprint struct {
+	puts    [][]byte
+	deletes []span
+}
+
+// footprintOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a
+// nested delete after a nested put. So one revision can have several changes of a key.
+func footprintOf(branch []any) (all footprint, err error) {
+	var own [][]byte
+	for _, op := range branch {
+		switch op := op.(type) {
+		case *deleteRequest:
+			all.deletes = append(all.deletes, op.span)
+		case *putRequest:
+			own = append(own, op.key)
+		}
+	}
+	for _, op := range branch {
+		t, nested := op.(*txnRequest)
+		if !nested {
+			continue
+		}
+		var either footprint
+		for _, branch := range t.branches {
+			f, err := footprintOf(branch)
+			if err != nil {
+				return all, err
+			}
+			either = footprint{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
+		}
+		if either.puts = distinct(either.puts); all.deletesAny(either.puts) {
+			return all, mvccwire.ErrDuplicateKey
+		}
+		all = footprint{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
+	}
+	count := len(all.puts) + len(own)
+	if all.puts = distinct(append(all.puts, own...)); len(all.puts) < count || all.deletesAny(distinct(own)) {
+		return all, mvccwire.ErrDuplicateKey
+	}
+	return all, nil
+}
+
+// distinct sorts keys in place and drops repetitions.
+func distinct(keys [][]byte) [][]byte {
+	slices.SortFunc(keys, bytes.Compare)
+	return slices.CompactFunc(keys, bytes.Equal)
+}
+
+func (f footprint) deletesAny(sorted [][]byte) bool {
+	return len(sorted) > 0 && slices.ContainsFunc(f.deletes, func(s span) bool {
+		i, found := slices.BinarySearchFunc(sorted, s.key, bytes.Compare)
+		if len(s.end) == 0 {
+			return found
+		}
+		return i < len(sorted) && bytes.Compare(sorted[i], s.end) < 0
+	})
+}

@@ -1,0 +1,180 @@
+package etcd_test
+
+import (
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// leaseClient is a client of one node.
+type leaseClient struct {
+	pb.LeaseClient
+	pb.KVClient
+	t   *testing.T
+	url string
+}
+
+func newLeaseClient(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID) leaseClient {
+	conn := c.Dial(node, etcd.DefaultKeyspace)
+	return leaseClient{pb.NewLeaseClient(conn), pb.NewKVClient(conn), t, c.URL(node)}
+}
+
+// until repeats try while it is not done or the keyspace is unavailable.
+func (c leaseClient) until(what string, try func() (done bool, err error)) {
+	c.t.Helper()
+	for began := time.Now(); ; _ = pause.For(c.t.Context(), 10*time.Millisecond) {
+		done, err := try()
+		if done && err == nil {
+			return
+		}
+		if err != nil && status.Code(err) != codes.Unavailable || time.Since(began) > 2*time.Minute {
+			c.t.Fatalf("waiting for %s: %v", what, err)
+		}
+	}
+}
+
+func (c leaseClient) grant(id, ttl int64) {
+	c.t.Helper()
+	c.until("a grant", func() (bool, error) {
+		if _, err := c.LeaseGrant(c.t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); !errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+			return true, err
+		}
+		return true, nil
+	})
+}
+
+// awaitTTL waits until a lease has at most so many seconds left, and returns how many.
+func (c leaseClient) awaitTTL(id, most int64) (left int64) {
+	c.t.Helper()
+	c.until("a lease to age", func() (bool, error) {
+		r, err := c.LeaseTimeToLive(c.t.Context(), &pb.LeaseTimeToLiveRequest{ID: id})
+		left = r.GetTTL()
+		return left <= most, err
+	})
+	return left
+}
+
+// awaitKeys waits until the keyspace has n keys.
+func (c leaseClient) awaitKeys(n int64) {
+	c.t.Helper()
+	c.until("a count of keys", func() (bool, error) {
+		r, err := c.Range(c.t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
+		return r.GetCount() == n, err
+	})
+}
+
+func TestLeaseBoundsAndRevoke(t *testing.T) {
+	t.Parallel()
+	c, ctx := newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{}), 1), t.Context()
+	const longest = 9_000_000_000
+	if r, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: -5}); err != nil || r.TTL != 2 || r.ID <= 0 {
+		t.Errorf("a grant below the least TTL: %v, %v", r, err)
+	}
+	if _, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: longest + 1}); !errors.Is(err, rpctypes.ErrGRPCLeaseTTLTooLarge) {
+		t.Errorf("a grant above the longest TTL: %v", err)
+	}
+	c.grant(-7, longest)
+	if _, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: -7}); err != nil {
+		t.Fatal(err)
+	}
+	r, err := c.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: -7, Keys: true})
+	if err != nil || r.GrantedTTL != longest || r.TTL < longest-3600 || len(r.Keys) != 1 || r.Header.Revision != 2 {
+		t.Errorf("time to live: %v, %v", r, err)
+	}
+	for _, want := range []error{nil, rpctypes.ErrGRPCLeaseNotFound} {
+		if _, err := c.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: -7}); !errors.Is(err, want) {
+			t.Errorf("revoke: %v, want %v", err, want)
+		}
+	}
+	c.awaitKeys(0)
+	c.awaitTTL(-7, -1)
+}
+
+func TestKeepAlivesAreAnsweredInOrder(t *testing.T) {
+	t.Parallel()
+	few := func(cfg *etcd.Config) { cfg.Limits.KeyspaceRequests = 50 }
+	c := newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{Server: few}), 1)
+	const n = 1000
+	ttls := map[int64]int64{3: 1000, 500: 2000, n - 1: 3000}
+	for id, ttl := range ttls {
+		c.grant(id, ttl)
+	}
+	stream, err := c.LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for id := range int64(n) {
+			_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv reports the error
+		}
+		_ = stream.CloseSend()
+	}()
+	for id := range int64(n) {
+		if r, err := stream.Recv(); err != nil || r.ID != id || r.TTL != ttls[id] {
+			t.Fatalf("keep-alive %d: %v, %v", id, r, err)
+		}
+	}
+	if _, err := stream.Recv(); !errors.Is(err, io.EOF) {
+		t.Errorf("the stream ends with %v", err)
+	}
+}
+
+func TestManyLeasesExpireAfterARestart(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{})
+	c := newLeaseClient(t, cluster, 1)
+	c.grant(1, 3600)
+	var grants errgroup.Group
+	for range 300 {
+		grants.Go(func() error {
+			_, err := c.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 2})
+			return err
+		})
+	}
+	if err := grants.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	// After a snapshot no grant is applied again, so the leases must come from the file.
+	if _, err := cluster.Node(1).Host.Group(cluster.Create(etcd.DefaultKeyspace)).Snapshot(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Kill(1)
+	cluster.Restart(1)
+	c = newLeaseClient(t, cluster, 1)
+	c.until("only the long lease", func() (bool, error) {
+		r, err := c.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
+		return len(r.GetLeases()) == 1 && r.Leases[0].ID == 1, err
+	})
+}
+
+func TestLeasesGoOnUnderANewLeader(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	old := cluster.Leader(etcd.DefaultKeyspace)
+	survivors := []leaseClient{newLeaseClient(t, cluster, old%3+1), newLeaseClient(t, cluster, (old+1)%3+1)}
+	const short, long = 1, 2
+	survivors[0].grant(long, 3600)
+	asked := time.Now()
+	survivors[0].grant(short, 2)
+	cluster.Kill(old)
+	if survivors[0].awaitTTL(short, -1); time.Since(asked) < 2*time.Second {
+		t.Errorf("a lease of 2s is gone after %v", time.Since(asked))
+	}
+	for _, c := range survivors {
+		if left := c.awaitTTL(long, 3598); left < 3000 {
+			t.Errorf("a lease of an hour has %d s left", left)
+		}
+	}
+}

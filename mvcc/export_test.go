@@ -1,0 +1,6 @@
+package mvcc
+
+// Load returns the store's open files, the machines that Tick visits, and the bytes that wait for a flush.
+func (s *Store) Load() [3]int {
+	return [3]int{s.pool.OpenFiles(), len(s.active) + len(s.woken), int(s.dirty.Load())}
+}

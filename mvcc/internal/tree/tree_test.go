@@ -1,0 +1,90 @@
+package tree
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func agree(t *testing.T, m Map, want map[string]string, from string) {
+	t.Helper()
+	r := Reader{Map: m}
+	var got []string
+	r.Scan([]byte(from), []byte{0xff}, func(key, value []byte) bool {
+		got = append(got, string(key))
+		if v := r.Get(key); v == nil || string(v) != string(value) || string(v) != want[string(key)] {
+			t.Fatalf("key %.20q has %.20q and %.20q, want %.20q", key, value, v, want[string(key)])
+		}
+		return true
+	})
+	must(t, r.Err)
+	if keys := slices.DeleteFunc(slices.Sorted(maps.Keys(want)), func(k string) bool { return k < from }); !slices.Equal(got, keys) {
+		t.Fatalf("%d keys from %q, want %d", len(got), from, len(keys))
+	}
+	if _, there := want[from]; there != (r.Get([]byte(from)) != nil) {
+		t.Fatalf("Get(%q) disagrees", from)
+	}
+}
+
+func liveBytes(r *Reader, at ref) int64 {
+	n, sum := r.node(at, true), int64(at.size)
+	for i := 0; n != nil && n.level() > 0 && i < n.count(); i++ {
+		sum += liveBytes(r, n.child(i))
+	}
+	return sum
+}
+
+// The tree grows to several levels and shrinks to nothing, with keys longer than a node among the others.
+func TestTreeIsAnOrderedMap(t *testing.T) {
+	const keys = 700
+	key := func(i int) string {
+		return fmt.Sprintf("%04d%s", i, strings.Repeat("k", 9000*(i%200/197)+i%150))
+	}
+	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{NoSync: true}, filepath.Join(t.TempDir(), "f")
+	empty, err := pool.Create(path)
+	must(t, err)
+	defer empty.File.Release()
+	m, want := Map{Stored: empty}, map[string]string{}
+	for round := range 80 {
+		old, oldWant := m, maps.Clone(want)
+		m.Recent = m.Recent.Fork()
+		at, n, step, deletes := rng.IntN(keys), rng.IntN(200), 1+rng.IntN(2)*rng.IntN(90), rng.IntN(3) == 0
+		if round/4 == 10 {
+			n, step, deletes = keys, 1, true
+		}
+		for i := range n {
+			k := key((at + i*step) % keys)
+			if m.Recent.Undo(m.Recent.Set([]byte(key(i)), []byte("taken back"))); deletes {
+				m.Recent.Set([]byte(k), nil)
+				delete(want, k)
+			} else {
+				want[k] = strings.Repeat("v", rng.IntN(300))
+				m.Recent.Set([]byte(k), []byte(want[k]))
+			}
+		}
+		agree(t, m, want, key(rng.IntN(keys)))
+		if round%3 > 0 {
+			m.Stored, err = m.Stored.Merge(m.Sealed.Changes())
+			must(t, err)
+			must(t, m.Stored.Commit([]byte{byte(round)}))
+			m.Sealed, m.Recent = m.Recent, Layer{}
+			loaded, note, err := pool.Load(path)
+			must(t, err)
+			if loaded.root != m.Stored.root || note[0] != byte(round) || loaded.Live != liveBytes(&Reader{Map: m}, loaded.root) {
+				t.Fatalf("round %d: loaded %+v with note %v, stored %+v", round, loaded, note, m.Stored)
+			}
+		}
+		agree(t, old, oldWant, "")
+	}
+}

@@ -30,7 +30,7 @@ func (h *Host) newSteward() *steward.Steward {
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta, Keyspaces: h.keyspaceHost(),
+		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 	})
 }
 

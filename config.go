@@ -106,6 +106,8 @@ type Config struct {
 	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then made only with
 	// a name, and take commands of up to MaxKeyspaceCommand bytes. Package server/keyspaces sets it.
 	Keyspaces bool
+	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
+	EtcdFiles EtcdFiles
 	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
 	ClientConn func(*quic.Conn)
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a

@@ -27,6 +27,15 @@ var (
 	ErrNoKeyspace = steward.ErrNoKeyspace
 	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
 	ErrKeyspaceExists = steward.ErrKeyspaceExists
+	// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with CodeBadRequest.
+	ErrBadFile = steward.ErrBadFile
+)
+
+type (
+	// EtcdFiles carries out Admin.ImportKeyspace and Admin.ExportKeyspace.
+	EtcdFiles = steward.EtcdFiles
+	// Imported is the result of Admin.ImportKeyspace.
+	Imported = steward.Imported
 )
 
 // Keyspace returns the group of a keyspace. If this node knows the name, no other is asked. Otherwise it catches up with group 0

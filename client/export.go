@@ -126,9 +126,7 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 			l.close()
 		}
 	}()
-	request := protocol.AppendFrame(nil, func(dst []byte) []byte {
-		return protocol.AppendRequest(dst, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g})
-	})
+	request := requestFrame(nil, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g})
 	if _, err := l.stream.Write(request); err != nil {
 		return l.why(ctx, err)
 	}

@@ -15,6 +15,21 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID,
 	return r.Group, err
 }
 
+// Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was acknowledged before the call.
+// It wakes no keyspace.
+func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, error) {
+	w := newCall()
+	defer w.release()
+	err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceList}}, w)
+	if err == nil && w.reply.Status == nil {
+		err = errUnexpected
+	}
+	if err != nil {
+		return nil, certain("list keyspaces", nil, err)
+	}
+	return w.reply.Status.Keyspaces, nil
+}
+
 // DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error is ErrNotFound.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})

@@ -80,6 +80,8 @@ type Group struct {
 	// Voters are the group's last known voters. Absent are the voters for which no intact log was given.
 	Voters []flotilla.NodeID `json:"voters"`
 	Absent []flotilla.NodeID `json:"absent"`
+	// Keyspace is the group's name, if it is a keyspace.
+	Keyspace string `json:"keyspace,omitempty"`
 }
 
 // Report is what Save found.

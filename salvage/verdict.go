@@ -19,7 +19,7 @@ func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.To
 	}
 	out := Group{
 		ID: g.ID, Index: h.index, Committed: max(h.committed, possible[0].Index), From: h.from, Written: h.written.UTC().Truncate(time.Second),
-		Voters: possible[len(possible)-1].AllVoters(), Absent: []wire.NodeID{},
+		Voters: possible[len(possible)-1].AllVoters(), Absent: []wire.NodeID{}, Keyspace: g.Name,
 	}
 	majority := true
 	for _, m := range possible {

@@ -32,7 +32,7 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 	case protocol.OpCreateGroup:
 		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
 	case protocol.OpDeleteGroup:
-		g, err = a.Group, admin.DeleteGroup(ctx, a.Group)
+		g, err = a.Group, n.deleteGroup(ctx, a.Group)
 	case protocol.OpTransfer:
 		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
 	case protocol.OpSnapshot:
@@ -45,6 +45,19 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
 	}
 	return g, text, err
+}
+
+// deleteGroup refuses a keyspace, so that a mistyped number destroys no data.
+func (n node) deleteGroup(ctx context.Context, id wire.GroupID) error {
+	if _, known := n.host.View().FindGroup(id); !known {
+		if _, err := n.host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // catches up
+			return queryError(id, err)
+		}
+	}
+	if g, _ := n.host.View().FindGroup(id); g.Name != "" && !g.Deleted {
+		return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name}
+	}
+	return n.host.Admin().DeleteGroup(ctx, id)
 }
 
 // administer passes an administrative operation to the host, and waits out elections.

@@ -27,8 +27,10 @@ type clientConn struct {
 	inFlight atomic.Int64
 	// version is the protocol version agreed on in the hellos.
 	version protocol.Version
-	// exporting is set during an export.
+	// exporting is set during an export, or the import of a keyspace.
 	exporting atomic.Bool
+	// upload is the import that waits for pieces, or nil.
+	upload atomic.Pointer[upload]
 	// used is the server's age at the last reply, in nanoseconds.
 	used atomic.Int64
 	// serial and rights are those of the client's certificate.
@@ -177,7 +179,9 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 		if err := protocol.DecodeRequest(body, &q); err != nil {
 			return badFrame(err)
 		}
-		if err := c.take(&q); err != nil {
+		if q.Kind == protocol.KindPiece {
+			c.takePiece(&q)
+		} else if err := c.take(&q); err != nil {
 			return err
 		}
 	}

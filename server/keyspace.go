@@ -25,6 +25,9 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 	if refusal != nil {
 		return protocol.Reply{}, refusal
 	}
+	if k.Op == protocol.KeyspaceList {
+		return s.listKeyspaces(ctx, admin)
+	}
 	var reply protocol.Reply
 	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
 		switch k.Op {
@@ -42,6 +45,26 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 		return nil, err
 	})
 	return keyspaceReply(reply, err, commandError)
+}
+
+// listKeyspaces takes the names from the current catalog, and their figures from a survey.
+func (s *Server) listKeyspaces(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
+	named, err := admin.Keyspaces(ctx)
+	if err != nil {
+		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
+	}
+	surveyed, figures := s.survey(), map[wire.GroupID]protocol.KeyspaceStatus{}
+	for _, k := range surveyed.Keyspaces {
+		figures[k.Group] = k
+	}
+	list := &protocol.Status{Node: surveyed.Node, Verdict: surveyed.Verdict}
+	for _, k := range named {
+		row := figures[k.Group]
+		row.Name, row.Group = k.Name, k.Group
+		list.Keyspaces = append(list.Keyspaces, row)
+	}
+	list.KeyspaceTotals.Count = int64(len(named))
+	return protocol.Reply{Kind: protocol.ReplyStatus, Status: list}, nil
 }
 
 // keyspaceReply completes the last reply to an operation that ended with err. typed gives an untyped error its code.

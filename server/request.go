@@ -144,6 +144,9 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	case protocol.KindAdmin:
 		return t.administer(ctx)
 	case protocol.KindKeyspace:
+		if t.movesFile() {
+			return t.moveFile()
+		}
 		return t.manageKeyspace(ctx)
 	case protocol.KindReport:
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil

@@ -44,6 +44,8 @@ type Config struct {
 	Log MetaLog
 	// Keyspaces is nil if the program has none.
 	Keyspaces KeyspaceHost
+	// EtcdFiles may be nil.
+	EtcdFiles EtcdFiles
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.

@@ -48,6 +48,7 @@ func TestCandidates(t *testing.T) {
 	for typed, want := range map[string]string{
 		"m": "member", "pu": "put", "help member dr": "drain", "nonsense ": "", "get ": "", "get -- --c": "",
 		"get k --cons": "--consistency", "status -o j": "json", "status --output=j": "--output=json",
+		"keyspace import ": "", "keyspace import a ": ":files",
 		"serve --data ": ":directories", "serve --config=": ":files", "snapshot save --force ": ":files",
 	} {
 		words := strings.Split(typed, " ")

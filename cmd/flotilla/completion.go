@@ -89,6 +89,9 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 		}
 		lines = append(lines, "--help\tshow help")
 	default:
+		if len(r.rest) > 0 {
+			return pathKind(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
+		}
 		return pathKind(r.cmd.ArgsUsage)
 	}
 	return slices.DeleteFunc(lines, func(line string) bool { return !strings.HasPrefix(line, current) })

@@ -27,6 +27,7 @@ const (
 
 func keyspaceCommand(sh *shell) *cli.Command {
 	const each = "how long to try for each keyspace, a `DURATION`"
+	const reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
 	quota := func() cli.Flag {
 		return text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
 	}
@@ -37,10 +38,19 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
 				Flags: patientFlags(each, quota()), Action: action(sh.keyspaceCreate),
 			},
+			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: action(sh.keyspaceList)},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
 				Flags:  patientFlags(each, toggle("yes", "confirm; needed where there is no terminal to ask on")),
 				Action: action(sh.keyspaceDelete),
+			},
+			{
+				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
+				Flags: patientFlags(reach, quota()), Action: action(sh.keyspaceImport),
+			},
+			{
+				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
+				Flags: patientFlags(reach, toggle("force", "replace FILE if it is there")), Action: onFile(sh.keyspaceExport),
 			},
 			{
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
@@ -152,6 +162,17 @@ func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message, p.Hint = "it is made, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
+}
+
+func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
+	s.output(sh)
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		all, err := c.Keyspaces(ctx)
+		if err != nil {
+			return err
+		}
+		return eachOr(sh, c, all, func() error { return printKeyspaces(sh.out, all) })
+	})
 }
 
 func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {

@@ -104,9 +104,9 @@ func (sh *shell) offlineDump(_ context.Context, s *settings) error {
 	for _, n := range v.Topology.Nodes {
 		nodes.row(n.ID, n.Addr, orDash(n.HTTP), n.State, n.Generation)
 	}
-	groups := newTable(sh.out, "group", "voters", "learners", "shards")
+	groups := newTable(sh.out, lastIf(v.UsesKeyspaces, "keyspace", "group", "voters", "learners", "shards")...)
 	for _, g := range v.Groups {
-		groups.row(g.ID, list(g.Voters), list(g.Learners), shardsOf(v, uint64(g.ID)))
+		groups.row(lastIf[any](v.UsesKeyspaces, orDash(g.Name), g.ID, list(g.Voters), list(g.Learners), shardsOf(v, uint64(g.ID)))...)
 	}
 	err = nodes.flush()
 	fmt.Fprintln(sh.out)
@@ -136,6 +136,7 @@ func dumpJSON(sh *shell, v *catalog.View) error {
 		Voters   []uint64 `json:"voters"`
 		Learners []uint64 `json:"learners"`
 		Shards   int      `json:"shards"`
+Name string `json:"keyspace,omitempty"`
 	}
 	out := struct {
 		Format          uint64  `json:"format"`
@@ -160,7 +161,7 @@ func dumpJSON(sh *shell, v *catalog.View) error {
 		out.Nodes = append(out.Nodes, node{uint64(n.ID), n.Addr, n.HTTP, n.State.String(), uint64(n.Generation)})
 	}
 	for _, g := range v.Groups {
-		out.Groups = append(out.Groups, group{uint64(g.ID), numbers(g.Voters), numbers(g.Learners), shardsOf(v, uint64(g.ID))})
+		out.Groups = append(out.Groups, group{uint64(g.ID), numbers(g.Voters), numbers(g.Learners), shardsOf(v, uint64(g.ID)), g.Name})
 	}
 	return printJSON(sh.out, out)
 }

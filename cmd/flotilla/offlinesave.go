@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,7 +16,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/kv"
 	"flotilla/salvage"
 
 	"github.com/urfave/cli/v2"
@@ -37,8 +37,10 @@ func offlineSaveCommand(sh *shell) *cli.Command {
 
 func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 	mode := s.output(sh)
+	machines := &salvageMachines{beside: filepath.Dir(s.args[0])}
+	defer machines.discard()
 	cfg := salvage.Config{
-		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: salvageMachine,
+		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: machines.next,
 		AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
 		Version: versionInfo().Version,
 	}
@@ -72,13 +74,6 @@ func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 		return salvageFault(err)
 	}
 	return sh.done(cfg.Archive+" is saved", func() error { return printSalvage(sh, mode, cfg.Archive, &report) })
-}
-
-func salvageMachine(_ flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
-	if kind != "" {
-		return nil, usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
-	}
-	return kv.New(), nil
 }
 
 // consentFlags returns the flags that would lift the refusal err, each after a space.
@@ -126,13 +121,14 @@ func printSalvage(sh *shell, mode, path string, r *salvage.Report) error {
 			Notes    []string        `json:"notes"`
 		}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
 	}
-	t := newTable(sh.out, "group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks")
+	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
+	t := newTable(sh.out, lastIf(named, "keyspace", "group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks")...)
 	for _, g := range r.Groups {
 		written := "-"
 		if !g.Written.IsZero() {
 			written = g.Written.Format(time.RFC3339)
 		}
-		t.row(g.ID, g.Verdict, g.Index, g.Committed, list(g.Voters), list(g.Absent), orDash(g.From), written, lacks(&g))
+		t.row(lastIf[any](named, orDash(g.Keyspace), g.ID, g.Verdict, g.Index, g.Committed, list(g.Voters), list(g.Absent), orDash(g.From), written, lacks(&g))...)
 	}
 	err := t.flush()
 	for _, note := range r.Notes {

@@ -84,3 +84,11 @@ func list[T any](ids []T) string {
 	}
 	return strings.Trim(fmt.Sprint(ids), "[]")
 }
+
+// lastIf returns cells, with last after them if wanted. A cluster without keyspaces gets no column for their names.
+func lastIf[T any](wanted bool, last T, cells ...T) []T {
+	if wanted {
+		return append(cells, last)
+	}
+	return cells
+}

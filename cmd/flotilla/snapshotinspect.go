@@ -10,7 +10,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -74,9 +73,10 @@ func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 	fmt.Fprintf(sh.out, "%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), orDash(m.Program))
 	fmt.Fprintf(sh.out, "%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
 	fmt.Fprintf(sh.out, "%d groups, %d nodes, replication %d\n\n", len(sum.Groups), present(c), c.Settings.Replication)
-	groups := newTable(sh.out, "group", "kind", "index", "term", "epoch", "bytes", "shards")
+	groups := newTable(sh.out, lastIf(c.UsesKeyspaces, "keyspace", "group", "kind", "index", "term", "epoch", "bytes", "shards")...)
 	for _, h := range sum.Groups {
-		groups.row(h.Group, orDash(kindOf(c, h.Group)), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, uint64(h.Group)))
+		g, _ := c.FindGroup(h.Group)
+		groups.row(lastIf[any](c.UsesKeyspaces, orDash(g.Name), h.Group, orDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, uint64(h.Group)))...)
 	}
 	nodes := newTable(sh.out, "node", "address", "http", "state")
 	for _, n := range c.Topology.Nodes {
@@ -97,10 +97,6 @@ func present(c *catalog.View) (n int) {
 	return n
 }
 
-func kindOf(c *catalog.View, g wire.GroupID) string {
-	placed, _ := c.FindGroup(g)
-	return placed.Kind
-}
 
 // summaryJSON writes one object with everything.
 func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
@@ -118,6 +114,7 @@ func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
 		Epoch  uint64 `json:"epoch"`
 		Bytes  uint64 `json:"bytes"`
 		Shards int    `json:"shards"`
+Name string `json:"keyspace,omitempty"`
 	}
 	m, c := sum.Manifest, sum.Catalog
 	out := struct {
@@ -141,8 +138,9 @@ func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
 		out.Nodes = append(out.Nodes, node{uint64(n.ID), n.Addr, n.HTTP, n.State.String()})
 	}
 	for _, h := range sum.Groups {
+		g, _ := c.FindGroup(h.Group)
 		out.Groups = append(out.Groups, group{
-			uint64(h.Group), kindOf(c, h.Group), uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength, shardsOf(c, uint64(h.Group)),
+			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength, shardsOf(c, uint64(h.Group)), g.Name,
 		})
 	}
 	return printJSON(sh.out, out)

@@ -1,4 +1,4 @@
-// Package atomicfile replaces small files so that a power cut leaves the old content or the new one, never a mixture.
+// Package atomicfile replaces files so that a power cut leaves the old content or the new one, never a mixture.
 package atomicfile
 
 import (

@@ -32,6 +32,12 @@ const (
 	maxFrame    = MaxRecord + 64
 )
 
+// What a lease and a record count towards the quota, besides the record's KV.
+const (
+	LeaseOverhead  = 64
+	RecordOverhead = 64
+)
+
 // ErrInvalid says that a stream breaks the rules of the format.
 var ErrInvalid = errors.New("invalid state of a keyspace")
 

@@ -33,7 +33,7 @@ func services() []method {
 		kvMethods,
 		leaseMethods, lockMethods, electionMethods,
 		watchMethods,
-		maintenanceMethods,
+		maintenanceMethods, snapshotMethods,
 		clusterMethods,
 		authMethods(),
 		healthMethods,

@@ -33,6 +33,7 @@ type Node struct {
 	store  *mvcc.Store
 	host   *flotilla.Host
 	log    *slog.Logger
+	files *files
 	leases *leases
 	meters *meters
 
@@ -75,6 +76,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.leases = newLeases(n)
 	n.meters = newMeters()
 	n.meters.observe(n.store)
+	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
 	n.register(cfg)
 	n.changes.observe(n.store)
 	return n, nil
@@ -106,6 +108,8 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)
+	host.Handle(makeService, n.serveMake)
+	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }
 
@@ -147,4 +151,5 @@ func (n *Node) Abandon() {
 func (n *Node) stop() {
 	n.end()
 	n.tasks.Wait()
+	n.files.close()
 }

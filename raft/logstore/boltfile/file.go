@@ -59,7 +59,7 @@ func Open(f *os.File, path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stat log file: %w", err)
 	}
-	return open(&File{file: f, path: path, size: info.Size(), pageSize: PageSize, maxPage: math.MaxInt64})
+	return loaded(&File{file: f, path: path, size: info.Size(), pageSize: PageSize, maxPage: math.MaxInt64})
 }
 
 // Source holds the bytes of a File.
@@ -71,10 +71,10 @@ type Source interface {
 // OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize, from 1 KiB to 1 MiB.
 // A page that is longer than maxPage with its overflow counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
-	return open(&File{file: f, path: "the file", size: size, pageSize: pageSize, maxPage: maxPage})
+	return loaded(&File{file: f, path: "the file", size: size, pageSize: pageSize, maxPage: maxPage})
 }
 
-func open(p *File) (*File, error) {
+func loaded(p *File) (*File, error) {
 	if err := p.load(); err != nil {
 		return nil, err
 	}

@@ -211,3 +211,20 @@ func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	}
 	return leaf, inner, err
 }
+
+// LastKey returns the greatest key in the tree under pg, or nil if it is empty.
+func (pg Page) LastKey() ([]byte, error) {
+	for range maxDepth {
+		if pg.count == 0 {
+			return nil, nil
+		}
+		e, err := pg.element(pg.count - 1)
+		if err != nil || !pg.branch {
+			return e.key, err
+		}
+		if pg, err = pg.p.page(e.child, nil); err != nil {
+			return nil, err
+		}
+	}
+	return nil, pg.p.corrupt(pageKey(pg.id), "tree is too deep")
+}

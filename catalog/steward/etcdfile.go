@@ -1,0 +1,61 @@
+package steward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"flotilla/raft/wire"
+)
+
+// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with CodeBadRequest, and
+// Error.Detail names the cause.
+var ErrBadFile = errors.New("nothing was imported")
+
+var errNoEtcdFiles = &wire.Error{Code: wire.CodeBadRequest, Detail: "this program neither imports nor exports keyspaces: see package server/keyspaces"}
+
+// EtcdFiles carries out Admin.ImportKeyspace and Admin.ExportKeyspace.
+type EtcdFiles interface {
+	Import(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error)
+	Export(ctx context.Context, id wire.GroupID, w io.Writer) (revision int64, err error)
+}
+
+// Imported describes a keyspace that was made from a snapshot of etcd.
+type Imported struct {
+	Group    wire.GroupID
+	Revision int64
+	// Notes are for the operator: what was left out, could not be checked, or is not replicated yet.
+	Notes []string
+}
+
+// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions, history and leases. quota is in
+// bytes, 0 for the default. The call waits until the voters that are up have the data.
+//
+// After an error there is no new keyspace, except perhaps with CodeUnknownOutcome. Errors are ErrBadFile, CodeTooLarge if the
+// data exceeds the quota, and those of r, ImportGroup and CreateKeyspace.
+func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
+	switch {
+	case a.s.cfg.EtcdFiles == nil:
+		return Imported{}, errNoEtcdFiles
+	case quota < 0:
+		return Imported{}, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes", quota)}
+	}
+	if err := a.admitName(ctx, name); err != nil {
+		return Imported{}, err
+	}
+	return a.s.cfg.EtcdFiles.Import(ctx, name, r, quota)
+}
+
+// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The file has every write that was
+// acknowledged before the call. This node needs no replica. After an error, discard the output.
+func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
+	if a.s.cfg.EtcdFiles == nil {
+		return 0, errNoEtcdFiles
+	}
+	id, err := a.FindKeyspace(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	return a.s.cfg.EtcdFiles.Export(ctx, id, w)
+}

@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// Imported describes a keyspace that was made from a snapshot of etcd.
+type Imported struct {
+	Group    wire.GroupID
+	Revision int64
+	// Notes are for the operator: what was left out, could not be checked, or is not replicated yet.
+	Notes []string
+}
+
+// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions, history and leases. quota is in
+// bytes, 0 for the default. It gives up when ctx ends, or after 30 seconds without a sign of life.
+//
+// After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
+// foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
+func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
+	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
+	if err := c.moveFile(ctx, "import keyspace", m); err != nil {
+		return Imported{}, err
+	}
+	notes := strings.FieldsFunc(m.reply.Text, func(r rune) bool { return r == '\n' })
+	return Imported{m.reply.Group, int64(m.reply.Revision), notes}, nil
+}
+
+// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The file has every write that was
+// acknowledged before the call. It gives up like ImportKeyspace. If w blocks for ten seconds, the node cuts it off.
+//
+// After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned unchanged.
+func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
+	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
+	err = c.moveFile(ctx, "export keyspace", m)
+	return int64(m.reply.Revision), err
+}
+
+// move is an import or an export of a keyspace.
+type move struct {
+	ask   protocol.Keyspace
+	from  io.Reader
+	to    io.Writer
+	reply protocol.Reply // the latest
+	begun bool           // from or to was used, so there is no other try
+	sent  bool           // the node may have all of from
+	own   error          // of from or to
+}
+
+// moveFile tries nodes until one begins m.
+func (c *Client) moveFile(ctx context.Context, op string, m *move) error {
+	if err := c.hold(); err != nil {
+		return certain(op, nil, err)
+	}
+	defer c.tasks.Done()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(c.life, func() { cancel(ErrClosed) })()
+	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
+	defer quiet.Stop()
+	for p, began := newBackoff(), time.Now(); ; {
+		at := c.anyPeer()
+		err := c.moveOnce(ctx, at, m, func() { quiet.Reset(exportPatience) })
+		refusal, refused := errors.AsType[*wire.Error](err)
+		switch {
+		case m.own != nil:
+			return m.own
+		case err == nil:
+			return keyspaceOutcome(op, m.ask.Name, &m.reply)
+		case m.sent && (!refused || refusal.Ambiguous()):
+			return aboutKeyspace(m.ask.Name, uncertainChange(op, err))
+		case at != nil:
+			at.avoid()
+		}
+		if !m.begun && time.Since(began) < exportPatience {
+			err = c.again(ctx, wire.MetadataGroup, &p, err)
+		}
+		if err != nil {
+			return aboutKeyspace(m.ask.Name, certain(op, nil, err))
+		}
+	}
+}
+
+// moveOnce makes one attempt at p, on a connection of its own. It calls heard for each reply.
+func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) error {
+	l, err := c.connectExport(ctx, p)
+	if err != nil {
+		return err
+	}
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	defer l.close()
+	defer context.AfterFunc(ctx, l.close)()
+	if l.version < protocol.VersionKeyspaces {
+		return tooOld(p, 0)
+	}
+	if _, err := l.stream.Write(requestFrame(nil, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask})); err != nil {
+		return l.why(ctx, err)
+	}
+	for r := &m.reply; ; heard() {
+		body, err := l.frames.Next()
+		if err != nil {
+			return l.why(ctx, err)
+		}
+		switch err := protocol.DecodeReply(body, r); {
+		case err != nil:
+			return err
+		case r.Kind == protocol.ReplyError:
+			return r.Err
+		case r.Kind == protocol.ReplyKeyspace && !r.More:
+			return nil
+		case r.Kind == protocol.ReplyKeyspace && m.from != nil && !m.begun:
+			m.begun = true
+			sending.Go(func() { m.upload(l) })
+		case r.Kind != protocol.ReplyExport:
+			return errUnexpected
+		case len(r.Value) > 0:
+			m.begun = true
+			if _, err := m.to.Write(r.Value); err != nil {
+				m.own = err
+				return err
+			}
+		}
+	}
+}
+
+// upload sends the file. If the connection fails, its reader reports that.
+func (m *move) upload(l *link) {
+	var frame []byte
+	send := func(piece []byte) error {
+		frame = requestFrame(frame[:0], &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: piece})
+		_, err := l.stream.Write(frame)
+		return err
+	}
+	for piece := make([]byte, protocol.MaxPieceBytes); ; {
+		switch n, err := m.from.Read(piece); {
+		case n > 0 && send(piece[:n]) != nil:
+			return
+		case err == io.EOF:
+			m.sent = true
+			_ = send(nil)
+			return
+		case err != nil:
+			m.own = err
+			l.close()
+			return
+		}
+	}
+}
+
+func requestFrame(dst []byte, q *protocol.Request) []byte {
+	return protocol.AppendFrame(dst, func(dst []byte) []byte { return protocol.AppendRequest(dst, q) })
+}

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/atomicfile"
+)
+
+// meter reports the bytes written to it.
+type meter struct {
+	p           *progress.Progress
+	what        string
+	done, total int64
+}
+
+// Write implements io.Writer.
+func (m *meter) Write(b []byte) (int, error) {
+	m.done += int64(len(b))
+	m.p.Moved(m.what, m.done, m.total)
+	if m.done == m.total {
+		m.p.Waits("the cluster checks and replicates it")
+	}
+	return len(b), nil
+}
+
+func (sh *shell) keyspaceImport(ctx context.Context, s *settings) error {
+	name, path, quota := s.keyspaceNames(1)[0], s.args[1], s.quota()
+	s.output(sh)
+	if err := s.err(); err != nil {
+		return err
+	}
+	in, sent := sh.in, &meter{p: sh.progress(), what: "sent"}
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		if info, err := f.Stat(); err == nil {
+			sent.total = info.Size()
+		}
+		in = f
+	}
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		made, err := c.ImportKeyspace(c.base, name, io.TeeReader(interruptible(c.base, in), sent), quota)
+		sent.p.End()
+		if err != nil {
+			return err
+		}
+		defer surviveBrokenPipes()()
+		for _, note := range made.Notes {
+			fmt.Fprintln(sh.err, "flotilla:", note)
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, made.Revision), keyspaceResult{
+			Name: name, Group: made.Group, Quota: quota, Revision: made.Revision, File: path, Bytes: sent.done, Notes: made.Notes,
+		})
+	})
+}
+
+// interruptible returns a reader of r that fails when ctx ends, even if r is a pipe that has stalled.
+func interruptible(ctx context.Context, r io.Reader) io.Reader {
+	from, to := io.Pipe()
+	context.AfterFunc(ctx, func() { to.CloseWithError(ctx.Err()) })
+	go func() { // may block until the process exits
+		_, err := io.Copy(to, r)
+		to.CloseWithError(err)
+	}()
+	return from
+}
+
+func (sh *shell) keyspaceExport(ctx context.Context, s *settings) error {
+	name, path, force := s.keyspaceNames(1)[0], s.args[1], s.on("force")
+	s.output(sh)
+	if path == "-" && sh.terminal {
+		s.faults = append(s.faults, errors.New("standard output is a terminal: name a FILE, or use a pipe"))
+	}
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		got := &meter{p: sh.progress(), what: "received"}
+		export := func(w io.Writer) (int64, error) {
+			defer got.p.End()
+			got.p.Waits("a node writes the file")
+			return c.ExportKeyspace(c.base, name, io.MultiWriter(w, got))
+		}
+		if path == "-" {
+			_, err := export(sh.binary())
+			return err
+		}
+		f, err := atomicfile.Create(path, force)
+		if err != nil {
+			return err
+		}
+		revision, err := export(f)
+		if err != nil {
+			return errors.Join(err, f.Abort())
+		}
+		if err := f.Commit(); err != nil {
+			return err
+		}
+		said := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.done))
+		return sh.doneAs(c.mode, said, keyspaceResult{Name: name, Revision: revision, File: path, Bytes: got.done})
+	})
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"os"
+
+	"flotilla"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+// salvageMachines makes the machines of an offline save, one at a time. That of a keyspace needs a scratch directory.
+type salvageMachines struct {
+	beside string // where the scratch directory is made
+	dir    string
+	store  *mvcc.Store
+}
+
+func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
+	m.discard()
+	switch kind {
+	case "":
+		return kv.New(), nil
+	case mvccwire.Kind:
+		if m.dir, err = os.MkdirTemp(m.beside, "flotilla-scratch-"); err != nil {
+			return nil, err
+		}
+		if m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true}); err != nil {
+			return nil, err
+		}
+		return m.store.Machine(id)
+	}
+	return nil, usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
+}
+
+// discard removes the files of the last machine.
+func (m *salvageMachines) discard() {
+	if m.store != nil {
+		m.store.Abandon()
+	}
+	_ = os.RemoveAll(m.dir) // what is left does not spoil the archive
+	m.dir, m.store = "", nil
+}

@@ -1,0 +1,184 @@
+package etcdfile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/raft/logstore/boltfile"
+)
+
+const (
+	// maxLeaf bounds the memory for one page. bbolt does not split a leaf of up to four values, however large.
+	maxLeaf = 5 * state.MaxRecord
+	// newestMinor is that of the newest etcd 3 whose database is known.
+	newestMinor = 7
+)
+
+// Summary describes a file that was read.
+type Summary struct {
+	Revision int64
+	Size int64 // as the quota counts it
+	// Notes name what was left out or could not be checked.
+	Notes []string
+}
+
+// ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a keyspace. It also takes a member's bare
+// database, and either one compressed with gzip. quota is 0 for the default. The temporary file is made in dir.
+//
+// Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error w has no complete state.
+func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64) (Summary, error) {
+	f, err := temporary(dir)
+	if err != nil {
+		return Summary{}, err
+	}
+	defer f.Close()
+	c := &copied{File: f, ctx: ctx}
+	if err := c.receive(r, dir); err != nil {
+		return Summary{}, err
+	}
+	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}}
+	if !c.summed {
+		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
+	}
+	if d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf); err == nil {
+		err = d.convert(w)
+	}
+	if damage, ok := errors.AsType[*boltfile.Damage](err); ok {
+		err = faultf("the file is damaged at %s: %s", damage.Key, damage.Detail)
+	} else if errors.Is(err, state.ErrInvalid) {
+		err = faultf("the file is damaged: %v", err)
+	}
+	return Summary{d.head.Revision, d.size, d.notes}, err
+}
+
+// database is etcd's database while it is converted.
+type database struct {
+	file  *boltfile.File
+	head  state.Head
+	notes []string
+	size  int64 // of what was read, as the quota counts it
+}
+
+func (d *database) convert(to io.Writer) error {
+	if err := d.readHead(); err != nil {
+		return err
+	}
+	if err := d.noteOmissions(); err != nil {
+		return err
+	}
+	w := state.NewWriter(to, d.head)
+	for _, negative := range []bool{true, false} { // etcd sorts ids as unsigned numbers
+		if err := d.copyLeases(w, negative); err != nil {
+			return err
+		}
+	}
+	if err := d.copyRecords(w); err != nil {
+		return err
+	}
+	return w.Close()
+}
+
+// each visits a bucket in the order of its keys. A missing bucket counts as empty.
+func (d *database) each(bucket string, use func(key, value []byte) error) error {
+	root, found, err := d.file.Bucket([]byte(bucket))
+	if !found {
+		return err
+	}
+	w := boltfile.Walker{
+		Use: func(key, value []byte, _ boltfile.Place) error { return use(key, value) },
+		Bad: func(damage *boltfile.Damage) error { return damage },
+	}
+	return w.Walk(root)
+}
+
+// readHead finds the revisions that etcd would start with. It finishes a scheduled compaction at its start, and a compaction may
+// have removed the last records.
+func (d *database) readHead() error {
+	var root boltfile.Page
+	for _, name := range []string{metaBucket, keyBucket} {
+		var found bool
+		var err error
+		if root, found, err = d.file.Bucket([]byte(name)); !found {
+			return cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
+		}
+	}
+	if err := d.each(metaBucket, d.readMeta); err != nil {
+		return err
+	}
+	var last state.Record
+	key, err := root.LastKey()
+	if key != nil {
+		last, err = readPosition(key)
+	}
+	d.head.Revision = max(1, d.head.Compacted, last.Revision)
+	return err
+}
+
+func (d *database) readMeta(key, value []byte) error {
+	switch string(key) {
+	case scheduledKey, finishedKey:
+		at, err := readPosition(value)
+		d.head.Compacted = max(d.head.Compacted, at.Revision)
+		return err
+	case versionKey:
+		var minor int
+		if _, err := fmt.Sscanf(string(value), "3.%d", &minor); len(value) > 0 && (err != nil || minor > newestMinor) {
+			return faultf("the file has storage version %.20q, and this program reads up to 3.%d", value, newestMinor)
+		}
+	}
+	return nil
+}
+
+func (d *database) noteOmissions() error {
+	var users, roles, alarms int
+	count := func(bucket string, n *int) error {
+		return d.each(bucket, func(_, _ []byte) error { *n++; return nil })
+	}
+	err := cmp.Or(count(userBucket, &users), count(roleBucket, &roles), count(alarmBucket, &alarms))
+	if users+roles > 0 {
+		d.notes = append(d.notes, fmt.Sprintf("etcd's users (%d) and roles (%d) are left out: certificates say who may use a keyspace", users, roles))
+	}
+	if alarms > 0 {
+		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source", alarms))
+	}
+	return err
+}
+
+func (d *database) copyLeases(w *state.Writer, negative bool) error {
+	return d.each(leaseBucket, func(key, value []byte) error {
+		var field [3]int64
+		if mvccwire.Decode(value, field[:], nil) != nil {
+			return faultf("the file is damaged: lease %.8x is malformed", key)
+		}
+		if (field[1] < 0) != negative {
+			return nil
+		}
+		d.size += state.LeaseOverhead
+		return w.Lease(state.Lease{ID: field[1], TTL: field[2], Stamp: d.head.Stamp})
+	})
+}
+
+// copyRecords stops writing at the quota, and reads on to tell the size.
+func (d *database) copyRecords(w *state.Writer) error {
+	quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota)
+	err := d.each(keyBucket, func(key, value []byte) error {
+		r, err := readPosition(key)
+		if err != nil || len(value) == 0 { // an empty record only marks a revision, as after --bump-revision
+			return err
+		}
+		r.KV = value
+		if d.size += int64(len(value)) + state.RecordOverhead; d.size > quota {
+			return nil
+		}
+		return w.Record(r)
+	})
+	if err == nil && d.size > quota {
+		return &QuotaError{d.size, quota}
+	}
+	return err
+}

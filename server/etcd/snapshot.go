@@ -1,0 +1,28 @@
+package etcd
+
+import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+var snapshotMethods = []method{{
+	name: "/etcdserverpb.Maintenance/Snapshot", paths: []string{"/v3/maintenance/snapshot"},
+	request: &pb.SnapshotRequest{}, response: &pb.SnapshotResponse{}, stream: (*call).snapshot,
+}}
+
+// snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not count as remaining.
+func (c *call) snapshot() error {
+	if _, err := c.recv(); err != nil {
+		return err
+	}
+	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)
+	if err != nil {
+		return statusOf(err)
+	}
+	left := file.Size
+	return statusOf(file.Send(c.ctx, func(piece []byte) error {
+		left = max(left-int64(len(piece)), 0)
+		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: piece})
+		if err != nil {
+			return err
+		}
+		return c.send(message)
+	}))
+}

@@ -1,0 +1,103 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// uploadPatience is how long an import waits for the next piece of its file.
+const uploadPatience = time.Minute
+
+// movesFile reports whether t imports or exports a keyspace. Such a task has no timeout.
+func (t *task) movesFile() bool {
+	return t.keyspace.Op == protocol.KeyspaceImport || t.keyspace.Op == protocol.KeyspaceExport
+}
+
+// moveFile carries out an import or an export, and gives signs of life meanwhile. It returns the last reply.
+func (t *task) moveFile() (protocol.Reply, *wire.Error) {
+	c := t.conn
+	admin, refusal := c.server.admin()
+	if refusal != nil {
+		return protocol.Reply{}, refusal
+	}
+	if !c.exporting.CompareAndSwap(false, true) {
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
+	}
+	defer c.exporting.Store(false)
+	var beating sync.WaitGroup
+	defer beating.Wait()
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	out := &pieces{ctx: ctx, c: c, id: t.id}
+	beating.Go(func() { out.beat(c.server.limits.exportBeat) })
+	if t.keyspace.Op == protocol.KeyspaceImport {
+		return t.importKeyspace(ctx, admin)
+	}
+	revision, err := admin.ExportKeyspace(ctx, t.keyspace.Name, out)
+	if err == nil {
+		err = out.push(ctx, true)
+	}
+	return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
+}
+
+func (t *task) importKeyspace(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
+	defer t.conn.upload.Store(nil)
+	in := &upload{ctx: ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)}
+	made, err := admin.ImportKeyspace(ctx, t.keyspace.Name, in, t.keyspace.Quota)
+	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
+		return protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeInvalid, Text: e.Detail}, nil
+	}
+	reply := protocol.Reply{Group: made.Group, Revision: protocol.Revision(made.Revision), Text: strings.Join(made.Notes, "\n")}
+	return keyspaceReply(reply, err, queryError) // an import types the errors that leave its outcome unknown
+}
+
+// upload reads the file that a client sends for an import.
+type upload struct {
+	ctx    context.Context // of the one import
+	c      *clientConn
+	id     uint64
+	pieces chan []byte
+	rest   []byte
+	err    error
+}
+
+// Read implements io.Reader. The first call asks the client for the file, so a client that is refused earlier can try elsewhere.
+func (u *upload) Read(b []byte) (int, error) {
+	if u.c.upload.Swap(u) != u {
+		u.err = u.c.reply(&protocol.Reply{Kind: protocol.ReplyKeyspace, ID: u.id, Outcome: protocol.OutcomeOK, More: true})
+	}
+	if len(u.rest) == 0 && u.err == nil {
+		select {
+		case u.rest = <-u.pieces:
+			if len(u.rest) == 0 {
+				u.err = io.EOF
+			}
+		case <-u.ctx.Done():
+			u.err = u.ctx.Err()
+		case <-time.After(uploadPatience):
+			u.err = &wire.Error{Code: wire.CodeTimeout, Detail: "no more of the file came for a minute"}
+		}
+	}
+	n := copy(b, u.rest)
+	u.rest = u.rest[n:]
+	return n, u.err
+}
+
+// takePiece hands a piece to its import, and blocks while that is behind. It drops a piece whose import has ended.
+func (c *clientConn) takePiece(q *protocol.Request) {
+	if u := c.upload.Load(); u != nil && u.id == q.ID {
+		select {
+		case u.pieces <- bytes.Clone(q.Value):
+		case <-u.ctx.Done():
+		}
+	}
+}

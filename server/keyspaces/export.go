@@ -1,0 +1,107 @@
+package keyspaces
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+const (
+	// exportRetry is the pause between two tries of a call.
+	exportRetry = 100 * time.Millisecond
+	// exportPatience is how long tries may fail for another reason than a busy node.
+	exportPatience = 15 * time.Second
+)
+
+// Snapshot is a keyspace as a file of etcd, held by a node with a replica.
+type Snapshot struct {
+	// Size is the length of the database, without the checksum that follows it.
+	Size     int64
+	Revision int64
+
+	host   *flotilla.Host
+	holder flotilla.NodeID
+	ticket uint64
+}
+
+// Export implements flotilla.EtcdFiles. Programs call Admin.ExportKeyspace.
+func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
+	s, err := n.Snapshot(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	return s.Revision, s.Send(ctx, func(piece []byte) error {
+		_, err := w.Write(piece)
+		return err
+	})
+}
+
+// Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
+// with others, it waits. Send must follow.
+func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
+	host, request := n.Host(), wire.AppendUint(nil, uint64(id))
+	for since := time.Now(); ; {
+		reply, err := host.Call(ctx, host.NodeID(), makeService, request)
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeUnknownGroup {
+			reply, err = host.Group(id).Call(ctx, makeService, request)
+		}
+		if err == nil {
+			r := wire.NewReader(reply)
+			r.Array(4)
+			s := &Snapshot{host: host, holder: flotilla.NodeID(r.Uint()), ticket: r.Uint(), Size: int64(r.Uint()), Revision: int64(r.Uint())}
+			return s, r.Done()
+		}
+		e, ok := errors.AsType[*wire.Error](err)
+		placed, _ := host.View().FindGroup(id) // its replicas may be on the move
+		if !ok || placed.Deleted || !e.Retryable() && e.Code != wire.CodeUnknownGroup || e.Code == wire.CodeStorage || e.Code == wire.CodeStopped {
+			return nil, err
+		}
+		if e.Code == wire.CodeOverloaded {
+			since = time.Now()
+		}
+		if time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+			return nil, err
+		}
+	}
+}
+
+// Send passes the file to send, which may keep the pieces, and frees it. The last piece is the checksum. If send takes longer
+// than a minute, the file is given up.
+func (s *Snapshot) Send(ctx context.Context, send func(piece []byte) error) error {
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_, _ = s.read(ctx, s.Size) // if this fails, the holder frees the file later
+	}()
+	sum := sha256.New()
+	for at := int64(0); at < s.Size; {
+		piece, err := s.read(ctx, at)
+		if err == nil {
+			sum.Write(piece)
+			err = send(piece)
+		}
+		if err != nil {
+			return err
+		}
+		at += int64(len(piece))
+	}
+	return send(sum.Sum(nil))
+}
+
+// read fetches the piece at an offset. It outlasts a change of the epoch or of the connection.
+func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
+	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), s.ticket), uint64(at))
+	for since := time.Now(); ; {
+		piece, err := s.host.Call(ctx, s.holder, readService, request)
+		e, failed := errors.AsType[*wire.Error](err)
+		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+			return piece, err
+		}
+	}
+}

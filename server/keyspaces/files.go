@@ -1,0 +1,207 @@
+package keyspaces
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+const (
+	// makeService answers a group's id with [node, ticket, size, revision].
+	makeService = "keyspace.export"
+	// readService answers [ticket, offset] with a piece. A read at the end frees the file.
+	readService = "keyspace.export.read"
+
+	pieceBytes = 512 << 10
+	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave
+	// room for others.
+	maxExports     = 8
+	maxExportsEach = 2
+	// exportIdle is how long a file is held without a read.
+	exportIdle = time.Minute
+	// catchUpPatience is how long an export waits for this node's replica.
+	catchUpPatience = 10 * time.Second
+)
+
+// files has the temporary files of a node's imports and exports.
+type files struct {
+	dir     string
+	imports *semaphore.Weighted
+	making  *semaphore.Weighted // exports are made one at a time, which bounds their share of processor and disk
+	mu      sync.Mutex
+	exports map[uint64]*export // by ticket; nil after close
+}
+
+// export is a file that is held. While it is being made, db and idle are nil.
+type export struct {
+	group flotilla.GroupID
+	db    *etcdfile.Database
+	idle  *time.Timer
+}
+
+var errGivenUp = &wire.Error{Code: wire.CodeStorage, Detail: "the export was given up: it was not read for a minute, or its node has stopped"}
+
+func newFiles(dir string) *files {
+	return &files{dir: dir, imports: semaphore.NewWeighted(maxImports), making: semaphore.NewWeighted(1), exports: map[uint64]*export{}}
+}
+
+// reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a restart.
+func (f *files) reserve(id flotilla.GroupID) (uint64, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	same := 0
+	for _, e := range f.exports {
+		if e.group == id {
+			same++
+		}
+	}
+	switch {
+	case f.exports == nil:
+		return 0, errGivenUp
+	case len(f.exports) >= maxExports || same >= maxExportsEach:
+		return 0, &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "this node is busy with other exports"}
+	}
+	ticket := rand.Uint64()
+	f.exports[ticket] = &export{group: id}
+	return ticket, nil
+}
+
+// hold takes db over.
+func (f *files) hold(ticket uint64, db *etcdfile.Database) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	e := f.exports[ticket]
+	if e == nil {
+		_ = db.Close() // it was temporary
+		return errGivenUp
+	}
+	e.db, e.idle = db, time.AfterFunc(exportIdle, func() { f.free(ticket) })
+	return nil
+}
+
+// use returns the file of a ticket, or nil.
+func (f *files) use(ticket uint64) *etcdfile.Database {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	e := f.exports[ticket]
+	if e == nil || e.db == nil {
+		return nil
+	}
+	e.idle.Reset(exportIdle)
+	return e.db
+}
+
+func (f *files) free(ticket uint64) {
+	f.mu.Lock()
+	e := f.exports[ticket]
+	delete(f.exports, ticket)
+	f.mu.Unlock()
+	e.close()
+}
+
+func (f *files) close() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range f.exports {
+		e.close()
+	}
+	f.exports = nil
+}
+
+func (e *export) close() {
+	if e != nil && e.db != nil {
+		e.idle.Stop()
+		_ = e.db.Close() // it was temporary
+	}
+}
+
+func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	r.Array(2)
+	ticket, at := r.Uint(), int64(r.UintMax(wire.MaxNumber))
+	db := f.use(ticket)
+	if r.Done() != nil || db == nil {
+		return nil, errGivenUp
+	}
+	if at >= db.Size() {
+		f.free(ticket)
+		return nil, nil
+	}
+	piece := make([]byte, min(pieceBytes, db.Size()-at))
+	if n, err := db.ReadAt(piece, at); n < len(piece) {
+		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "read the export: " + err.Error()}
+	}
+	return piece, nil
+}
+
+func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	id := flotilla.GroupID(r.UintMax(wire.MaxNumber))
+	if err := r.Done(); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	ticket, err := n.files.reserve(id)
+	if err != nil {
+		return nil, err
+	}
+	db, err := n.makeFile(ctx, id)
+	if err != nil {
+		n.files.free(ticket)
+		return nil, err
+	}
+	reply := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 4), uint64(n.Host().NodeID())), ticket)
+	return wire.AppendUint(wire.AppendUint(reply, uint64(db.Size())), uint64(db.Revision)), n.files.hold(ticket, db)
+}
+
+// caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller
+// to another member. A query would prove nothing, because the leader answers it for a replica that is stuck.
+func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
+	absent := &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica here is up to date"}
+	machine := n.Store().Lookup(id)
+	if machine == nil {
+		return nil, absent
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
+	defer cancel()
+	group := n.Host().Group(id)
+	mark, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: err.Error()}
+	}
+	if group.Wait(ctx, mark.Index) != nil || n.Store().Lookup(id) != machine {
+		return nil, absent
+	}
+	return machine, nil
+}
+
+// makeFile converts this node's replica.
+func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID) (*etcdfile.Database, error) {
+	machine, err := n.caughtUp(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.files.making.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer n.files.making.Release(1)
+	from, to := io.Pipe()
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer from.Close()
+	writing.Go(func() { to.CloseWithError(machine.WriteState(to)) })
+	db, err := etcdfile.FromState(ctx, from, n.files.dir)
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "make the export: " + err.Error()}
+	}
+	return db, nil
+}

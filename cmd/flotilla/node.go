@@ -60,7 +60,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		return nil, errors.Join(err, web.listener.Close())
 	}
 	if etcdListener != nil {
-		o.etcd.config.ElectionTimeout, o.etcd.config.Logger = o.node.ElectionTimeout, log
+		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
 		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
 			return nil, errors.Join(err, n.close(ctx))
 		}

@@ -57,7 +57,7 @@ func cmdMode(ts *testscript.TestScript, neg bool, args []string) {
 // nextBase keeps scripts that run at the same time on different ports.
 var nextBase atomic.Int64
 
-// freeBase returns a base port whose UDP and HTTP ports nobody listens on now.
+// freeBase returns a base port whose UDP, HTTP and etcd ports nobody listens on now.
 func freeBase() (int, error) {
 	const span = 2 * devHTTPOffset
 	for range 200 {
@@ -80,6 +80,9 @@ func allFree(base int) bool {
 			return false
 		}
 		if l.Close() != nil {
+			return false
+		}
+		if l, err = net.Listen("tcp", loopback(base+i)); err != nil || l.Close() != nil {
 			return false
 		}
 	}

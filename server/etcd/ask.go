@@ -58,10 +58,15 @@ func (c *call) write(command []byte) ([]byte, error) {
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	return persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) ([]byte, error) {
+	began := time.Now()
+	answer, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) ([]byte, error) {
 		result, err := c.keyspace.group.Propose(ctx, command)
 		return result.Value, err
 	})
+	if wrote := c.server.cfg.Wrote; wrote != nil {
+		wrote(began, err)
+	}
+	return answer, err
 }
 
 // read runs a query, with extra time beyond that of a request.

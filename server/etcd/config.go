@@ -27,6 +27,8 @@ type Config struct {
 	// ProgressInterval is the time between notifications to an idle watch that asks for them, by default DefaultProgressInterval.
 	// As in etcd, it is at least 100 ms.
 	ProgressInterval time.Duration
+	// Wrote, if set, is told the outcome of each proposal, as server.Server.Wrote wants it. It must not block.
+	Wrote func(began time.Time, err error)
 	// Logger is told of refused connections. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }

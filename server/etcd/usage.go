@@ -54,7 +54,7 @@ func (g *gauge) take(n int) bool {
 	return true
 }
 
-// awaitReaders waits two seconds for the keyspace's clients to read their answers, if too many bytes are unread.
+// awaitReaders waits about a second for the keyspace's clients to read their answers, if too many bytes are unread.
 func (c *call) awaitReaders() error {
 	for delay := time.Millisecond; c.keyspace.unread.exceeded(); delay *= 2 {
 		if delay > time.Second {

@@ -1,0 +1,24 @@
+package main
+
+import (
+	"net"
+	"testing"
+)
+
+func TestDevAvoidsABusyEtcdPort(t *testing.T) {
+	busy, err := net.Listen("tcp", loopback(0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	e := newDevEtcd(devBasePort, 0)
+	e.port = busy.Addr().(*net.TCPAddr).Port
+	l, err := e.options(t.Context(), 1).listen()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if addr := l.Addr().String(); addr == busy.Addr().String() || !isLoopback(addr) {
+		t.Errorf("dev listens on %s", addr)
+	}
+}

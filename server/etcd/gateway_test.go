@@ -1,0 +1,96 @@
+package etcd_test
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// directClient uses no proxy.
+var directClient = &http.Client{Transport: &http.Transport{}}
+
+// httpRequest returns a request such as "GET /version" to node 1.
+func httpRequest(c *etcdtest.Cluster, route, body string) (*http.Request, error) {
+	verb, path, _ := strings.Cut(route, " ")
+	return http.NewRequest(verb, c.URL(1)+path, strings.NewReader(body))
+}
+
+func wantHTTP(t *testing.T, r *http.Request, code int, text string) {
+	t.Helper()
+	response := sure(directClient.Do(r))
+	defer response.Body.Close()
+	if body := string(sure(io.ReadAll(response.Body))); response.StatusCode != code || !strings.Contains(body, text) {
+		t.Errorf("%s: got %s %.300s, want %d with %s", r.URL.Path, response.Status, body, code, text)
+	}
+}
+
+func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.RequestBytes = 1 << 10 }})
+	for _, x := range []struct {
+		route, body string
+		code        int
+		text        string
+	}{
+		{"GET /version", "", 200, `"etcdcluster":"3.7.0"`},
+		{"GET /health", "", 200, `{"health":"true","reason":""}`},
+		{"GET /livez", "", 200, "ok\n"},
+		{"GET /readyz?verbose", "", 200, "[+]linearizable_read ok\nok\n"},
+		{"POST /v3/kv/put", `{"key":"aw==","value":"dg==","unknown":1}`, 200, `"member_id":"1","revision":"2","raft_term":"1"}}`},
+		{"POST /v3beta/kv/range", `{"key":"aw=="}`, 200, `[{"key":"aw==","create_revision":"2","mod_revision":"2","version":"1","value":"dg=="}]`},
+		{"POST /v3/kv/txn", `{"compare":[{"key":"aw==","target":"VALUE","value":"dg=="}]}`, 200, `"succeeded":true`},
+		{"POST /v3/cluster/member/list", "", 200, `"clientURLs":["` + c.URL(1)},
+		{"POST /v3/kv/lease/revoke", `{"ID":7}`, 404, `"code":5,"message":"etcdserver: requested lease not found"`},
+		{"POST /v3/lease/keepalive", `{"ID":7} {"ID":"8"}`, 200, `"ID":"8"}}` + "\n"},
+		{"POST /v3/lease/keepalive", `{"ID":`, 400, `{"error":{"code":3,`},
+		{"POST /v3/kv/put", "", 400, `"error":"etcdserver: key is not provided"`},
+		{"POST /v3/kv/put", `{"key":"!"}`, 400, `"code":3`},
+		{"POST /v3/kv/put", `{"key":"` + strings.Repeat("a", 1040<<10) + `"}`, 400, "request is too large"},
+		{"POST /v3/kv/txn", strings.Repeat(`{"success":[{"request_txn":`, 1000), 400, "recursion"},
+		{"GET /v3/kv/put", "", 501, `"code":12`},
+		{"POST /v3/nothing", "", 404, `"code":5`},
+		{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}`, 200, "NOSPACE"},
+		{"GET /health", "", 503, "ALARM NOSPACE"},
+		{"GET /health?exclude=NOSPACE", "", 200, "true"},
+	} {
+		wantHTTP(t, sure(httpRequest(c, x.route, x.body)), x.code, x.text)
+	}
+	for _, origin := range []string{"http://elsewhere.test", "http://default.rebound.test", "null"} {
+		r := sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
+		r.Host = "default.rebound.test"
+		r.Header.Set("Origin", origin)
+		wantHTTP(t, r, 403, "web pages")
+	}
+}
+
+func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.KeyspaceStreams = 1 }})
+	conn := c.Dial(1, "default")
+	later, requests := io.Pipe()
+	body := io.MultiReader(strings.NewReader(`{"create_request":{"key":"YQ=="}}`), later)
+	response := sure(directClient.Post(c.URL(1)+"/v3/watch", "application/json", body))
+	lines := bufio.NewReader(response.Body)
+	expect := func(text string) {
+		t.Helper()
+		if line := sure(lines.ReadString('\n')); !strings.HasPrefix(line, `{"result":`) || !strings.Contains(line, text) {
+			t.Fatalf("got %s, want %s", line, text)
+		}
+	}
+	expect(`"created":true`)
+	sure(io.WriteString(requests, `{"create_request":{"key":"aw=="}}`))
+	expect(`"watch_id":"1"`)
+	wantError(t, requests.Close(), nil)
+	wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+	expect(`"value":"dg=="`)
+	wantError(t, errOf(idleStream(t.Context(), conn)), rpctypes.ErrGRPCRequestTooManyRequests)
+	wantError(t, response.Body.Close(), nil)
+	comesTo(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
+}

@@ -1,0 +1,68 @@
+package etcd_test
+
+import (
+	"context"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
+		c.Limits = etcd.Limits{KeyspaceStreams: 1, KeyspaceRequests: 1, KeyspaceConnections: 1}
+	}})
+	c.Create("other")
+	dial := func(name string) *grpc.ClientConn { return dialAs(c, c.ClientTLS(tenantOf(name)), etcdtest.Domain) }
+	greedy, other := dial("default"), dial("other")
+	sure(idleStream(ctx, greedy))
+	wantError(t, errOf(idleStream(ctx, greedy)), rpctypes.ErrGRPCRequestTooManyRequests)
+	refusals := make(chan error, 2)
+	for range 2 { // requests whose message never comes
+		request := sure(greedy.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
+		go func() { refusals <- request.RecvMsg(&pb.PutResponse{}) }()
+	}
+	wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
+	second := dial("default")
+	wantCode(t, tryPut(ctx, second, "k", "v"), codes.Unavailable, "")
+
+	sure(idleStream(ctx, other))
+	wantError(t, tryPut(ctx, other, "k", "v"), nil)
+
+	wantError(t, greedy.Close(), nil)
+	comesTo(t, nil, func() error { second.ResetConnectBackoff(); return tryPut(ctx, second, "k", "v") })
+	comesTo(t, nil, func() error { return errOf(idleStream(ctx, second)) })
+}
+
+func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.KeyspaceBytes = 2 << 20 }})
+	c.Create("other")
+	conn := c.Dial(1, "default")
+	fillMiB(t, conn, 2)
+	for _, relief := range []string{"read", "cancel", "close"} {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		slow := c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
+		request := sure(slow.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
+		wantError(t, request.SendMsg(everyKey()), nil)
+		sure(request.Header())
+		switch relief {
+		case "read":
+			wantError(t, tryPut(ctx, conn, "k", "v"), rpctypes.ErrGRPCRequestTooManyRequests)
+			wantError(t, tryPut(ctx, c.Dial(1, "other"), "k", "v"), nil)
+			wantError(t, request.RecvMsg(&pb.RangeResponse{}), nil)
+		case "cancel":
+			cancel()
+		case "close":
+			wantError(t, slow.Close(), nil)
+		}
+		comesTo(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
+	}
+}

@@ -1,0 +1,89 @@
+package flotilla_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/keyspaces"
+)
+
+// openWithStore opens a node with the real machine of keyspaces. stop may be called again.
+func (c *testCluster) openWithStore(id flotilla.NodeID) (stop func()) {
+	c.t.Helper()
+	cfg := c.config(id)
+	n, err := keyspaces.Open(&cfg, mvcc.Options{})
+	check(c.t, err)
+	h, err := flotilla.Open(c.t.Context(), cfg)
+	check(c.t, err)
+	c.hosts[id] = h
+	n.Start(h)
+	return func() {
+		if c.hosts[id] == h {
+			c.close(id)
+			check(c.t, n.Close())
+		}
+	}
+}
+
+func etcdRequest(op mvccwire.Op, first, second string) []byte {
+	return mvccwire.Request(op, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(first)), 2, []byte(second)))
+}
+
+func TestKeyspaceFileIsRebuilt(t *testing.T) {
+	for name, harm := range map[string]func([]byte) []byte{
+		"lost":   func([]byte) []byte { return nil },
+		"zeroed": func(b []byte) []byte { return make([]byte, len(b)) },
+		"cut":    func(b []byte) []byte { return b[:len(b)/8] },
+		"rotten": func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) { testKeyspaceFileIsRebuilt(t, c, harm) })
+		})
+	}
+}
+
+func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, harm func([]byte) []byte) {
+	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+	defer c.openWithStore(1)()
+	defer c.openWithStore(2)()
+	stop := c.openWithStore(3)
+	defer stop()
+	c.lead(1, 1, 2, 3)
+	id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+	check(t, err)
+	check(t, c.hosts[2].Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20))
+	for i := range 30 {
+		_, err := propose(c.hosts[3], id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", i), fmt.Sprintf("value %-500d", i))))
+		check(t, err)
+	}
+	all := etcdRequest(mvccwire.OpRange, "k", "l")
+	want, err := c.hosts[3].Group(id).Query(t.Context(), all)
+	check(t, err)
+	stop()
+
+	files, _ := filepath.Glob(filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, fmt.Sprintf("*%d.*", id)))
+	if len(files) == 0 {
+		t.Fatal("the keyspace has no file")
+	}
+	for _, file := range files {
+		b, err := os.ReadFile(file)
+		check(t, err)
+		check(t, os.Remove(file))
+		if b = harm(b); b != nil {
+			check(t, os.WriteFile(file, b, 0o600))
+		}
+	}
+	defer c.openWithStore(3)()
+	eventually(t, "node 3 votes and has every key", func() bool {
+		s, _ := c.hosts[3].Replica(id)
+		got, _ := c.hosts[3].Group(id).QueryStale(t.Context(), all)
+		return s.Err == nil && slices.Contains(s.Voters, 3) && bytes.Equal(got, want)
+	})
+}

@@ -3,6 +3,8 @@ package watch
 const (
 	// responseBytes is the size from which a response takes no further revision.
 	responseBytes = 256 << 10
+	// maxReserved bounds the responses for which an empty queue makes room at once.
+	maxReserved = 1024
 
 	// What a queue counts for its own structures, in bytes.
 	eventCost    = 104
@@ -18,6 +20,7 @@ type queue struct {
 	events    []*Event
 	bytes     int
 	taken     int64 // how many responses have left
+	usual     int   // how many left last time, up to maxReserved
 	sealed    int64 // the responses up to this number take no more events
 	admitted  int64 // the last revision that Publish began to queue
 }
@@ -32,6 +35,9 @@ func (q *queue) admit(revision int64) bool {
 
 // push queues r and returns its number.
 func (q *queue) push(r Response) int64 {
+	if q.responses == nil {
+		q.responses = make([]Response, 0, q.usual)
+	}
 	q.responses = append(q.responses, r)
 	q.bytes += responseCost
 	if len(q.responses) == 1 {
@@ -79,6 +85,7 @@ func (q *queue) take() []Response {
 		responses[i].events = q.events
 	}
 	q.taken += int64(len(responses))
+	q.usual = min(len(responses), maxReserved)
 	q.responses, q.events, q.bytes, q.sealed = nil, nil, 0, q.taken
 	return responses
 }

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"math/bits"
 
-"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/mvccwire"
 )
 
 // Response is etcd's WatchResponse. It holds whole revisions.
@@ -60,7 +60,7 @@ const (
 )
 
 // sharedBytes is the size from which a record is not copied into a message. All watches then send the same memory.
-const sharedBytes = 1 << 10
+const sharedBytes = 256
 
 // flagBytes is the size of a bool field.
 const flagBytes = 2
@@ -72,7 +72,7 @@ func (r *Response) Encode(header []byte, fragmentBytes int, send func([][]byte) 
 	for e := range r.Events() {
 		room += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
 	}
-	m := message{tail: r.appendHead(make([]byte, 0, room), header)}
+	m := message{parts: make([][]byte, 0, 2), tail: r.appendHead(make([]byte, 0, room), header)}
 	bare := len(m.tail)
 	size := bare
 	for e := range r.Events() {

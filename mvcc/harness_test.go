@@ -13,9 +13,15 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
+
+func TestMain(m *testing.M) {
+	testenv.UseFastDir()
+	m.Run()
+}
 
 func must(t testing.TB, err error) {
 	t.Helper()

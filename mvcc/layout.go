@@ -19,8 +19,8 @@ const (
 
 // What a record and a lease add to the size of a keyspace, besides the record's pair. The quota makes them part of the format.
 const (
-	recordOverhead = 64
-	leaseOverhead  = 64
+	recordOverhead = state.RecordOverhead
+	leaseOverhead  = state.LeaseOverhead
 )
 
 // maxHistoryKey is the longest key that the history table spells out. It has the SHA-256 of a longer one.

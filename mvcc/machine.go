@@ -174,8 +174,8 @@ func (m *Machine) begin() (*draft, error) {
 func (d *draft) end() {
 	d.data.Stored.File.Release()
 	const maxScratch = 64 << 10
-	if len(d.undo) == 0 && cap(d.key)+cap(d.value)+cap(d.pair)+cap(d.undo) <= maxScratch {
-		*d = draft{key: d.key, value: d.value, pair: d.pair, undo: d.undo}
+	if len(d.undo) == 0 && cap(d.key)+cap(d.value)+cap(d.pair)+cap(d.undo)+cap(d.hits) <= maxScratch {
+		*d = draft{key: d.key, value: d.value, pair: d.pair, undo: d.undo, hits: d.hits}
 		drafts.Put(d)
 	}
 }

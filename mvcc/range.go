@@ -55,13 +55,14 @@ func (d *draft) rangeKeys(r *rangeRequest) error {
 		return err
 	}
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
-	hits, count := make([]hit, 0, 4), int64(0)
+	hits, count := d.hits[:0], int64(0)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		if count++; !r.countOnly && (needsAll || int64(len(hits)) <= r.limit) && r.admits(v) {
 			hits = appendHit(hits, hit{key, v})
 		}
 		return true
 	})
+	defer d.keepHits(hits)
 	d.sort(r, hits)
 	more := r.limit > 0 && int64(len(hits)) > r.limit
 	if more {
@@ -76,6 +77,12 @@ func appendHit(hits []hit, h hit) []hit {
 		hits = slices.Grow(hits, len(hits)+1)
 	}
 	return append(hits, h)
+}
+
+// keepHits saves the memory of hits for the next range.
+func (d *draft) keepHits(hits []hit) {
+	clear(hits)
+	d.hits = hits
 }
 
 // sort is unstable in the way of package sort, so that ties come out as in etcd.
@@ -137,8 +144,30 @@ func (d *draft) answerPairs(field int, hits []hit) error {
 		return mvccwire.ErrAnswerTooLarge
 	}
 	d.out = slices.Grow(d.out, int(size))
+	if size > chunkBytes/2 {
+		d.answerManyPairs(field, hits)
+		return nil
+	}
 	for i := range hits {
 		d.out = mvccwire.AppendBytes(d.out, field, d.record(hits[i].position).pair)
 	}
 	return nil
+}
+
+// answerManyPairs leaves a gap for each pair, and fills the gaps in the order of the file. So it reads no part of that twice.
+func (d *draft) answerManyPairs(field int, hits []hit) {
+	type gap struct {
+		position
+		at int
+	}
+	gaps := make([]gap, len(hits))
+	for i := range hits {
+		d.out = mvccwire.AppendLength(d.out, field, int(hits[i].size))
+		gaps[i] = gap{hits[i].position, len(d.out)}
+		d.out = d.out[:len(d.out)+int(hits[i].size)]
+	}
+	slices.SortFunc(gaps, func(a, b gap) int { return cmp.Compare(a.revision, b.revision) })
+	for _, g := range gaps {
+		copy(d.out[g.at:], d.borrowRecord(g.position).pair)
+	}
 }

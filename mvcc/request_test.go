@@ -154,3 +154,19 @@ func TestObserverFollowsALease(t *testing.T) {
 		t.Fatalf("heard %s, want %s", got, want)
 	}
 }
+
+func TestLargeRangeHasEachPairInItsPlace(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	for i := range 1500 {
+		n := i * 7919 % 1500
+		if r.apply(put(fmt.Sprintf("%04d", n), n)); i == 1200 {
+			must(t, r.Flush())
+		}
+	}
+	kvs := response(t, r.query(request(mvccwire.OpRange, everything(0))), &pb.RangeResponse{}).Kvs
+	for n := range 1500 {
+		if string(kvs[n].Key) != fmt.Sprintf("%04d", n) || bytes.Count(kvs[n].Value, []byte("v")) != n {
+			t.Fatalf("pair %d is %v", n, kvs[n])
+		}
+	}
+}

@@ -53,8 +53,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 type loader struct {
 	draft
 	store   *Store
-	records []tree.Entry
-	buffer  []byte // of records
+	records tree.Batch
 }
 
 // layerShare is how many times more of the layer than of records a loader gathers. Each merge of it may rewrite the whole index.
@@ -82,11 +81,8 @@ func (l *loader) addRecord(c state.Record) error {
 			l.sweep.next, l.sweep.running = position{}, true
 		}
 	}
-	start := len(l.buffer)
-	l.buffer = recordKey(l.buffer, r.position)
-	split := len(l.buffer)
-	l.buffer = r.append(l.buffer)
-	l.records = append(l.records, tree.Entry{Key: l.buffer[start:split], Value: l.buffer[split:]})
+	l.key, l.value = recordKey(l.key[:0], r.position), r.append(l.value[:0])
+	l.records.Add(l.key, l.value)
 	return l.spill(l.store.options.FlushBytes)
 }
 
@@ -103,11 +99,11 @@ func (l *loader) spill(limit int64) (err error) {
 		}
 		l.data = tree.Reader{Map: tree.Map{Stored: stored}}
 	}
-	if size := int64(len(l.buffer)); size > limit {
-		if l.data.Stored, err = l.store.merge(l.data.Stored, l.records, size); err != nil {
+	if size := l.records.Bytes(); size > limit {
+		if l.data.Stored, err = l.store.merge(l.data.Stored, l.records.Entries, size); err != nil {
 			return err
 		}
-		l.records, l.buffer = l.records[:0], l.buffer[:0]
+		l.records.Reset()
 		return l.data.Stored.File.Sync() // one sync of it all would hold up the log's
 	}
 	return nil

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"sync"
 
 	"flotilla/mvcc/internal/tree"
 )
@@ -51,20 +52,23 @@ func (m *Machine) rewriteSlice() error {
 	return err
 }
 
+var batches = sync.Pool{New: func() any { return new(tree.Batch) }}
+
 // advance copies one slice. After the last, r.next is nil.
 func (r *rewrite) advance(s *Store, from *tree.Reader) (err error) {
-	var entries []tree.Entry
-	first, size := r.next, int64(0)
+	batch, first := batches.Get().(*tree.Batch), r.next
+	defer batches.Put(batch)
+	batch.Reset()
 	r.next = nil
 	from.Scan(first, []byte{0xff}, func(key, value []byte) bool {
-		if size >= s.options.FlushBytes {
+		if batch.Bytes() >= s.options.FlushBytes {
 			r.next = bytes.Clone(key)
 			return false
 		}
-		entries, size = append(entries, tree.Entry{Key: key, Value: value}), size+int64(len(key)+len(value))+recordOverhead
+		batch.Add(key, value)
 		return true
 	})
-	r.copy, err = s.merge(r.copy, entries, size)
+	r.copy, err = s.merge(r.copy, batch.Entries, batch.Bytes())
 	return err
 }
 

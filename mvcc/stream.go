@@ -15,8 +15,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	if err != nil {
 		return err
 	}
-	var hits []hit
-	size, more := int64(0), false
+	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		if r.keysOnly {
 			size += int64(len(key)) + recordOverhead
@@ -28,6 +27,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 		}
 		return !more
 	})
+	defer d.keepHits(hits)
 	return d.answerRange(r, hits, more, int64(len(hits)))
 }
 

@@ -21,7 +21,9 @@ type draft struct {
 	out      []byte // answers
 	outLimit int    // the length of out at which the current answer is too large
 
-	key, value, pair []byte // scratch
+	// Scratch.
+	key, value, pair []byte
+	hits             []hit
 }
 
 // span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end is "\x00".
@@ -76,7 +78,16 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 
 // record returns a record that must be there.
 func (d *draft) record(p position) record {
-	value := d.get(recordKey(d.key[:0], p))
+	return d.expectRecord(p, d.get(recordKey(d.key[:0], p)))
+}
+
+// borrowRecord is record for one of very many. Its pair is valid until the next call.
+func (d *draft) borrowRecord(p position) record {
+	d.key = recordKey(d.key[:0], p)
+	return d.expectRecord(p, d.data.Borrow(d.key))
+}
+
+func (d *draft) expectRecord(p position, value []byte) record {
 	if value == nil && d.data.Err == nil {
 		d.data.Err = fmt.Errorf("%w: record %d.%d is missing", tree.ErrDamaged, p.revision, p.sub)
 	}

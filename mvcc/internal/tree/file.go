@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 )
@@ -191,20 +192,26 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	return f.fd == nil
 }
 
-// read returns a verified node. It leaves a leaf out of the cache if the caller needs it only once.
-func (f *File) read(r ref, once bool) (node, error) {
+// read returns a verified node. If buffer is not nil, a node that is not in the cache goes there instead.
+func (f *File) read(r ref, buffer *node) (node, error) {
 	slot := f.pool.slot(f.id, r)
 	if c := slot.Load(); c != nil && c.file == f.id && c.ref == r {
 		return c.node, nil
 	}
-	n := make(node, r.size)
+	var n node
+	if buffer == nil {
+		n = make(node, r.size)
+	} else {
+		n = slices.Grow((*buffer)[:0], int(r.size))[:r.size]
+		*buffer = n
+	}
 	if _, err := f.fd.ReadAt(n, r.offset); err != nil {
 		return nil, f.readError(r.offset, err)
 	}
 	if checksum(n) != r.sum {
 		return nil, f.damage(r.offset, "the checksum differs")
 	}
-	if len(n) <= maxCacheNode && (!once || n.level() > 0) {
+	if len(n) <= maxCacheNode && buffer == nil {
 		slot.Store(&cached{f.id, r, n})
 	}
 	return n, nil

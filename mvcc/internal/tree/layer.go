@@ -92,29 +92,31 @@ func (l Layer) get(key []byte) (item, bool) {
 	return l.items.Get(probe(key))
 }
 
-// over scans the changes of l at and after from, on top of what below yields.
-func (l Layer) over(from []byte, below func(visit), yield visit) {
-	if l.items == nil {
-		below(yield)
-		return
-	}
-	it := l.items.Iter()
-	valid, more := it.Seek(probe(from)), true
-	below(func(key, value []byte) bool {
-		for valid && more {
-			i := it.Item()
-			c := bytes.Compare(i.key(), key)
-			if c > 0 {
-				break
-			}
-			if more, valid = yield(i.key(), i.value()), it.Next(); c == 0 {
-				return more
-			}
+// cursor is a place in a layer, or nil after its end.
+type cursor = *btree.IterG[item]
+
+func (l Layer) seek(key []byte) cursor {
+	if l.items != nil {
+		if c := l.items.Iter(); c.Seek(probe(key)) {
+			return &c
 		}
-		more = more && yield(key, value)
-		return more
-	})
-	for ; valid && more; valid = it.Next() {
-		more = yield(it.Item().key(), it.Item().value())
 	}
+	return nil
+}
+
+// overlay walks over two layers as one. The first hides the second.
+type overlay [2]cursor
+
+func (o *overlay) next() (least item, found bool) {
+	for _, c := range o {
+		if c != nil && (!found || less(c.Item(), least)) {
+			least, found = c.Item(), true
+		}
+	}
+	for i, c := range o {
+		if c != nil && !less(least, c.Item()) && !c.Next() {
+			o[i] = nil
+		}
+	}
+	return least, found
 }

@@ -55,7 +55,7 @@ func (b *builder) merge(r ref, changes []Entry) {
 		return
 	}
 	var n node
-	if n, b.err = b.file.read(r, true); b.err != nil {
+	if n, b.err = b.file.read(r, &n); b.err != nil {
 		return
 	}
 	b.live -= int64(r.size)
@@ -169,3 +169,25 @@ func (b *builder) finish() ref {
 	}
 	return ref{}
 }
+
+// Batch gathers copies of entries for Merge, in memory that Reset keeps.
+type Batch struct {
+	Entries []Entry
+	data    []byte
+}
+
+// Add appends an entry, whose key must be above the last.
+func (b *Batch) Add(key, value []byte) {
+	start := len(b.data)
+	if need := len(key) + len(value); need > cap(b.data)-start {
+		b.data = slices.Grow(b.data, start+need) // earlier entries keep the old arrays alive, so there must be few
+	}
+	b.data = append(append(b.data, key...), value...)
+	b.Entries = append(b.Entries, Entry{b.data[start:][:len(key)], b.data[start+len(key):]})
+}
+
+// Bytes returns about the memory that the entries take.
+func (b *Batch) Bytes() int64 { return int64(len(b.data) + itemOverhead*len(b.Entries)) }
+
+// Reset empties the batch.
+func (b *Batch) Reset() { b.Entries, b.data = b.Entries[:0], b.data[:0] }

@@ -14,7 +14,7 @@ import (
 const nodeBytes = 3 << 10
 
 var (
-	order      = binary.LittleEndian
+	order      = binary.BigEndian
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
@@ -65,7 +65,7 @@ func (n node) count() int { return int(order.Uint16(n[1:])) }
 
 func (n node) entry(i int) (key, value []byte) {
 	bounds := order.Uint64(n[nodeHead+4*i:])
-	b := n[uint32(bounds) : bounds>>32 : bounds>>32]
+	b := n[bounds>>32 : uint32(bounds) : uint32(bounds)]
 	size, skip := binary.Uvarint(b)
 	return b[skip:][:size:size], b[skip:][size:]
 }

@@ -9,74 +9,116 @@ type Map struct {
 	Stored Version
 }
 
-// Reader reads a Map for one goroutine, which holds its file. What it returns stays valid and must not be changed. If Err is
-// set, the results so far are incomplete.
+// Reader reads a Map for one goroutine, which holds its file. What it returns must not be changed, and stays valid unless a comment
+// says otherwise. If Err is set, the results so far are incomplete.
 type Reader struct {
 	Map
-	Once bool // keeps the leaves of scans out of the cache
+	Once bool // scans leave the cache alone, and what they yield is valid only during the call
 	Err  error
 
-	leaf node // of the last Get; neighbours are often asked for in a row
+	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
+	got, borrowed, parent node
+	buffer                node // for borrowed
 }
 
 type visit = func(key, value []byte) bool
 
 // Get returns the value of key, or nil.
-func (r *Reader) Get(key []byte) []byte {
+func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
+
+// Borrow is Get for many lookups that would flood the cache. The value is valid until the next Borrow.
+func (r *Reader) Borrow(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
+
+func (r *Reader) find(key []byte, leaf, buffer *node) []byte {
 	if i, found := r.Recent.get(key); found {
 		return i.value()
 	}
 	if i, found := r.Sealed.get(key); found {
 		return i.value()
 	}
-	n := r.leaf
-	if n == nil || bytes.Compare(key, n.key(0)) < 0 || bytes.Compare(key, n.key(n.count()-1)) > 0 {
-		n = r.node(r.Stored.root, false)
+	if !leaf.covers(key) {
+		n := r.parent
+		if !n.covers(key) {
+			n = r.node(r.Stored.root, nil)
+		}
+		for n != nil && n.level() > 0 {
+			i, _ := n.search(key)
+			r.parent, n = n, r.child(n, i, buffer)
+		}
+		if *leaf = n; n == nil {
+			return nil
+		}
 	}
-	for n != nil {
-		i, found := n.search(key)
-		if n.level() > 0 {
-			n = r.node(n.child(i), false)
-			continue
-		}
-		if r.leaf = n; !found {
-			break
-		}
-		_, value := n.entry(i)
+	if i, found := leaf.search(key); found {
+		_, value := leaf.entry(i)
 		return value
 	}
 	return nil
 }
 
-// Scan yields the entries with from <= key < to in order, until yield returns false. The Map must not change meanwhile.
-func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
-	stored := func(yield visit) { r.walk(r.Stored.root, from, yield) }
-	sealed := func(yield visit) { r.Sealed.over(from, stored, yield) }
-	r.Recent.over(from, sealed, func(key, value []byte) bool {
-		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
-	})
+func (n node) covers(key []byte) bool {
+	return n != nil && bytes.Compare(key, n.key(n.count()-1)) <= 0 && bytes.Compare(key, n.key(0)) >= 0
 }
 
-func (r *Reader) walk(at ref, from []byte, yield visit) bool {
-	n := r.node(at, r.Once)
+// Scan yields the entries with from <= key < to in order, until yield returns false. The Map must not change meanwhile.
+func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
+	var buffer *node
+	if r.Once {
+		buffer = new(node)
+	}
+	layers := overlay{r.Recent.seek(from), r.Sealed.seek(from)}
+	emit := func(key, value []byte) bool {
+		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
+	}
+	change, changed := layers.next()
+	more := r.walk(r.node(r.Stored.root, nil), from, buffer, func(key, value []byte) bool {
+		for changed {
+			c := bytes.Compare(change.key(), key)
+			if c > 0 {
+				break
+			}
+			if !emit(change.key(), change.value()) {
+				return false
+			}
+			if change, changed = layers.next(); c == 0 {
+				return true
+			}
+		}
+		return emit(key, value)
+	})
+	for more && changed && emit(change.key(), change.value()) {
+		change, changed = layers.next()
+	}
+}
+
+// walk reports whether it has reached the end of n.
+func (r *Reader) walk(n node, from []byte, buffer *node, yield visit) bool {
 	if n == nil {
-		return false
+		return r.Err == nil
 	}
 	i := 0
 	if from != nil {
 		i, _ = n.search(from)
 	}
 	for count, leaf := n.count(), n.level() == 0; i < count; i, from = i+1, nil {
-		if leaf && !yield(n.entry(i)) || !leaf && !r.walk(n.child(i), from, yield) {
+		if leaf && !yield(n.entry(i)) || !leaf && !r.walk(r.child(n, i, buffer), from, buffer, yield) {
 			return false
 		}
 	}
 	return true
 }
 
-func (r *Reader) node(at ref, once bool) (n node) {
+// child uses buffer only for a leaf.
+func (r *Reader) child(n node, i int, buffer *node) node {
+	if n.level() > 1 {
+		buffer = nil
+	}
+	return r.node(n.child(i), buffer)
+}
+
+func (r *Reader) node(at ref, buffer *node) (n node) {
 	if r.Err == nil && at.size > 0 {
-		n, r.Err = r.Stored.File.read(at, once)
+		n, r.Err = r.Stored.File.read(at, buffer)
 	}
 	return n
 }

@@ -19,11 +19,11 @@ func must(t *testing.T, err error) {
 
 func agree(t *testing.T, m Map, want map[string]string, from string) {
 	t.Helper()
-	r := Reader{Map: m}
+	r := Reader{Map: m, Once: len(want)%2 == 0}
 	var got []string
 	r.Scan([]byte(from), []byte{0xff}, func(key, value []byte) bool {
 		got = append(got, string(key))
-		if v := r.Get(key); v == nil || string(v) != string(value) || string(v) != want[string(key)] {
+		if v := r.Get(key); v == nil || string(v) != string(r.Borrow(key)) || string(v) != string(value) || string(v) != want[string(key)] {
 			t.Fatalf("key %.20q has %.20q and %.20q, want %.20q", key, value, v, want[string(key)])
 		}
 		return true
@@ -38,7 +38,7 @@ func agree(t *testing.T, m Map, want map[string]string, from string) {
 }
 
 func liveBytes(r *Reader, at ref) int64 {
-	n, sum := r.node(at, true), int64(at.size)
+	n, sum := r.node(at, nil), int64(at.size)
 	for i := 0; n != nil && n.level() > 0 && i < n.count(); i++ {
 		sum += liveBytes(r, n.child(i))
 	}

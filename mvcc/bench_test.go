@@ -53,7 +53,7 @@ func heapBytes() float64 {
 
 func BenchmarkKeyspace(b *testing.B) {
 	r, puts := filled(b, 100_000, 256)
-	for _, n := range []int{1, 100, 10_000} {
+	for _, n := range []int{1, 100, 10_000, 100_000} {
 		q := request(mvccwire.OpRange, &pb.RangeRequest{Key: objectKey(0), RangeEnd: objectKey(n)})
 		b.Run(fmt.Sprint("range", n), func(b *testing.B) { measure(b, func(int) { r.query(q) }) })
 	}

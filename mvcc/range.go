@@ -11,6 +11,9 @@ import (
 // pairFraming bounds the tag and length before a pair in an answer.
 const pairFraming = 5
 
+// maxSortBytes bounds the values that a sort keeps in memory.
+const maxSortBytes = 256 << 20
+
 // hit is a key that a request has found.
 type hit struct {
 	key []byte
@@ -93,6 +96,17 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 		}
 		return
 	}
+	// The values that do not fit in maxSortBytes are read again for each comparison.
+	values, room := map[position][]byte{}, maxSortBytes
+	valueOf := func(p position) []byte {
+		value, known := values[p]
+		if !known {
+			if value = bytes.Clone(d.borrowRecord(p).decode().Value); len(value) <= room {
+				values[p], room = value, room-len(value)
+			}
+		}
+		return value
+	}
 	slices.SortFunc(hits, func(a, b hit) int {
 		if r.order == orderDescend {
 			a, b = b, a
@@ -105,8 +119,7 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 		case byMod:
 			return cmp.Compare(a.revision, b.revision)
 		}
-		// Values are read again for each comparison, because together they may not fit in memory.
-		return bytes.Compare(d.record(a.position).decode().Value, d.record(b.position).decode().Value)
+		return bytes.Compare(valueOf(a.position), valueOf(b.position))
 	})
 }
 

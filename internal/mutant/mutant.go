@@ -33,7 +33,7 @@ type Edit struct {
 
 // All returns the faults of all tables.
 func All() []Mutant {
-	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults)
+	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults, keyspaceFaults)
 }
 
 // Package returns the package of the first edit, relative to the module's root.
@@ -54,7 +54,7 @@ func (m *Mutant) Proofs() []Proof {
 	switch m.Package() {
 	case "raft", "raft/membership":
 		return []Proof{ByTranscripts, ByComparison, ByHosts}
-	case "raft/multiraft", "epoch", "catalog", "kv":
+	case "raft/multiraft", "epoch", "catalog", "kv", "mvcc", "mvcc/expiry", "mvcc/watch":
 		return []Proof{ByHosts}
 	}
 	return nil

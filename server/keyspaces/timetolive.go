@@ -10,7 +10,7 @@ import (
 )
 
 // timeToLiveService answers [group, lease] with the nanoseconds that the lease has left, or with nothing if its time has not begun.
-const timeToLiveService = "keyspaces.ttl"
+const timeToLiveService = "keyspace.ttl"
 
 // TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
 // It is 0 for a lease that is due or gone. Errors are *flotilla.Error.

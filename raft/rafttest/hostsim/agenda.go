@@ -33,6 +33,7 @@ const (
 	taskCare  // the current loss advances
 	taskHaunt // a lost data directory runs once more
 	taskExorcise
+	taskCall // like taskDo, on no host
 )
 
 // anyLife marks a task that survives restarts of its host.

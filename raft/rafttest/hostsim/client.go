@@ -188,6 +188,10 @@ func (s *Sim) think(c *client) {
 	s.operations++
 	op := &operation{id: s.operations, session: c.session, final: s.heal.begun}
 	c.op = op
+	if s.isKeyspace(c.group) {
+		s.visitKeyspace(c)
+		return
+	}
 	switch n := s.rng.IntN(100); {
 	case c.group == wire.MetadataGroup:
 		op.kind, op.command = opAdmin, s.administer()

@@ -3,6 +3,7 @@
 //
 // These parts are the product's own code: the engine (multiraft.Stepper), the epoch fence, the catalog's commands, the kv
 // machine, the snapshot store, the record of starts, and the decisions of package steward about tasks, joins and imports.
+// So are the machine of a keyspace, in temporary files, and packages mvcc/watch and mvcc/expiry.
 //
 // These parts are imitated, so a run says nothing about the product's version of them:
 //   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and the courier's streams
@@ -12,6 +13,7 @@
 //   - A join's retries, Config.Base and the writing of the new catalog (joining.go), and the rejoining of a reverted disk.
 //   - The order of an import's steps, and Importer.Make (importing.go).
 //   - The commands of steward.Admin (operator.go) and the client (client.go).
+//   - Package server/keyspaces (keyspace.go, keywatch.go) and the clients of a keyspace (keyclient.go). Leases use the true time.
 //
 // Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk are not simulated.
 //

@@ -109,6 +109,10 @@ func (s *Sim) glance(h *host) {
 	if h.watchers[g] == nil {
 		return
 	}
+	if s.isKeyspace(g) {
+		s.readKeyspace(h, func(error) {})
+		return
+	}
 	key := s.key()
 	registers := &s.checks.registers[g]
 	floor := registers.Asked(key)

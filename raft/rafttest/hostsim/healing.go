@@ -42,6 +42,10 @@ func (s *Sim) beginHealing() {
 	if s.plan.Managed {
 		s.heal.limit += placeTime
 	}
+	if s.keyspace != nil {
+		s.keyspace.steady = 0
+		s.heal.limit += 2 * longestTTL * time.Second
+	}
 	s.mend()
 	for _, h := range s.hosts {
 		s.heal.limit = max(s.heal.limit, h.pausedTo+healTime+healTimeouts*s.plan.Election)
@@ -128,6 +132,9 @@ func (s *Sim) ailing() string {
 		}
 	}
 	if why := s.misplaced(); why != "" {
+		return why
+	}
+	if why := s.keyspaceAiling(); why != "" {
 		return why
 	}
 	if why := s.differing(); why != "" {
@@ -221,7 +228,7 @@ func (s *Sim) differing() string {
 			}
 			s.holds(m)
 			other := s.hosts[members[0]-1].machines[g]
-			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.calmSince == 0 && m.kv.Hash() != other.kv.Hash() {
+			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.calmSince == 0 && m.hash() != other.hash() {
 				s.broken("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d", h.id, other.h.id, g, m.count, other.count,
 					s.checks.machines.Count(wire.GroupID(g))))
 			}

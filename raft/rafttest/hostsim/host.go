@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/kv"
+	"flotilla/mvcc"
 	"flotilla/raft"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/multiraft"
@@ -49,6 +50,7 @@ type host struct {
 	starts   starts.Record
 	machines []*machine // by group, nil where there is none
 	watchers []*multiraft.Watcher
+	keyspace *keyspaceNode
 	tries    []*try // pending client requests
 	// orders are the pending requests that do not come from a client.
 	orders   []*int
@@ -166,6 +168,7 @@ func (s *Sim) start(h *host) {
 	}
 	h.stepper = stepper
 	h.machines = make([]*machine, s.plan.groups())
+	s.openStore(h)
 	h.watchers = make([]*multiraft.Watcher, s.plan.groups())
 	for _, st := range h.disk.Groups() {
 		s.effect(st.Group, &st.Membership)
@@ -203,7 +206,11 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	if id != wire.MetadataGroup {
 		h.machines[id] = h.newMachine(id)
 		cfg.Machine, cfg.Applied = keeper{h.machines[id]}, h.machines[id].at
-		cfg.Vet = steward.Gate(func() *catalog.View { return &h.catalog }, id, kv.Vet)
+		vet := kv.Vet
+		if h.s.isKeyspace(id) {
+			vet = mvcc.Vet
+		}
+		cfg.Vet = steward.Gate(func() *catalog.View { return &h.catalog }, id, vet)
 	}
 	return cfg
 }
@@ -258,6 +265,7 @@ func (s *Sim) bury(h *host) {
 		s.checks.callers.Died(caller)
 	}
 	s.cutOff(h)
+	s.abandonStore(h)
 	h.up, h.stepper, h.machines, h.watchers, h.tries, h.orders = false, nil, nil, nil, nil, nil
 	h.life++
 	h.hung = 0
@@ -439,6 +447,9 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 		return
 	}
 	s.stats.Elections++
+	if s.isKeyspace(e.Group) {
+		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
+	}
 	if s.led[e.Group]++; s.plan.Peaceful && s.led[e.Group] > 1 {
 		s.broken("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
 	}

@@ -182,10 +182,10 @@ func (h *host) strays() []wire.GroupID {
 
 // holds checks that a machine still has the imported value of lasting.
 func (s *Sim) holds(m *machine) {
-	if s.plan.Imported == 0 {
+	if s.plan.Imported == 0 || s.isKeyspace(m.group) {
 		return
 	}
-	value, err := m.kv.Query(kv.AppendGet(nil, lasting))
+	value, err := m.state.Query(kv.AppendGet(nil, lasting))
 	s.broken("imports", err)
 	item, _, err := kv.DecodeValue(value)
 	s.broken("imports", err)

@@ -3,6 +3,7 @@ package hostsim
 import (
 	"errors"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
@@ -10,11 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machine is a kv machine that reports its commands to the checkers.
+// machine is a kv machine or a keyspace that reports its commands to the checkers.
 type machine struct {
 	h     *host
 	group wire.GroupID
-	kv    *kv.Machine
+	state flotilla.Snapshotter
 	count int        // commands that led to the state
 	at    wire.Index // last applied index
 	// fails makes the next call fail.
@@ -38,7 +39,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	if s.plan.sabotage == noSessions {
 		given = withoutSessions(batch)
 	}
-	results, err := m.kv.Apply(given)
+	results, err := m.state.Apply(given)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 }
 
 // Query implements multiraft.StateMachine.
-func (m *machine) Query(request []byte) ([]byte, error) { return m.kv.Query(request) }
+func (m *machine) Query(request []byte) ([]byte, error) { return m.state.Query(request) }
 
 // withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions take effect.
 func withoutSessions(batch []multiraft.Command) []multiraft.Command {
@@ -86,6 +87,10 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 
 // learn records a data command when the first node applies it.
 func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
+	if s.isKeyspace(g) {
+		s.learnKeyspace(c, result)
+		return
+	}
 	cmd, err := kv.DecodeCommand(c.Data)
 	if err != nil {
 		s.broken("machines", err)

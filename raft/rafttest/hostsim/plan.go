@@ -56,6 +56,9 @@ type Plan struct {
 	ThinkBusy, ThinkIdle time.Duration
 	Keys                 int
 
+	// Keyspace makes group 1 a keyspace. It needs Durable.
+	Keyspace bool
+
 	// Sleepless is a node that knows no beacons, like one of an older version, or NoNode.
 	Sleepless wire.NodeID
 
@@ -135,6 +138,7 @@ func Draw(seed uint64) Plan {
 	p.drawSnapshots()
 	p.drawImports()
 	p.drawSleep(r)
+	p.drawKeyspace()
 	return p
 }
 
@@ -231,8 +235,8 @@ func (p *Plan) String() string {
 		p.Workers, p.Heartbeat, p.Election, p.Rounds, p.Length, p.Peaceful)
 	fmt.Fprintf(&b, "  clocks +-%d%%; turns %v, hiccup %d/%v; delay %v to %v, loss %d duplicates %d late %d/%v, ordered %t half-open %t, queue %v full %d, room %d\n",
 		p.Skew, p.TurnMax, p.Hiccup, p.HiccupMax, p.DelayMin, p.DelayMax, p.Loss, p.Duplicates, p.Late, p.LateMax, p.Ordered, p.HalfOpen, p.QueueMax, p.Full, p.GroupBytes)
-	fmt.Fprintf(&b, "  sync %v slow %d/%v; apply %v; %d clients, %d keys, busy %v quiet %v think %v idle %v; sleepless %d\n",
-		p.SyncMax, p.SlowSync, p.SlowSyncMax, p.ApplyMax, p.Clients, p.Keys, p.BusyMean, p.QuietMean, p.ThinkBusy, p.ThinkIdle, p.Sleepless)
+	fmt.Fprintf(&b, "  sync %v slow %d/%v; apply %v; %d clients, %d keys, busy %v quiet %v think %v idle %v; sleepless %d; keyspace %t\n",
+		p.SyncMax, p.SlowSync, p.SlowSyncMax, p.ApplyMax, p.Clients, p.Keys, p.BusyMean, p.QuietMean, p.ThinkBusy, p.ThinkIdle, p.Sleepless, p.Keyspace)
 	fmt.Fprintf(&b, "  every: crash %v (down %v) stop %v pause %v (%v) cut %v (%v) disk %v transfer %v change %v; %s\n  %s\n  %s", p.CrashEvery, p.DownMax, p.StopEvery,
 		p.PauseEvery, p.PauseMax, p.CutEvery, p.CutMax, p.DiskEvery, p.TransferEvery, p.ChangeEvery, p.Membership.String(), p.Snapshots.String(), p.Imports.String())
 	return b.String()

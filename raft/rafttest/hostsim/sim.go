@@ -43,6 +43,8 @@ type Sim struct {
 	imports []*importing
 	// generations counts the data directories that came after the first ones.
 	generations int
+	// keyspace is nil unless the plan has one.
+	keyspace *keyspace
 }
 
 // checks are the checkers of a run.
@@ -105,6 +107,7 @@ func Run(p Plan, lines func(at time.Duration, line string)) Result {
 		s.loop()
 	})
 	s.stopCouriers()
+	s.closeKeyspace()
 	s.stats.Simulated = s.now
 	s.stats.Epochs = int(s.checks.epochs.Allocated())
 	return Result{Seed: p.Seed, Hash: uint64(s.trace.Hash), Stats: s.stats, Err: s.err}
@@ -122,6 +125,7 @@ func (s *Sim) guard(do func()) {
 
 // open creates the cluster and schedules the first tasks.
 func (s *Sim) open() {
+	s.openKeyspace()
 	s.links = make([]*link, maxNodes*maxNodes)
 	s.led, s.fates = make([]int, s.plan.groups()), make([]fate, s.plan.groups())
 	for g := range wire.GroupID(s.plan.Groups + 1) {
@@ -199,6 +203,7 @@ func (s *Sim) do(t *task) {
 		t.host.stepper.Tick()
 		s.turned(t.host)
 		s.watchSleepers(t.host)
+		s.tickKeyspace(t.host)
 	case taskTurn:
 		s.turned(t.host)
 	case taskSynced:
@@ -217,6 +222,8 @@ func (s *Sim) do(t *task) {
 		}
 	case taskDo:
 		s.on(t.host, t.life, t.do)
+	case taskCall:
+		t.do()
 	case taskRequest:
 		s.request(t.host, t.try)
 	case taskLeave:

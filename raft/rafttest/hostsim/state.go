@@ -3,6 +3,7 @@ package hostsim
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 
@@ -62,12 +63,35 @@ type keeper struct{ *machine }
 
 // Freeze implements multiraft.Snapshotter.
 func (m keeper) Freeze() (multiraft.Frozen, error) {
-	f, err := m.kv.Freeze()
+	f, err := m.state.Freeze()
 	if err != nil {
 		return nil, err
 	}
+	if m.h.s.isKeyspace(m.group) {
+		m.h.keyspace.frozen = f
+	}
 	m.keep(1000)
 	return m.h.s.freeze(m.count, f, f.Close), nil
+}
+
+// hash digests the machine's state.
+func (m *machine) hash() any {
+	if state, ok := m.state.(*kv.Machine); ok {
+		return state.Hash()
+	}
+	return check.Sum(m.encode())
+}
+
+// encode returns the product's part of the machine's state.
+func (m *machine) encode() []byte {
+	var b bytes.Buffer
+	f, err := m.state.Freeze()
+	if err == nil {
+		_, err = f.WriteTo(&b)
+		err = errors.Join(err, f.Close())
+	}
+	m.h.s.broken("machines", err)
+	return b.Bytes()
 }
 
 // keptState is the persisted state of a durable machine.
@@ -75,28 +99,27 @@ type keptState struct {
 	at    wire.Index
 	count int
 	state []byte
+	// dir has the files of a keyspace, which may end before at.
+	dir string
 }
 
 // keep persists a durable machine's state with a chance of perMille. A crash loses all later commands.
 func (m *machine) keep(perMille int) {
 	s := m.h.s
-	if !s.plan.Durable || !chance(s.rng, perMille) {
+	if !s.plan.Durable || s.isKeyspace(m.group) || !chance(s.rng, perMille) {
 		return
 	}
-	var b bytes.Buffer
-	f, err := m.kv.Freeze()
-	if err == nil {
-		_, err = f.WriteTo(&b)
-	}
-	s.broken("machines", err)
-	m.h.kept[m.group] = keptState{at: m.at, count: m.count, state: b.Bytes()}
+	m.h.kept[m.group] = keptState{at: m.at, count: m.count, state: m.encode()}
 }
 
 // newMachine returns the machine of a data group, which may have kept its state.
 func (h *host) newMachine(g wire.GroupID) *machine {
-	m := &machine{h: h, group: g, kv: kv.New()}
+	if h.s.isKeyspace(g) {
+		return h.newKeyspaceMachine()
+	}
+	m := &machine{h: h, group: g, state: kv.New()}
 	if k := h.kept[g]; k.at > 0 {
-		h.s.broken("machines", m.kv.Restore(k.at, bytes.NewReader(k.state)))
+		h.s.broken("machines", m.state.Restore(k.at, bytes.NewReader(k.state)))
 		m.at, m.count = k.at, k.count
 	}
 	return m
@@ -117,7 +140,7 @@ func (m keeper) Restore(at wire.Index, state io.Reader) error {
 	s.watch(h, m.group, at)
 	n, body, err := openState(raw)
 	if err == nil && s.plan.sabotage != idleRestore {
-		err = m.kv.Restore(at, bytes.NewReader(body))
+		err = m.state.Restore(at, bytes.NewReader(body))
 	}
 	if err != nil {
 		return err
@@ -131,6 +154,9 @@ func (m keeper) Restore(at wire.Index, state io.Reader) error {
 // Close implements io.Closer: the replica was ended.
 func (m keeper) Close() error {
 	m.h.kept[m.group] = keptState{}
+	if files, ok := m.state.(io.Closer); ok {
+		return files.Close()
+	}
 	return nil
 }
 

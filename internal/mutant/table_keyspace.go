@@ -1,0 +1,77 @@
+package mutant
+
+// keyspaceFaults are what the simulator's checkers of revisions, watches and leases must find.
+var keyspaceFaults = []Mutant{
+	{
+		Name: "keyspace-revision-without-change", Breaks: "makes a revision of a transaction that changes nothing",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/apply.go",
+			"d.Revision = d.now()",
+			"d.Revision = mutant.If(FAULT && mvccwire.Op(c.Data[0]) == mvccwire.OpTxn, d.Revision+1, d.now())",
+		}},
+	},
+	{
+		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/lease.go",
+			"d.change(d.latest(key), mvccwire.KeyValue{Key: key})",
+			"if !FAULT {\nd.change(d.latest(key), mvccwire.KeyValue{Key: key})\n}",
+		}},
+	},
+	{
+		Name: "keyspace-watch-gap", Breaks: "drops the revision that finds a queue full",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"w.next = e.Revision",
+			"w.next = mutant.If(FAULT, e.Revision+1, e.Revision)",
+		}},
+	},
+	{
+		Name: "keyspace-watch-repetition", Breaks: "sends a slow watch its events again",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"if !w.stream.admit(e.Revision) {",
+			"if FAULT && !w.stream.admit(e.Revision) {\nw.moveTo(&w.stream.behind)\ncontinue\n}\nif !w.stream.admit(e.Revision) {",
+		}},
+	},
+	{
+		Name: "keyspace-early-progress", Breaks: "reports progress to a watch that is behind",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/progress.go",
+			"w.in == &h.live &&",
+			"(w.in == &h.live || FAULT) &&",
+		}},
+	},
+	{
+		Name: "keyspace-renewal-overruled", Breaks: "expires a lease that was renewed after the proposal",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/lease.go",
+			"l.Stamp != stamp {",
+			"l.Stamp != stamp && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-no-grace", Breaks: "lets a new leader expire leases at once",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"if term != 0 {",
+			"if term != 0 && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-leases-forgotten", Breaks: "never expires the leases that a start finds in the file",
+		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"now); !known {",
+			"now); !known && !FAULT {",
+		}},
+	},
+}

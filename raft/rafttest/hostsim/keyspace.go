@@ -1,0 +1,219 @@
+package hostsim
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"flotilla/mvcc"
+	"flotilla/mvcc/expiry"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/watch"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/rafttest/hostsim/check"
+	"flotilla/raft/wire"
+)
+
+const (
+	// keyspaceGroup is the group that Plan.Keyspace turns into a keyspace.
+	keyspaceGroup wire.GroupID = 1
+	// One in keyspaceSeeds seeds has a keyspace, because its files make a run slower. The first pinnedSeeds have none: tests and
+	// planted faults rely on their runs.
+	keyspaceSeeds, pinnedSeeds = 8, 30
+	// expirySlack is how late a lease may expire without faults: time for one proposal that gets no answer, and for the next.
+	expirySlack = 2*callTimeout + 2*time.Second
+)
+
+// keyspace is what a run knows of its keyspace.
+type keyspace struct {
+	dir       string // temporary; holds a directory for each process
+	revisions check.Revisions
+	leases    check.Leases
+	// txns has the meaning of each transaction that was sent, by its command.
+	txns map[string]*check.Txn
+	// acknowledged is the latest revision that a client has heard of, and lastLease the latest id that one has asked for.
+	acknowledged, lastLease int64
+	watchers                [3]keyWatcher
+	elected                 map[wire.Term]time.Duration
+	// steady is since when the healed keyspace has had its leader, or 0.
+	steady time.Duration
+}
+
+// keyspaceNode is one process's part of the keyspace. It imitates package server/keyspaces.
+type keyspaceNode struct {
+	dir    string
+	store  *mvcc.Store
+	frozen multiraft.Frozen // the latest; it keeps its file open until it is closed
+	queue  *expiry.Queue
+	unread bool       // the queue lacks the machine's leases
+	hub    *watch.Hub // nil before the first watch
+}
+
+func (p *Plan) drawKeyspace() {
+	if p.Seed > pinnedSeeds && p.Seed%keyspaceSeeds == 0 {
+		p.Keyspace, p.Durable = true, true
+	}
+}
+
+func (s *Sim) isKeyspace(g wire.GroupID) bool { return s.plan.Keyspace && g == keyspaceGroup }
+
+// must ends a run that cannot use its temporary files.
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func (s *Sim) openKeyspace() {
+	if !s.plan.Keyspace {
+		return
+	}
+	dir, err := os.MkdirTemp("", "hostsim")
+	must(err)
+	s.keyspace = &keyspace{dir: dir, txns: map[string]*check.Txn{}, elected: map[wire.Term]time.Duration{}}
+	for i, keys := range [...][2]string{{"k", "l"}, {"k0", "k1"}, {"k1", "k4"}} {
+		s.keyspace.watchers[i].Watch = check.Watch{Key: keys[0], End: keys[1], Next: 1}
+	}
+}
+
+func (s *Sim) closeKeyspace() {
+	if s.keyspace == nil {
+		return
+	}
+	if v, _ := s.err.(*Violation); v == nil || v.Checker != "panic" { // a panic may have left a machine locked
+		for _, h := range s.hosts {
+			s.abandonStore(h)
+		}
+	}
+	s.broken("disk", os.RemoveAll(s.keyspace.dir))
+}
+
+// openStore gives a new process a copy of the files that the last one left. The original stays for ghosts and images.
+func (s *Sim) openStore(h *host) {
+	if s.keyspace == nil {
+		return
+	}
+	dir, err := os.MkdirTemp(s.keyspace.dir, "")
+	must(err)
+	if left := h.kept[keyspaceGroup].dir; left != "" {
+		must(os.CopyFS(dir, os.DirFS(left)))
+	}
+	n := &keyspaceNode{dir: dir, queue: expiry.New()}
+	n.store, err = mvcc.Open(dir, mvcc.Options{
+		NoSync: true, FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)), FreeSpace: func(string) (int64, error) { return 1 << 40, nil },
+		Damaged: func(_ wire.GroupID, err error) { s.broken("machines", err) },
+	})
+	must(err)
+	replaced := func(g wire.GroupID) {
+		n.queue.Forget(g)
+		n.unread = true
+	}
+	n.store.Observe(mvcc.Observer{
+		Leased: func(g wire.GroupID, l mvcc.Lease) { n.queue.Renew(g, l, s.now) }, LeaseEnded: n.queue.End, Replaced: replaced, Ended: replaced,
+	})
+	h.keyspace = n
+}
+
+// abandonStore loses what the process has not flushed.
+func (s *Sim) abandonStore(h *host) {
+	if h.keyspace == nil {
+		return
+	}
+	if f := h.keyspace.frozen; f != nil {
+		must(f.Close())
+	}
+	h.keyspace.store.Abandon()
+	h.kept[keyspaceGroup] = keptState{dir: h.keyspace.dir}
+	if m := h.machines[keyspaceGroup]; m != nil {
+		h.kept[keyspaceGroup].at = m.at
+	}
+	h.keyspace = nil
+}
+
+func (h *host) newKeyspaceMachine() *machine {
+	made, err := h.keyspace.store.Machine(keyspaceGroup)
+	must(err)
+	state := made.(*mvcc.Machine)
+	m := &machine{h: h, group: keyspaceGroup, state: state, at: state.Applied()}
+	if m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at); m.at < h.kept[keyspaceGroup].at {
+		h.s.stats.Unflushed++
+	}
+	return m
+}
+
+// replica returns the keyspace's machine on h, or nil.
+func (h *host) replica() *mvcc.Machine {
+	if h.keyspace == nil {
+		return nil
+	}
+	return h.keyspace.store.Lookup(keyspaceGroup)
+}
+
+// tickKeyspace runs at each tick of h.
+func (s *Sim) tickKeyspace(h *host) {
+	if h.keyspace == nil {
+		return
+	}
+	h.keyspace.store.Tick()
+	s.expireLeases(h)
+	s.serveWatches(h)
+}
+
+// expireLeases proposes the expiries that the product's queue finds due.
+func (s *Sim) expireLeases(h *host) {
+	n := h.keyspace
+	if m := h.replica(); n.unread && m != nil {
+		leases, err := m.Leases()
+		s.broken("machines", err)
+		for _, l := range leases {
+			n.queue.Adopt(keyspaceGroup, l, s.now)
+		}
+		n.unread = false
+	}
+	st, _ := h.engine().GroupStatus(keyspaceGroup)
+	if st.Leader != h.id || st.Err != nil {
+		st.Term = 0
+	}
+	n.queue.Lead(keyspaceGroup, st.Term, s.now)
+	b, _ := n.queue.Due(s.now)
+	open, appliedIn := len(b.Leases), b.Term
+	for _, l := range b.Leases {
+		if chance(s.rng, s.rate(50)) { // a keep-alive in the last moment
+			s.command(h, request(mvccwire.OpLeaseRenew, l.ID), func(multiraft.Result, error) {})
+		}
+		s.command(h, b.Command(l), func(r multiraft.Result, err error) {
+			if err != nil || r.Term != b.Term {
+				appliedIn = 0
+			}
+			if open--; open == 0 {
+				n.queue.Done(b, appliedIn, s.now)
+			}
+		})
+	}
+}
+
+// keyspaceAiling returns what the keyspace of a healed cluster has yet to do: let all leases expire and deliver all events.
+// Then every replica must hold the keys of the model.
+func (s *Sim) keyspaceAiling() string {
+	k := s.keyspace
+	if k == nil {
+		return ""
+	}
+	if k.steady == 0 {
+		k.steady = s.now
+	}
+	if s.broken("leases", k.leases.Timely(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
+		return fmt.Sprintf("%d leases live", k.leases.Count())
+	}
+	for _, w := range k.watchers {
+		if w.Next <= k.revisions.Now() {
+			return fmt.Sprintf("a watch waits for revision %d of %d", w.Next, k.revisions.Now())
+		}
+	}
+	for _, n := range s.memberships[keyspaceGroup].Members() {
+		reply, err := s.hosts[n-1].replica().Query(rangeQuery(0))
+		s.broken("machines", err)
+		s.checkRange(reply, k.revisions.Now(), 0)
+	}
+	return ""
+}

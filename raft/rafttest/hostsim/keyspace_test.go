@@ -1,0 +1,44 @@
+package hostsim
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/raft/rafttest/replay"
+)
+
+// keyspacePlan is the plan of a seed, shorter, with a busy keyspace and many crashes.
+func keyspacePlan(seed uint64) Plan {
+	p := Draw(seed)
+	p.Keyspace, p.Durable, p.Peaceful = true, true, false
+	p.Nodes, p.Replicas = min(p.Nodes, 4), 3
+	p.Groups, p.Rounds, p.Length = 1, 1, time.Minute
+	p.Clients, p.BusyMean, p.QuietMean, p.ThinkBusy = 3, 6*time.Second, 6*time.Second, 40*time.Millisecond
+	p.CrashEvery, p.DownMax, p.TransferEvery = 10*time.Second, 5*time.Second, 5*time.Second
+	return p
+}
+
+// TestKeyspaces: revisions, watches and leases hold under faults. It adds seeds until each rare event has happened.
+func TestKeyspaces(t *testing.T) {
+	var sum Stats
+	for seed := uint64(1); seed <= 4 || min(sum.Unflushed, sum.Expired, sum.Spared, sum.Delivered, sum.Outrun) == 0; seed++ {
+		if seed > maxSmokeSeeds {
+			t.Fatalf("too little happened: %s", sum)
+		}
+		r := Run(keyspacePlan(seed), nil)
+		if r.Err != nil {
+			t.Fatalf("seed %d: %v", seed, r.Err)
+		}
+		if sum = sum.Plus(r.Stats); testing.Short() {
+			break
+		}
+	}
+	t.Log(sum)
+}
+
+func TestKeyspaceReplay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("one goroutine: nothing for the race pass, which is what -short is for") // go test ./... runs it
+	}
+	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 { return Run(keyspacePlan(seed+1), nil).Hash })
+}

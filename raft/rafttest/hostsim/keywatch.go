@@ -1,0 +1,113 @@
+package hostsim
+
+import (
+	"fmt"
+	"time"
+
+	"flotilla/mvcc"
+	"flotilla/mvcc/watch"
+	"flotilla/raft/rafttest/hostsim/check"
+)
+
+// keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and resumes at any node.
+type keyWatcher struct {
+	check.Watch
+	host    *host
+	life    int
+	stream  *watch.Stream
+	stalled time.Duration // until when it reads nothing
+}
+
+// serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
+func (s *Sim) serveWatches(h *host) {
+	n, source := h.keyspace, h.replica()
+	if peer := s.hosts[s.rng.IntN(len(s.hosts))]; peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up {
+		source = peer.replica()
+	}
+	if source == nil {
+		return
+	}
+	summary := source.Summary()
+	now := watch.Position{Revision: summary.Revision, Compacted: summary.Compacted}
+	if n.hub == nil {
+		n.hub = watch.NewHub(now.Revision)
+	}
+	if n.hub.Revision() < now.Revision {
+		n.hub.Publish(s.history(source, n.hub.Revision()+1))
+	}
+	for i := range s.keyspace.watchers {
+		switch w := &s.keyspace.watchers[i]; {
+		case s.now < w.stalled:
+		case w.host == nil || w.host.life != w.life || chance(s.rng, 3):
+			s.resumeWatch(w, h, now)
+		case w.host == h:
+			s.readWatch(w, source, now)
+		}
+	}
+}
+
+// history reads a batch of a random size.
+func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
+	changes, err := m.Tail(from, pick(s.rng, 1, 300, 1<<20), true)
+	s.broken("machines", err)
+	b := watch.Batch{From: from, Compacted: m.Summary().Compacted}
+	if changes.Compacted == 0 {
+		b.Through = changes.Through
+	}
+	for _, e := range changes.Events {
+		b.Events = append(b.Events, watch.Event(e))
+	}
+	return b
+}
+
+// resumeWatch moves w to h. The responses that wait in its old stream are lost.
+func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
+	if w.stream != nil {
+		w.stream.Close()
+	}
+	s.stats.Rewatched++
+	s.note("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
+	w.host, w.life, w.stream = h, h.life, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
+	w.stream.Create(watch.Request{Key: []byte(w.Key), End: []byte(w.End), Start: w.Next, Options: watch.Options{ProgressNotify: true}}, now)
+}
+
+func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
+	for _, r := range w.stream.Take() {
+		s.broken("watches", s.deliver(w, &r))
+	}
+	switch n := s.rng.IntN(100); {
+	case n < 10:
+		w.stream.RequestProgress(now)
+	case n < 20:
+		w.stream.Tick()
+	case n < 22 && !s.heal.begun:
+		w.stalled = s.now + span(s.rng, 100*time.Millisecond, 10*time.Second)
+	}
+	if from, behind := w.stream.Behind(); behind && from <= now.Revision {
+		w.stream.CatchUp(s.history(source, from))
+	}
+}
+
+// deliver checks one response. After a compaction the watcher goes on where the history begins.
+func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
+	model := &s.keyspace.revisions
+	s.trace.words(uint64(w.Next), uint64(r.Revision), uint64(r.Compacted))
+	switch {
+	case r.Canceled && r.Compacted <= w.Next:
+		return fmt.Errorf("a watch from revision %d is canceled with compact revision %d: %s", w.Next, r.Compacted, r.Reason)
+	case r.Canceled:
+		s.stats.Outrun++
+		w.host, w.Next = nil, r.Compacted
+		return model.Gone(r.Compacted - 1)
+	case r.Created:
+		return nil
+	case r.Progress():
+		return w.Progress(model, r.Revision)
+	}
+	var got []check.Write
+	for e := range r.Events() {
+		got = append(got, s.writeOf(e.KV))
+	}
+	s.stats.Delivered += len(got)
+	return w.Events(model, got)
+}

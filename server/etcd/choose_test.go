@@ -85,3 +85,19 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestConnectionEndsWithItsCertificate(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
+	var stream pb.Lease_LeaseKeepAliveClient
+	comesTo(t, nil, func() (err error) {
+		config := c.ClientTLS(pki.AllRights())
+		brief, err := sure(c.CA.IssueClient("test", 2*time.Second)).Credentials()
+		if err == nil {
+			config.Certificates[0] = brief.Certificate
+			stream, err = idleStream(t.Context(), dialAs(c, config, etcdtest.Domain))
+		}
+		return err
+	})
+	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "")
+}

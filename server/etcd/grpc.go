@@ -18,7 +18,8 @@ import (
 
 const (
 	// streamWorkers keep their grown stacks between requests. If all are busy, a request gets a new goroutine.
-	streamWorkers = 1024
+	// More do not help: they take turns, so the collector shrinks their stacks between requests.
+	streamWorkers = 128
 	// Fixed windows spare the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20

@@ -40,7 +40,7 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	defer d.end()
 	before := d.Revision
 	d.data.Recent = d.data.Recent.Fork()
-	results := d.applyAll(batch)
+	results := d.applyAll(batch, m.store.batchAnswers)
 	if d.data.Err != nil {
 		return nil, m.judge(d.data.Stored.File, d.data.Err)
 	}
@@ -51,13 +51,13 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return results, nil
 }
 
-func (d *draft) applyAll(batch []flotilla.Command) [][]byte {
+func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 	results, total := make([][]byte, len(batch)), 0
 	d.out = make([]byte, 0, 24*len(batch))
 	for i, c := range batch {
 		d.beginAnswer(maxCommandAnswer)
 		err := d.apply(c)
-		if len(d.out) > smallAnswer && total+len(d.out) > maxBatchAnswers && err == nil {
+		if len(d.out) > smallAnswer && total+len(d.out) > maxAnswers && err == nil {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endAnswer(err)

@@ -4,3 +4,5 @@ package mvcc
 func (s *Store) Load() [3]int {
 	return [3]int{s.pool.OpenFiles(), len(s.active) + len(s.woken), int(s.dirty.Load())}
 }
+
+func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }

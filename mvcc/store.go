@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"flotilla"
 	"flotilla/internal/atomicfile"
@@ -38,7 +39,7 @@ type Options struct {
 	FlushBytes int64
 	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
 	MaxDirtyBytes int64
-	// MaxOpenFiles bounds the files that stay open between requests. Default: 512.
+	// MaxOpenFiles bounds the files that stay open between requests. Default: a quarter of the process's limit, up to 4,096.
 	MaxOpenFiles int
 	// FreeSpace replaces the question to the file system, for tests.
 	FreeSpace func(dir string) (int64, error)
@@ -55,6 +56,8 @@ type Store struct {
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
+
+	batchAnswers int // maxBatchAnswers, but for tests
 
 	ticking sync.Mutex
 	active  []*Machine // under ticking
@@ -82,10 +85,16 @@ func Open(dir string, o Options) (*Store, error) {
 	if o.FreeSpace == nil {
 		o.FreeSpace = diskspace.Free
 	}
-	s := &Store{dir: dir, options: o, machines: map[flotilla.GroupID]*Machine{}}
-	s.pool.MaxOpen, s.pool.NoSync = cmp.Or(o.MaxOpenFiles, 512), o.NoSync
+	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
+	s.pool.MaxOpen, s.pool.NoSync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), o.NoSync
 	s.observers.Store(new([]Observer))
 	return s, nil
+}
+
+func defaultOpenFiles() int {
+	limit := syscall.Rlimit{Cur: 1024}
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // on failure, the usual limit stands
+	return int(min(limit.Cur/4, 4096))
 }
 
 // Machine makes the *Machine of a group from its file, if there is one. An earlier machine of the group serves no more.

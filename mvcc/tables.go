@@ -101,7 +101,13 @@ func (r record) decode() mvccwire.KeyValue {
 
 // eachRecord yields the records from a position through a revision, with those that the sweep has yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
-	d.data.Scan(recordKey(nil, from), recordKey(nil, position{through + 1, 0}), func(key, value []byte) bool {
+	var bounds [2][17]byte
+	first, end := recordKey(bounds[0][:0], from), recordKey(bounds[1][:0], position{through + 1, 0})
+	source := &tree.Reader{Map: tree.Map{Recent: d.data.Recent}} // if it has the first, it has all
+	if source.Get(first) == nil {
+		source = &d.data
+	}
+	source.Scan(first, end, func(key, value []byte) bool {
 		return yield(readRecord(key, value))
 	})
 }

@@ -75,11 +75,11 @@ function chart(id, title, now, legend, format, series) {
   fill(id, el("figcaption", "", title, el("b", "", now)), ends(peak ? format(top) : "no writes", legend), plot, ends("2 min ago", "now"));
 }
 
-function charts(traffic, partial, aside) {
+function charts(traffic, partial) {
   const writes = traffic.map(s => s.writes), mean = traffic.map(s => s.sum_us / s.writes);
   const slowest = traffic.map(s => s.writes ? s.slowest_us : NaN);
-  chart("writes", "Writes per second" + aside, count(writes.at(-1) ?? 0), partial ? "at the nodes that report" : "at all nodes", count, { area: writes, main: writes });
-  chart("latency", "Write latency" + aside, mean.at(-1) ? duration(mean.at(-1)) : "–", "mean; slowest in grey", duration, { faint: slowest, main: mean });
+  chart("writes", "Writes per second", count(writes.at(-1) ?? 0), partial ? "at the nodes that report" : "at all nodes", count, { area: writes, main: writes });
+  chart("latency", "Write latency", mean.at(-1) ? duration(mean.at(-1)) : "–", "mean; slowest in grey", duration, { faint: slowest, main: mean });
 }
 
 function node(n, s) {
@@ -174,7 +174,7 @@ function show(s) {
   announce(...verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."]);
   if (s.summary) summary(s.summary);
   fill("findings", ...(s.findings ?? []).map(finding));
-  charts(s.traffic ?? [], members.some(n => !n.report), s.keyspace_totals ? " outside keyspaces" : "");
+  charts(s.traffic ?? [], members.some(n => !n.report));
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
   fill("transfers", ...transfers.map(transfer));

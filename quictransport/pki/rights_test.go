@@ -139,3 +139,29 @@ func TestWildcardHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// storedCertificate was issued with --keyspace a --read-only.
+const storedCertificate = `-----BEGIN CERTIFICATE-----
+MIIB5jCCAYugAwIBAgIQDBYM6wbfvdjC1TV2wi+GqTAKBggqhkjOPQQDAjAfMR0w
+GwYDVQQDExRmbG90aWxsYSBDQSBmbG90aWxsYTAeFw0yNjEyMjUwODAzMjRaFw0y
+NzAzMjUwOTAzMjRaMCkxJzAlBgNVBAMTHmZsb3RpbGxhIGtleXNwYWNlIGEsIHJl
+YWQtb25seTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABF5//tWhK6wieV/vPbKO
+WmwSKpTReT57v9I9Aq3A0mlubYuLSHQRpKa9AFyWl80f4Gz0f05k77N80bUeBUfv
+kLujgZ4wgZswDgYDVR0PAQH/BAQDAgeAMCwGA1UdJQQlMCMGISqGSIb3FAG+QJN6
+g+AHgYpjkhaBiT+Cv1WEwKN6hfTQODAfBgNVHSMEGDAWgBT3oKmotDo+bJkWoLub
+NRiv19l7ZTA6BgNVHREEMzAxhi9mbG90aWxsYTovL2Zsb3RpbGxhL2NsaWVudC9r
+ZXlzcGFjZS9hL3JlYWQtb25seTAKBggqhkjOPQQDAgNJADBGAiEA3kIdAVFCO/Ly
+eAmkLL0smI3k+q3cz0O7hjAUBo+tH2kCIQDvYY4+6xaZRiW818MIUEtW10igwaTG
+8/GR5Ng14rcWBw==
+-----END CERTIFICATE-----`
+
+func TestStoredRestrictedCertificate(t *testing.T) {
+	certs, err := parseCertificates([]byte(storedCertificate))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, r, err := RightsOf(certs[0])
+	if usages := withClientAuth(certs[0]).ExtKeyUsage; r != (Rights{ScopeKeyspace, "a", true}) || len(usages) != 1 {
+		t.Errorf("rights %v, usages %v, error %v", r, usages, err)
+	}
+}

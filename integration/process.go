@@ -37,6 +37,7 @@ func StartProcess(bin, logPath string, env []string, args ...string) (*Process, 
 	defer log.Close()
 	p := &Process{cmd: exec.Command(bin, args...), ready: make(chan string, 1), done: make(chan struct{}), logPath: logPath}
 	p.cmd.Stderr, p.cmd.Env = log, append(os.Environ(), env...)
+	p.cmd.SysProcAttr = endWithParent
 	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

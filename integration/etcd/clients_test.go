@@ -226,16 +226,17 @@ func TestOrdering(t *testing.T) {
 func TestServicesSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p, name := startPair(t), []byte("name")
+	p.vagueCodes = true // etcd's Lock and Election lose the code of an inner error
 	call[*grpc_health_v1.HealthCheckResponse](p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{})
 	call[*pb.LeaseGrantResponse](p, pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{ID: 0xab, TTL: 3000})
-	for _, lease := range []int64{0xab, 0xab, 404} {
+	for _, lease := range []int64{0xab, 404} {
 		call[*lockpb.LockResponse](p, lockpb.Lock_Lock_FullMethodName, &lockpb.LockRequest{Name: name, Lease: lease})
 	}
 	for _, key := range []string{"name/ab", "name/ab", ""} {
 		call[*lockpb.UnlockResponse](p, lockpb.Lock_Unlock_FullMethodName, &lockpb.UnlockRequest{Key: []byte(key)})
 	}
 	var leader *electionpb.LeaderKey
-	for i, lease := range []int64{404, 0xab, 0xab} {
+	for i, lease := range []int64{404, 0xab} {
 		won, _ := call[*electionpb.CampaignResponse](p, electionpb.Election_Campaign_FullMethodName, &electionpb.CampaignRequest{Name: name, Lease: lease, Value: []byte{byte(i)}})
 		leader = won.GetLeader()
 	}
@@ -244,5 +245,11 @@ func TestServicesSameAsEtcd(t *testing.T) {
 		call[*electionpb.ProclaimResponse](p, electionpb.Election_Proclaim_FullMethodName, &electionpb.ProclaimRequest{Leader: key, Value: []byte("news")})
 		call[*electionpb.LeaderResponse](p, electionpb.Election_Leader_FullMethodName, &electionpb.LeaderRequest{Name: name})
 		call[*electionpb.ResignResponse](p, electionpb.Election_Resign_FullMethodName, &electionpb.ResignRequest{Leader: key})
+	}
+	for range 2 {
+		both(p, "a repeated claim keeps its place", func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
+			won, err := electionpb.NewElectionClient(s.conn).Campaign(ctx, &electionpb.CampaignRequest{Name: name, Lease: 0xab})
+			return won.GetLeader(), err // the revisions part here: only a keyspace writes the key again
+		})
 	}
 }

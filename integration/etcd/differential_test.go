@@ -64,6 +64,9 @@ type game struct {
 	draw    *requests
 	watches map[int64]*pb.WatchCreateRequest
 	events  int
+
+	compactions []int64
+	sweeping    bool // the last compaction was not physical, so etcd's hash may still change
 }
 
 // checkReach fails a run whose operations missed what they are meant to reach.
@@ -86,7 +89,11 @@ func (g *game) step() {
 	case n < 150:
 		play[*pb.RangeResponse](g, pb.KV_Range_FullMethodName, "/v3/kv/range", r.anyRange())
 	case n < 162:
-		call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, oneOf(r, r.plainRange, r.plainRange, r.anyRange)())
+		q := oneOf(r, r.plainRange, r.plainRange, r.anyRange)()
+		if q.SortOrder == pb.RangeRequest_NONE { // etcd would sort each chunk by the target, and so skip or repeat keys
+			q.SortTarget = pb.RangeRequest_KEY
+		}
+		call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, q)
 	case n < 187:
 		g.lease()
 	case n < 194:
@@ -96,7 +103,7 @@ func (g *game) step() {
 	case n < 198:
 		g.compact()
 	case n < 199:
-		call[*pb.HashKVResponse](g.pair, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: seldom(r, 2, r.someRevision())})
+		g.hash()
 	default:
 		g.underAlarm()
 	}
@@ -162,8 +169,22 @@ func (g *game) compact() {
 	g.compareEvents() // else it depends on timing whether a watch is overtaken
 	q := &pb.CompactionRequest{Revision: g.draw.someRevision(), Physical: g.draw.oneIn(2)}
 	if _, err := call[*pb.CompactionResponse](g.pair, pb.KV_Compact_FullMethodName, q); err == nil {
-		g.draw.compacted = q.Revision
+		g.draw.compacted, g.compactions, g.sweeping = q.Revision, append(g.compactions, q.Revision), !q.Physical
 	}
+}
+
+func (g *game) hash() {
+	q := &pb.HashKVRequest{Revision: seldom(g.draw, 2, g.draw.someRevision())}
+	if slices.Contains(g.compactions, q.Revision) { // etcd answers from a cache, with the hash from before that compaction
+		return
+	}
+	both(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
+		h, err := pb.NewMaintenanceClient(s.conn).HashKV(ctx, q)
+		if err == nil && g.sweeping {
+			h.Hash = 0
+		}
+		return h, err
+	})
 }
 
 // underAlarm raises NOSPACE by hand for a few operations.

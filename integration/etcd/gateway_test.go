@@ -37,6 +37,9 @@ func blurJSON(v any) any {
 			blurJSON(element)
 		}
 	case map[string]any:
+		if text, ok := v["error"].(string); ok && v["message"] == text { // a keyspace adds it for clients written for etcd 3.5
+			delete(v, "error")
+		}
 		blurred := []string{"cluster_id", "member_id", "raft_term"}
 		if v["grantedTTL"] != nil {
 			blurred = append(blurred, "TTL")

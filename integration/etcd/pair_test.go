@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
@@ -33,6 +34,8 @@ type pair struct {
 	where         string         // for messages
 	outcomes      map[string]int // by the text of etcd's error
 	differences   int
+	// vagueCodes accepts any code where etcd says Unknown.
+	vagueCodes bool
 }
 
 // maxDifferences ends a test, since one difference tends to cause the next.
@@ -74,8 +77,13 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 	got, gotErr := ask(ctx, p.subject)
 	p.outcomes[status.Convert(wantErr).Message()]++
 	if wantErr != nil || gotErr != nil {
+		if p.vagueCodes && status.Code(wantErr) == codes.Unknown && gotErr != nil {
+			gotErr = status.Error(codes.Unknown, status.Convert(gotErr).Message())
+		}
 		p.same(request, fmt.Sprint(wantErr), fmt.Sprint(gotErr))
-		must(p.t, ctx.Err())
+		if ctx.Err() != nil || status.Code(wantErr) == codes.Unavailable || status.Code(gotErr) == codes.Unavailable {
+			p.t.Fatal("a server does not answer")
+		}
 		return want, wantErr
 	}
 	p.etcd.blur(want)
@@ -126,8 +134,6 @@ func (s *side) blur(answer proto.Message) {
 		for _, alarm := range a.Alarms {
 			alarm.MemberID -= s.member
 		}
-	case *pb.HashKVResponse:
-		a.Hash = 0 // a hash compares the replicas of one system
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math"
 	"math/rand/v2"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -152,6 +153,9 @@ func (r *requests) txn(depth int) *pb.TxnRequest {
 			q.Compare = append(q.Compare, &pb.Compare{Key: []byte("a")})
 		}
 	}
+	if crashesEtcd(q) {
+		return r.txn(depth)
+	}
 	return q
 }
 
@@ -172,6 +176,22 @@ func (r *requests) ops(depth int) (ops []*pb.RequestOp) {
 		ops = append(ops, op)
 	}
 	return ops
+}
+
+// crashesEtcd reports whether q may delete a key and then put it with ignore_value or ignore_lease. If the delete's range is open,
+// etcd misses the overlap and panics in the middle of the write. A keyspace refuses the transaction.
+func crashesEtcd(q *pb.TxnRequest) bool {
+	var deletes, needsKey bool
+	var walk func(*pb.TxnRequest)
+	walk = func(q *pb.TxnRequest) {
+		for _, op := range slices.Concat(q.GetSuccess(), q.GetFailure()) {
+			deletes = deletes || op.GetRequestDeleteRange() != nil
+			needsKey = needsKey || deletes && (op.GetRequestPut().GetIgnoreValue() || op.GetRequestPut().GetIgnoreLease())
+			walk(op.GetRequestTxn())
+		}
+	}
+	walk(q)
+	return needsKey
 }
 
 // grant asks for a lease that outlives the test.

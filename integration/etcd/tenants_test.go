@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -41,7 +42,8 @@ func (c tenants) certificate(flags ...string) string {
 func (c tenants) connect(certificate, serverName string) *clientv3.Client {
 	config, err := rig.ClientTLS(certificate, serverName)
 	must(c.t, err)
-	client, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), TLS: config, Logger: zap.NewNop()})
+	named := []grpc.DialOption{grpc.WithAuthority(serverName)} // else the client sends the endpoint's host
+	client, err := clientv3.New(clientv3.Config{DialOptions: named, Endpoints: c.Endpoints(), TLS: config, Logger: zap.NewNop()})
 	must(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -88,7 +90,7 @@ func TestCertificatesChoose(t *testing.T) {
 		put(t, c.connect(c.AdminCertificate(), rig.ServerName(name)), "key", "of "+name)
 	}
 	wantValue(t, c.connect(c.AdminCertificate(), ""), "key", "of default")
-	if got, err := c.connect(forA, rig.ServerName("b")).Get(ctx, "key"); !denied(err) && (err != nil || string(got.Kvs[0].Value) != "of a") {
+	if got, err := c.connect(forA, rig.ServerName("b")).Get(ctx, "key"); !denied(err) && (err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "of a") {
 		t.Errorf("a's certificate with b's name: %v, %v", got, err)
 	}
 	reader := c.connect(c.certificate("--keyspace", "b", "--read-only"), "")

@@ -224,7 +224,7 @@ func (m *Member) Kill() error {
 	}
 	code, err := proc.Exit(context.Background())
 	if code >= 0 {
-		return fmt.Errorf("node %s had ended with code %d: see %s", m.ID, code, m.Log())
+		return fmt.Errorf("%s %s had ended with code %d: see %s", m.server.Name, m.ID, code, m.Log())
 	}
 	return err
 }

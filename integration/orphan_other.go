@@ -1,0 +1,8 @@
+//go:build !linux
+
+package integration
+
+import "syscall"
+
+// endWithParent needs Linux.
+var endWithParent *syscall.SysProcAttr

@@ -1,7 +1,9 @@
 package etcd_test
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 	"time"
@@ -14,6 +16,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -177,4 +181,26 @@ func TestLeasesGoOnUnderANewLeader(t *testing.T) {
 			t.Errorf("a lease of an hour has %d s left", left)
 		}
 	}
+}
+
+func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
+	t.Parallel()
+	const n = 300
+	var stream bytes.Buffer
+	w := state.NewWriter(&stream, state.Head{Revision: n + 1, Compacted: -1, Stamp: 1})
+	var errs []error
+	for id := int64(1); id <= n; id++ {
+		errs = append(errs, w.Lease(state.Lease{ID: id, TTL: 1, Stamp: 1}))
+	}
+	for id := range int64(n) { // the first key has no lease
+		kv := mvccwire.KeyValue{Key: fmt.Append(nil, id), CreateRevision: id + 2, ModRevision: id + 2, Version: 1, Lease: id}
+		errs = append(errs, w.Record(state.Record{Revision: kv.ModRevision, KV: kv.Append(nil)}))
+	}
+	errs = append(errs, w.Close())
+	cluster := etcdtest.Start(t, etcdtest.Options{})
+	_, err := cluster.Node(1).Host.Admin().ImportKeyspaceState(t.Context(), "moved", &stream)
+	if err = errors.Join(append(errs, err)...); err != nil {
+		t.Fatal(err)
+	}
+	leaseClient{KVClient: pb.NewKVClient(cluster.Dial(1, "moved")), t: t}.awaitKeys(1)
 }

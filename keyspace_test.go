@@ -346,3 +346,14 @@ func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
 		}
 	})
 }
+
+func TestImportOutrunsSnapshotRate(t *testing.T) {
+	fleet(t, 2, func(t *testing.T, c *testCluster) {
+		began := time.Now()
+		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 24<<20)))
+		check(t, err)
+		if took := time.Since(began); took > 750*time.Millisecond {
+			t.Errorf("took %v, as long as one copy at the default rate", took)
+		}
+	})
+}

@@ -30,11 +30,6 @@ func (c *call) query(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
 	return answerOf(c.read(mvccwire.Request(op, message), false, 0))
 }
 
-// queryStale is like query, but a replica on this node answers however far behind it is.
-func (c *call) queryStale(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
-	return answerOf(c.read(mvccwire.Request(op, message), true, 0))
-}
-
 // reply puts the header before an answer.
 func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
 	if err != nil {
@@ -69,7 +64,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	return answer, err
 }
 
-// read runs a query, with extra time beyond that of a request.
+// read runs a query, with extra time beyond that of a request. If stale is set, a replica here answers however far behind it is.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	if stale && c.needsLeader {
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {

@@ -6,7 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"os/exec"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -137,10 +140,6 @@ func noisy(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	loud, err := c.pool(ctx)
-	if err != nil {
-		return err
-	}
 	var alone, disturbed []result
 	var loudRates []float64
 	for range *rounds {
@@ -149,10 +148,8 @@ func noisy(ctx context.Context, c *cluster) error {
 			return err
 		}
 		d, err := c.measure(ctx, "noisy", quiet, func(ctx context.Context) error {
-			running, stop := context.WithTimeout(ctx, *duration)
-			defer stop()
-			ms, err := loud.puts(*noisyClients, *fleetKeys, 0).run(ctx, running)
-			loudRates = append(loudRates, float64(len(ms))/duration.Seconds())
+			rate, err := c.noise(ctx)
+			loudRates = append(loudRates, rate)
 			return err
 		})
 		if err := errors.Join(err, c.calm()); err != nil {
@@ -163,6 +160,36 @@ func noisy(ctx context.Context, c *cluster) error {
 	a, d := median(alone), median(disturbed)
 	fmt.Printf("alone: %s\nbeside %.0f writes/s: %s\np99 grows %.1f times\n", a.speed(), quantile(loudRates, 0.5), d.speed(), d[p99]/a[p99])
 	return nil
+}
+
+// noiseAt is the variable of the environment that makes this program the loud client of the endpoints in it.
+const noiseAt = "BENCH_NOISE_AT"
+
+// noise writes at full speed from another process. In this one, the quiet clients would wait for the loud ones' goroutines.
+func (c *cluster) noise(ctx context.Context) (perSecond float64, err error) {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
+	cmd.Env = append(os.Environ(), noiseAt+"="+strings.Join(c.Endpoints(), ","))
+	out, err := rig.Output(cmd)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseFloat(out, 64)
+}
+
+// makeNoise is the process that noise starts. It prints its writes per second.
+func makeNoise(ctx context.Context, endpoints string) error {
+	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, abort := context.WithTimeout(ctx, *duration+rig.Patience)
+	defer abort()
+	running, stop := context.WithTimeout(ctx, *duration)
+	defer stop()
+	ms, err := pool{client}.puts(*noisyClients, *fleetKeys, 0).run(ctx, running)
+	fmt.Print(float64(len(ms)) / duration.Seconds())
+	return err
 }
 
 // create times the command that creates a keyspace, a new connection and the first write.

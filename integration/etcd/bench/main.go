@@ -54,6 +54,12 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if endpoints := os.Getenv(noiseAt); endpoints != "" {
+		if err := makeNoise(ctx, endpoints); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	for _, name := range names {
 		fmt.Printf("\n## %s\n\n", name)
 		c, err := startFlotilla(ctx)

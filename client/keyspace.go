@@ -25,7 +25,7 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 		err = errUnexpected
 	}
 	if err != nil {
-		return nil, certain("list keyspaces", nil, err)
+		return nil, aboutKeyspace("", certain("list keyspaces", nil, err))
 	}
 	return w.reply.Status.Keyspaces, nil
 }
@@ -65,6 +65,8 @@ func aboutKeyspace(name string, e *Error) *Error {
 	}
 	if e.Ambiguous() {
 		e.Hint = listHint
+	} else if e.Code == codeTimeout && errors.Is(e.Err, errLost) {
+		e.Code, e.Hint = "unreachable", "nothing was changed: try again"
 	}
 	return e
 }

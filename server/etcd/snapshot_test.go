@@ -18,7 +18,8 @@ import (
 // insist repeats try until it succeeds, which outlasts elections.
 func insist(t *testing.T, try func() error) {
 	t.Helper()
-	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+	again := time.Tick(20 * time.Millisecond)
+	for began := time.Now(); ; <-again {
 		if err := try(); err == nil {
 			return
 		} else if time.Since(began) > time.Minute {

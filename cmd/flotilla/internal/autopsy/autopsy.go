@@ -12,7 +12,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"flotilla"
 	"flotilla/catalog"
+	"flotilla/mvcc"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -20,7 +22,7 @@ import (
 
 // Finding is one piece of damage.
 type Finding struct {
-	// Part is "catalog", "log" or "snapshots".
+	// Part is "catalog", "log", "keyspaces" or "snapshots".
 	Part string `json:"part"`
 	// Group is the affected group, or nil if the finding is about a file.
 	Group *wire.GroupID `json:"group,omitempty"`
@@ -48,6 +50,12 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 			out.Group = &f.Group
 		}
 		report(out)
+	})
+	if err != nil {
+		return err
+	}
+	err = mvcc.Verify(filepath.Join(dir, flotilla.KeyspaceDir), func(g wire.GroupID, err error) {
+		report(Finding{Part: "keyspaces", Group: &g, Message: err.Error()})
 	})
 	if err != nil {
 		return err

@@ -49,7 +49,10 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 		return // the peer is about to create its replica
 	}
 	w.recheck(g, m.From)
-	g.core.Unreachable(m.From)
+	// The refusal of a first vote may arrive just after the election. It must not hold back the first append, which the peer keeps.
+	if m.Term != 1 || g.commit.Load() > 0 {
+		g.core.Unreachable(m.From)
+	}
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
 		return // report it once, not for every refused heartbeat

@@ -348,6 +348,9 @@ func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
 }
 
 func TestImportOutrunsSnapshotRate(t *testing.T) {
+	if os.Getenv("FULL_TESTS") == "" {
+		t.Skip("it moves 24 MiB through the simulated network: set FULL_TESTS=1")
+	}
 	fleet(t, 2, func(t *testing.T, c *testCluster) {
 		began := time.Now()
 		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 24<<20)))

@@ -121,16 +121,39 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 	_ = running.Wait() // its error is among the failures
 	// The first failure decides the exit code.
 	slices.SortStableFunc(failures, func(a, b error) int { return gravity(b) - gravity(a) })
+	failures = condensed(failures)
 	if len(names) > 0 {
 		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
 	}
 	return errors.Join(failures...)
 }
 
+// condensed lists by name the failures that repeat the message of the first.
+func condensed(failures []error) (kept []error) {
+	var message string
+	var same []string
+	for i, err := range failures {
+		e, ok := errors.AsType[*client.Error](err)
+		switch {
+		case ok && i == 0:
+			message = e.Message
+		case ok && e.Message == message:
+			same = append(same, e.Key)
+			continue
+		}
+		kept = append(kept, err)
+	}
+	if len(same) > 0 {
+		kept = slices.Insert(kept, 1, fmt.Errorf("likewise: %s", list(same)))
+	}
+	return kept
+}
+
 // gravity ranks the failures of eachKeyspace.
 func gravity(err error) int {
+	var refusal *wire.Error // a conflict of this type is about the cluster, not the name
 	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition):
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !errors.As(err, &refusal):
 		return 0
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return 2

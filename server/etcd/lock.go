@@ -1,9 +1,11 @@
 package etcd
 
 import (
+	"context"
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -74,10 +76,8 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 	return lease, err
 }
 
-// acquire makes a claim and returns a revision at which it holds. If the wait fails, the claim is withdrawn.
-//
-// A repeated request keeps its place but writes the key again. So the late withdrawal of an earlier request, which a client has
-// given up at another node, cannot take away a lock that the client holds by then.
+// acquire makes a claim and returns a revision at which it holds. If the client leaves or the wait fails, the claim is withdrawn.
+// A repeated request keeps its place but writes the key again, which withdraw relies on.
 func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) {
 	if cl.lease, err = c.leaseOrNew(r.lease); err != nil {
 		return cl, 0, err
@@ -89,14 +89,31 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 		return cl, 0, err
 	}
 	own, holder := made.found[0], made.found[1]
-	if cl.created = own.CreateRevision; holder.CreateRevision == cl.created {
-		return cl, made.revision, nil
+	cl.created, revision, err = own.CreateRevision, made.revision, context.Cause(c.ctx)
+	if err == nil && holder.CreateRevision != cl.created {
+		revision, err = c.awaitTurn(cl)
 	}
-	if revision, err = c.awaitTurn(cl); err != nil {
-		unchanged := &pb.Compare{Key: cl.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: own.ModRevision}}
-		_, _ = detached.transact([]*pb.Compare{unchanged}, deleteOp(cl.key)) // if this fails, the claim ends with its lease
+	if err != nil {
+		detached.withdraw(cl, own)
 	}
 	return cl, revision, err
+}
+
+// withdraw deletes the claim that a failed request has written, unless another request with its lease may have won the lock.
+// Requests reach the log in any order. A later one has changed the key. An earlier one may have won if the claim is the oldest.
+// A claim that stays ends with its lease.
+func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
+	op := deleteOp(cl.key)
+	if written.Version > 1 {
+		all := oldestClaim(cl.name)
+		oldest := &pb.Compare{
+			Key: all.Key, RangeEnd: all.RangeEnd, Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created - 1},
+		}
+		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
+	}
+	unchanged := &pb.Compare{Key: cl.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: written.ModRevision}}
+	_, _ = c.transact([]*pb.Compare{unchanged}, op)
 }
 
 // awaitTurn returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.

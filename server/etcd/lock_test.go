@@ -7,9 +7,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/mvcc/watch"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -81,6 +83,7 @@ func TestLockPassesInOrder(t *testing.T) {
 	c.lock(impatient, 3, 5)
 	last := c.lock(ctx, 2, 6)
 	repeated := c.lock(ctx, 3, 7) // it keeps its place although the first request is withdrawn
+	c.lock(impatient, 5, 8)       // it is withdrawn, because both requests are given up
 	leave()
 	c.expect("", c.begin(ctx, "lease/revoke", `{"ID": 4}`))
 	if c.awaitKeys(3); len(repeated)+len(last) > 0 {
@@ -123,4 +126,30 @@ func TestElectionIsObserved(t *testing.T) {
 	c.expect("", second)
 	leads("3")
 	c.expect("election: not leader", c.begin(ctx, "election/proclaim", `{"leader": %s}`, first))
+}
+
+// A request that its client gave up may reach the log after the client's next try.
+func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{})
+	c, ctx, node := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Keyspaces
+	g := cluster.Create("default")
+	c.expect("", c.lock(ctx, 0xff, 2))
+	c.grant(3, 3600)
+	sure(c.Put(ctx, &pb.PutRequest{Key: []byte("a/3"), Lease: 3})) // the next try
+	givenUp, leave := context.WithCancel(ctx)
+	defer leave()
+	c.lock(givenUp, 3, 4)
+	c.until("the late request to wait", func() (bool, error) { return node.Watches(g) == 1, nil })
+	feed := sure(node.Feed(ctx, g))
+	defer feed.Release()
+	feed.Do(func(*watch.Hub) { // the late request hears of the cancellation first
+		c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
+		leave()
+		time.Sleep(200 * time.Millisecond)
+	})
+	time.Sleep(200 * time.Millisecond) // on a slow machine the test passes without showing anything
+	if sure(c.Range(ctx, everyKey())).Count != 1 {
+		t.Fatal("the holder's key is gone, so the lock is free for a second holder")
+	}
 }

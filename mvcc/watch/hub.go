@@ -5,6 +5,7 @@ type Hub struct {
 	revision int64
 	live     index
 	watches  int
+	withPrev int       // how many of them have PrevKV
 	serial   uint64    // of the newest watch
 	waiting  []*Stream // to be woken by the next revision, because they owe an answer to a progress request
 	matches  []*watch  // scratch
@@ -19,10 +20,20 @@ func (h *Hub) Revision() int64 { return h.revision }
 // Watches counts the watches that are live or behind.
 func (h *Hub) Watches() int { return h.watches }
 
+// WantsPrev reports whether a watch needs the previous records of events.
+func (h *Hub) WantsPrev() bool { return h.withPrev > 0 }
+
+func (h *Hub) count(w *watch, change int) {
+	h.watches += change
+	if w.PrevKV {
+		h.withPrev += change
+	}
+}
+
 // Publish queues the events of b for the live watches. If they are gone, it cancels the watches that needed them.
 // It ignores a batch that does not begin right after Revision, and keeps no memory of b.
 func (h *Hub) Publish(b Batch) {
-	if b.From != h.revision+1 || b.Empty() {
+	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
 		return
 	}
 	if b.gone() {

@@ -44,7 +44,7 @@ func (w *world) write() {
 // read answers as a replica that may lag, and may still have compacted events in memory.
 func (w *world) read(from int64) Batch {
 	at := w.Revision - w.Int64N(2)*w.Int64N(4)
-	b := Batch{From: from, Through: min(at, from+w.Int64N(8))}
+	b := Batch{From: from, Through: min(at, from+w.Int64N(8)), NoPrev: w.IntN(8) == 0}
 	if at >= w.Compacted {
 		b.Compacted = w.Compacted
 	}
@@ -52,6 +52,9 @@ func (w *world) read(from int64) Batch {
 		b.Through = 0
 	}
 	for _, e := range w.history {
+		if b.NoPrev {
+			e.Prev = nil
+		}
 		if from <= e.Revision && e.Revision <= b.Through {
 			b.Events = append(b.Events, e)
 		}
@@ -175,7 +178,7 @@ func (w *world) step(c *client) {
 // settle checks that one progress request brings every watch to the end of the history.
 func (w *world) settle(c *client) {
 	c.stream.RequestProgress(w.Position)
-	for range 400 {
+	for range 600 {
 		w.advance(c)
 	}
 	for _, x := range c.watches {
@@ -205,7 +208,7 @@ func TestNoGapAndNoRepetition(t *testing.T) {
 				w.settle(c)
 			}
 			for _, h := range w.hubs {
-				if h.Watches() != 0 || h.live.root != nil || len(h.waiting) != 0 {
+				if h.Watches() != 0 || h.WantsPrev() || h.live.root != nil || len(h.waiting) != 0 {
 					t.Fatalf("closed streams left %+v", h)
 				}
 			}

@@ -18,6 +18,7 @@ type queue struct {
 	wake      func()
 	responses []Response
 	events    []*Event
+	firstRuns []run // room for the first run of responses to come
 	bytes     int
 	taken     int64 // how many responses have left
 	usual     int   // how many left last time, up to maxReserved
@@ -66,7 +67,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 	r := q.openResponse(w)
 	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
-		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment})
+		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment, runs: q.roomForRun()})
 		r = q.openResponse(w)
 	}
 	r.Revision, w.busy = e.Revision, true
@@ -79,13 +80,25 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 }
 
+// roomForRun spares most responses an allocation.
+func (q *queue) roomForRun() (room []run) {
+	if len(q.firstRuns) == 0 {
+		q.firstRuns = make([]run, max(q.usual, 1))
+	}
+	room, q.firstRuns = q.firstRuns[:0:1], q.firstRuns[1:]
+	return room
+}
+
 func (q *queue) take() []Response {
 	responses := q.responses
+	if responses == nil {
+		return nil
+	}
 	for i := range responses {
 		responses[i].events = q.events
 	}
 	q.taken += int64(len(responses))
 	q.usual = min(len(responses), maxReserved)
-	q.responses, q.events, q.bytes, q.sealed = nil, nil, 0, q.taken
+	q.responses, q.events, q.firstRuns, q.bytes, q.sealed = nil, nil, nil, 0, q.taken
 	return responses
 }

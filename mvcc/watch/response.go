@@ -65,31 +65,62 @@ const sharedBytes = 256
 // flagBytes is the size of a bool field.
 const flagBytes = 2
 
-// Encode passes r to send as a protobuf message in parts. It begins with header, the encoded field 1. If the watch allows
-// fragments, each message is below fragmentBytes or has one event. send may keep the parts and must not change them.
-func (r *Response) Encode(header []byte, fragmentBytes int, send func([][]byte) error) error {
-	room := len(header) + 16
-	for e := range r.Events() {
-		room += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
+// blockBytes bounds the memory that an Encoder reserves for responses to come.
+const blockBytes = 16 << 10
+
+// Encoder turns responses into protobuf messages. The messages of one Encode share a few allocations.
+type Encoder struct {
+	// AppendHeader appends field 1 of a response.
+	AppendHeader func(dst []byte, revision int64) []byte
+	// If a watch allows fragments, each of its messages is below FragmentBytes or has one event.
+	FragmentBytes int
+	// Send takes a message in parts. It may keep the parts, but not their list, and must not change them.
+	Send func(parts [][]byte) error
+
+	header []byte
+}
+
+// Encode sends responses in order.
+func (enc *Encoder) Encode(responses []Response) error {
+	m := message{parts: make([][]byte, 0, 4)}
+	for i := range responses {
+		r := &responses[i]
+		if i == 0 || r.Revision != responses[i-1].Revision {
+			enc.header = enc.AppendHeader(enc.header[:0], r.Revision)
+		}
+		room := len(enc.header) + 16
+		for e := range r.Events() {
+			room += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
+		}
+		if cap(m.tail) < room {
+			m.tail = make([]byte, 0, room*min(len(responses)-i, max(blockBytes/room, 1)))
+		}
+		if err := enc.encode(&m, r); err != nil {
+			return err
+		}
 	}
-	m := message{parts: make([][]byte, 0, 2), tail: r.appendHead(make([]byte, 0, room), header)}
+	return nil
+}
+
+func (enc *Encoder) encode(m *message, r *Response) error {
+	m.parts, m.tail = m.parts[:0], r.appendHead(m.tail, enc.header)
 	bare := len(m.tail)
 	size := bare
 	for e := range r.Events() {
 		n := e.messageSize()
-		if r.fragment && size > bare && size+fieldSize(n)+flagBytes >= fragmentBytes {
+		if r.fragment && size > bare && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
 			m.tail = mvccwire.AppendBool(m.tail, fieldFragment, true)
-			if err := send(m.cut()); err != nil {
+			if err := enc.Send(m.cut()); err != nil {
 				return err
 			}
-			m, size = message{tail: r.appendHead(m.tail, header)}, bare
+			m.parts, m.tail, size = m.parts[:0], r.appendHead(m.tail, enc.header), bare
 		}
 		size += fieldSize(n)
 		m.tail = mvccwire.AppendBool(mvccwire.AppendLength(m.tail, fieldEvents, n), fieldDeleted, e.Deleted)
 		m.add(fieldKV, e.KV)
 		m.add(fieldPrev, e.Prev)
 	}
-	return send(m.cut())
+	return enc.Send(m.cut())
 }
 
 // appendHead appends all but the events.

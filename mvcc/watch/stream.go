@@ -123,6 +123,9 @@ func (s *Stream) Behind() (from int64, behind bool) {
 // CatchUp queues events of b for the watches that are behind: whole revisions, until it has added the stream's maxBytes.
 // A watch that reaches the hub becomes live. One that needs a compacted revision is canceled.
 func (s *Stream) CatchUp(b Batch) {
+	if b.NoPrev && s.hub.WantsPrev() {
+		return
+	}
 	for _, w := range s.behind.all() {
 		if w.next < b.Compacted {
 			w.overtake(b.Compacted)

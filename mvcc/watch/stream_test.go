@@ -88,6 +88,22 @@ func TestSlowStreamIsBounded(t *testing.T) {
 	expect(t, s, "0@5 5()", "0@0 canceled 7")
 }
 
+var discard = Encoder{AppendHeader: func(b []byte, _ int64) []byte { return b }, Send: func([][]byte) error { return nil }}
+
+func TestWatchesOfOneKeyShareAllocations(t *testing.T) {
+	s := NewHub(1).Open(1<<20, func() {})
+	for range 1000 {
+		s.Create(Request{Key: key}, Position{})
+	}
+	s.Take()
+	if n := testing.AllocsPerRun(10, func() {
+		s.hub.Publish(put(s.hub.Revision()+1, 300))
+		_ = discard.Encode(s.Take())
+	}); n > 50 {
+		t.Errorf("an event for 1,000 watches takes %v allocations", n)
+	}
+}
+
 func BenchmarkOneEventAmongWatches(b *testing.B) {
 	for _, watches := range []int{10, 1000, 100000} {
 		b.Run(fmt.Sprint(watches), func(b *testing.B) {
@@ -101,7 +117,7 @@ func BenchmarkOneEventAmongWatches(b *testing.B) {
 				next := s.hub.Revision() + 1
 				events[0].Revision = next
 				s.hub.Publish(Batch{From: next, Through: next, Events: events})
-				_ = s.Take()[0].Encode(nil, 0, func([][]byte) error { return nil })
+				_ = discard.Encode(s.Take())
 			}
 		})
 	}

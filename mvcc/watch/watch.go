@@ -62,11 +62,11 @@ func (w *watch) wants(e *Event) bool {
 func (w *watch) moveTo(to *index) {
 	if w.in != nil {
 		w.in.remove(w)
-		w.stream.hub.watches--
+		w.stream.hub.count(w, -1)
 	}
 	if w.in = to; to != nil {
 		to.add(w)
-		w.stream.hub.watches++
+		w.stream.hub.count(w, 1)
 	}
 }
 

@@ -39,7 +39,7 @@ var leaseMethods = []method{
 }
 
 // keepAliveWindow is the number of one stream's keep-alives that may be under way.
-const keepAliveWindow = 128
+const keepAliveWindow = 1024
 
 // minTTL is the shortest lease in seconds. As in etcd, it outlasts one and a half election timeouts.
 func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
@@ -141,7 +141,8 @@ func (c *call) beginRenewals(renewals chan<- *renewal) error {
 			defer close(r.done)
 			r.response, r.err = c.reply(c.renew(id))
 		}
-		if !c.keyspace.requests.take(1) {
+		// Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
+		if all := &c.keyspace.requests; int(all.amount.Load()) >= all.limit/2 || !all.take(1) {
 			renew() // a busy keyspace slows the stream, because a refusal could cost the lease
 			continue
 		}

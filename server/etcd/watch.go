@@ -44,9 +44,7 @@ type watchCall struct {
 	// stall runs during a send. When it fires, stalled gets the bytes that were counted.
 	stall   *time.Timer
 	stalled chan int
-	// lastHeader is the encoded header for lastRevision.
-	lastHeader   []byte
-	lastRevision int64
+	encoder watch.Encoder
 }
 
 func (c *call) watch() error {
@@ -56,6 +54,7 @@ func (c *call) watch() error {
 	}
 	defer feed.Release()
 	w := &watchCall{call: c, feed: feed, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
+	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
 	feed.Do(func(h *watch.Hub) { w.stream = h.Open(watchQueueBytes, w.wake) })
 	defer w.change(w.stream.Close)
 	c.server.running.Go(func() {
@@ -163,17 +162,8 @@ func (w *watchCall) flush() error {
 		responses = w.stream.Take()
 		from, behind = w.stream.Behind()
 	})
-	for i := range responses {
-		r := &responses[i]
-		if w.lastHeader == nil || r.Revision != w.lastRevision {
-			w.lastHeader, w.lastRevision = w.appendHeader(w.lastHeader[:0], r.Revision), r.Revision
-		}
-		if err := r.Encode(w.lastHeader, w.server.cfg.messageBytes(), w.sendTimed); err != nil {
-			return err
-		}
-	}
-	if !behind {
-		return nil
+	if err := w.encoder.Encode(responses); err != nil || !behind {
+		return err
 	}
 	w.wake()
 	return w.feed.CatchUp(w.ctx, w.stream, from)

@@ -23,6 +23,8 @@ const (
 	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = time.Second
+	// warnAfter is the number of failed reads in a row at which the log is told, after about a minute.
+	warnAfter = 64
 )
 
 // feeds has a Feed for each keyspace with a watch stream at this node.
@@ -39,7 +41,9 @@ type Feed struct {
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 	catchUps *semaphore.Weighted
-	watches  atomic.Int64
+	// watches and wantsPrev mirror the hub.
+	watches   atomic.Int64
+	wantsPrev atomic.Bool
 	// noQuorum is when Position last waited in vain.
 	noQuorum atomic.Pointer[time.Time]
 
@@ -102,6 +106,7 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 	defer f.mu.Unlock()
 	use(f.hub)
 	f.watches.Store(int64(f.hub.Watches()))
+	f.wantsPrev.Store(f.hub.WantsPrev())
 }
 
 // follow publishes the history after revision until ctx ends.
@@ -133,12 +138,20 @@ func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 
 // await returns a batch that is not empty. It fails only if ctx ends.
 func (f *Feed) await(ctx context.Context, from int64) (watch.Batch, error) {
-	for delay := firstRetry; ctx.Err() == nil; {
-		h, err := f.read(ctx, from)
-		if err != nil {
+	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
+		noPrev := !f.wantsPrev.Load()
+		h, err := f.read(ctx, from, noPrev)
+		switch {
+		case err != nil:
+			if failures++; failures == warnAfter {
+				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", from, "error", err)
+			}
 			_ = pause.For(ctx, delay)
 			delay = min(2*delay, lastRetry)
-		} else if !h.Empty() {
+		case h.Empty():
+			delay, failures = firstRetry, 0
+		default:
+			h.NoPrev = noPrev
 			return h.Batch, nil
 		}
 	}

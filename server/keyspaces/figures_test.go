@@ -11,6 +11,7 @@ import (
 )
 
 func TestFiguresFollowAKeyspace(t *testing.T) {
+	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})
 	id, conn := c.Create("a"), c.Dial(1, "a")
 	await := func(what string, holds func(protocol.KeyspaceStatus) bool) {

@@ -109,7 +109,7 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 	if now.Revision < q.from {
 		return h, nil
 	}
-	changes, err := m.Tail(q.from, historyBytes, true)
+	changes, err := m.Tail(q.from, historyBytes, !q.noPrev)
 	if err != nil || changes.Compacted != 0 {
 		h.Compacted = changes.Compacted
 		return h, err

@@ -8,21 +8,23 @@ import (
 
 // historyRequest asks a replica for the events from a revision on. With wait, the replica waits a while for that revision.
 type historyRequest struct {
-	group flotilla.GroupID
-	from  int64
-	wait  bool
+	group  flotilla.GroupID
+	from   int64
+	wait   bool
+	noPrev bool
 }
 
 func (q historyRequest) encode() []byte {
-	return mvccwire.AppendBool(mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, int64(q.group)), 2, q.from), 3, q.wait)
+	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, int64(q.group)), 2, q.from)
+	return mvccwire.AppendBool(mvccwire.AppendBool(b, 3, q.wait), 4, q.noPrev)
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
-	var n [4]int64
+	var n [5]int64
 	if err := mvccwire.Decode(b, n[:], nil); err != nil || n[2] < 1 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
-	return historyRequest{group: flotilla.GroupID(n[1]), from: n[2], wait: n[3] != 0}, nil
+	return historyRequest{group: flotilla.GroupID(n[1]), from: n[2], wait: n[3] != 0, noPrev: n[4] != 0}, nil
 }
 
 // history answers a historyRequest.

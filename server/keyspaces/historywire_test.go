@@ -21,7 +21,7 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	if _, err := decodeHistory(5, []byte(storedHistory)); err == nil {
 		t.Error("an event before the batch is accepted")
 	}
-	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01")); err != nil || got != (historyRequest{7, 4, true}) {
+	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01\x20\x01")); err != nil || got != (historyRequest{7, 4, true, true}) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }

@@ -42,11 +42,11 @@ func newLeases(n *Node) *leases {
 }
 
 func (l *leases) start() {
-	changes := l.node.host.Follow()
+	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
 	l.node.every(expireEvery, l.readAll)
 	l.node.every(expireEvery, func() {
-		for _, g := range changes.Take() {
+		for _, g := range changes().Take() {
 			l.noteLeader(g)
 		}
 		l.expireDue()

@@ -42,8 +42,8 @@ func (s *source) position(ctx context.Context) (watch.Position, error) {
 }
 
 // read returns the history that begins at from. It returns an empty batch only after a wait.
-func (s *source) read(ctx context.Context, from int64) (history, error) {
-	q := historyRequest{group: s.group, from: from, wait: true}
+func (s *source) read(ctx context.Context, from int64, noPrev bool) (history, error) {
+	q := historyRequest{group: s.group, from: from, wait: true, noPrev: noPrev}
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil {
 		return h, err
 	}

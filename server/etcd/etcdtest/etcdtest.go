@@ -50,6 +50,8 @@ type Node struct {
 	Server    *etcd.Server
 	// Addr is where Server listens. It stays the same after Restart.
 	Addr string
+	// Dir is the data directory.
+	Dir string
 }
 
 // Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
@@ -117,10 +119,10 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	ip, _, _ := net.SplitHostPort(c.peers[id])
 	l, err := net.Listen("tcp", cmp.Or(c.addrs[id], ip+":0"))
 	c.check(err)
-	n := &Node{Addr: l.Addr().String()}
+	n := &Node{Addr: l.Addr().String(), Dir: filepath.Join(c.dir, fmt.Sprint(id))}
 	c.addrs[id] = n.Addr
 	cfg := flotilla.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
+		Dir: n.Dir, NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
 		Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
 		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond, EtcdAddr: c.URL(id),
 		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),

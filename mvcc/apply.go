@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -27,10 +28,19 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 		return nil, nil
 	}
 	if m.overfull() {
-		if err := m.Flush(); err != nil {
+		if err := m.relieve(); err != nil {
 			return nil, err
 		}
 	}
+	results, err := m.applyBatch(batch, false)
+	if err == errOverflow {
+		return m.applyLarge(batch)
+	}
+	return results, err
+}
+
+// applyBatch publishes the view after batch. Only applyLarge may set large.
+func (m *Machine) applyBatch(batch []flotilla.Command, large bool) ([][]byte, error) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	d, err := m.begin()
@@ -40,7 +50,14 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	defer d.end()
 	before := d.Revision
 	d.data.Recent = d.data.Recent.Fork()
+	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
+	if large {
+		d.overflow.to = m.store
+	}
 	results := d.applyAll(batch, m.store.batchAnswers)
+	if large {
+		m.commitLarge(d)
+	}
 	if d.data.Err != nil {
 		return nil, m.judge(d.data.Stored.File, d.data.Err)
 	}
@@ -57,6 +74,9 @@ func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 	for i, c := range batch {
 		d.beginAnswer(maxCommandAnswer)
 		err := d.apply(c)
+		if d.data.Err != nil {
+			return nil
+		}
 		if len(d.out) > smallAnswer && total+len(d.out) > maxAnswers && err == nil {
 			err = mvccwire.ErrAnswerDropped
 		}
@@ -75,12 +95,12 @@ func (d *draft) apply(c flotilla.Command) error {
 		d.Revision = d.now()
 	} else {
 		d.head = before
-		for _, u := range slices.Backward(d.undo) {
-			d.data.Recent.Undo(u)
+		if d.data.Err == nil {
+			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
 	}
 	clear(d.undo)
-	d.changes, d.undo = 0, d.undo[:0]
+	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
 	d.settleAlarm(before.room(), err)
 	return err
 }

@@ -45,6 +45,7 @@ func (m *Machine) fileSealed() error {
 			return err
 		}
 		m.sealed, m.plan.flush = nil, 0
+		m.oweSweep(d.data.Sealed.Bytes)
 		return m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
 	})
 }

@@ -96,6 +96,9 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 		}
 		return
 	}
+	for i := range hits {
+		d.work += lookupSteps + flag(r.target == byValue)*hits[i].valueSteps()
+	}
 	// The values that do not fit in maxSortBytes are read again for each comparison.
 	values, room := map[position][]byte{}, maxSortBytes
 	valueOf := func(p position) []byte {

@@ -57,7 +57,8 @@ type Store struct {
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
 
-	batchAnswers int // maxBatchAnswers, but for tests
+	batchAnswers int                // maxBatchAnswers, but for tests
+	syncDir      func(string) error // atomicfile.SyncDir, but for tests
 
 	ticking sync.Mutex
 	active  []*Machine // under ticking
@@ -86,7 +87,10 @@ func Open(dir string, o Options) (*Store, error) {
 		o.FreeSpace = diskspace.Free
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
-	s.pool.MaxOpen, s.pool.NoSync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), o.NoSync
+	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), (*os.File).Sync
+	if s.syncDir = atomicfile.SyncDir; o.NoSync {
+		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
+	}
 	s.observers.Store(new([]Observer))
 	return s, nil
 }
@@ -193,13 +197,6 @@ func (s *Store) prune() {
 
 func (s *Store) path(g flotilla.GroupID) string {
 	return filepath.Join(s.dir, strconv.FormatUint(uint64(g), 10)+fileSuffix)
-}
-
-func (s *Store) syncDir(dir string) error {
-	if s.options.NoSync {
-		return nil
-	}
-	return atomicfile.SyncDir(dir)
 }
 
 func (s *Store) checkRoom(size int64) error {

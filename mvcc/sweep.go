@@ -11,6 +11,29 @@ type sweep struct {
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
+// oweSweep has a running sweep pass twice the bytes that were just written, so that it outruns any writer.
+func (m *Machine) oweSweep(written int64) {
+	if m.view.Load().sweep.running {
+		m.plan.owed += 2 * written
+	}
+}
+
+// advanceSweep does one slice of the planned sweep, and those that are owed.
+func (m *Machine) advanceSweep() error {
+	p, slice := &m.plan, m.store.options.FlushBytes
+	for ; ; p.owed -= slice {
+		if err := m.sweepSlice(p.goal); err != nil {
+			return err
+		}
+		if !m.view.Load().sweep.running {
+			p.sweep, p.owed = 0, 0
+		}
+		if p.owed < slice {
+			return nil
+		}
+	}
+}
+
 // sweepSlice removes some of what a compaction at goal has made obsolete. The file must have that compaction. It works on the
 // file alone, because the layers refer to nothing that it removes but deletions. The caller holds m.filing.
 func (m *Machine) sweepSlice(goal int64) error {

@@ -21,6 +21,9 @@ type draft struct {
 	out      []byte // answers
 	outLimit int    // the length of out at which the current answer is too large
 
+	work     int64 // of the current request, in steps
+	overflow overflow
+
 	// Scratch.
 	key, value, pair []byte
 	hits             []hit
@@ -69,7 +72,9 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 	}
 	d.data.Scan(latestKey(nil, s.key), to, func(key, value []byte) bool {
 		v := readVersion(value)
+		d.work += flag(v.exists() || v.revision > d.Compacted) // not all replicas have the others
 		if v.revision > revision {
+			d.work += lookupSteps
 			v = d.versionAt(key[1:], v, revision)
 		}
 		return !v.exists() || yield(key[1:], v)
@@ -155,12 +160,18 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 
 // change stores kv as the current command's next change. A kv with only a key is a deletion.
 func (d *draft) change(old version, kv mvccwire.KeyValue) {
+	if d.data.Err != nil {
+		return
+	}
 	v := version{position: position{d.Revision + 1, d.changes}, count: kv.Version, created: kv.CreateRevision, lease: kv.Lease}
 	d.changes++
 	d.pair = kv.Append(d.pair[:0])
 	r := d.index(kv.Key, old, v, d.pair)
 	d.value = r.append(d.value[:0])
 	d.set(recordKey(d.key[:0], r.position), d.value)
+	if d.data.Recent.Bytes > d.overflow.limit {
+		d.spillLayer()
+	}
 }
 
 // now returns the revision that includes the current command's changes.

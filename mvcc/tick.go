@@ -22,6 +22,7 @@ const (
 type plan struct {
 	flush, sweep int64
 	goal         int64 // of that sweep
+	owed         int64 // bytes that it must pass on top of its next slice
 	retry        int64 // nothing is tried before
 	retryRewrite int64 // likewise; a rewrite needs much more room than the rest
 }
@@ -64,6 +65,24 @@ func (m *Machine) overfull() bool {
 	return own >= overfullShare*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
 }
 
+func (m *Machine) relieve() error {
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	return m.catchUp()
+}
+
+// catchUp flushes for a writer that Tick does not keep up with. It does the other chores too, because Tick skips a machine that
+// is writing its file. The caller holds m.filing.
+func (m *Machine) catchUp() error {
+	if err := m.flush(); err != nil {
+		return err
+	}
+	if now := m.store.ticks.Load(); m.schedule(now, false) {
+		m.doChores(now)
+	}
+	return nil
+}
+
 // schedule plans the chores that have come up, and reports whether any is due.
 func (m *Machine) schedule(now int64, urgent bool) bool {
 	p, v := &m.plan, m.view.Load()
@@ -98,9 +117,7 @@ func (m *Machine) doChores(now int64) {
 		err = m.flush()
 	}
 	if err == nil && due(p.sweep, now) {
-		if err = m.sweepSlice(p.goal); err == nil {
-			p.sweep = flag(m.view.Load().sweep.running) * now
-		}
+		err = m.advanceSweep()
 	}
 	if err != nil && p.retry == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log", "group", m.group, "error", err)

@@ -8,7 +8,20 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// A short transaction can read the whole keyspace thousands of times, on every replica and again after each start. So its work is
+// counted in steps, one for each key that it passes. The count decides what a command does, so it is part of the format.
+const (
+	maxTxnSteps = 1 << 24 // beyond it, no further operation or comparison begins
+	lookupSteps = 16      // for sorting a key, or finding its earlier version or its value
+	stepBytes   = 64      // of a value that is compared
+)
+
+func (v version) valueSteps() int64 { return lookupSteps + v.size/stepBytes }
+
+func (d *draft) exhausted() bool { return d.work > maxTxnSteps }
+
 func (d *draft) txn(t *txnRequest) error {
+	d.work = 0
 	if err := d.decide(t); err != nil {
 		return err
 	}
@@ -19,7 +32,13 @@ func (t *txnRequest) chosen() []any { return t.branches[flag(!t.succeeded)] }
 
 // decide chooses the branches and checks their operations. All of that sees the state before the transaction, at any depth.
 func (d *draft) decide(t *txnRequest) (err error) {
-	t.succeeded = !slices.ContainsFunc(t.compares, func(c compare) bool { return !d.holds(&c) })
+	t.succeeded = true
+	for i := 0; i < len(t.compares) && t.succeeded; i++ {
+		if d.exhausted() {
+			return mvccwire.ErrTooMuchWork
+		}
+		t.succeeded = d.holds(&t.compares[i])
+	}
 	for _, op := range t.chosen() {
 		switch op := op.(type) {
 		case *rangeRequest:
@@ -58,6 +77,7 @@ func (d *draft) satisfies(c *compare, v version) bool {
 	case targetMod:
 		sign = cmp.Compare(v.revision, c.number)
 	case targetValue:
+		d.work += v.valueSteps()
 		sign = bytes.Compare(d.record(v.position).decode().Value, c.value)
 	case targetLease:
 		sign = cmp.Compare(v.lease, c.number)
@@ -78,6 +98,9 @@ func (d *draft) satisfies(c *compare, v version) bool {
 func (d *draft) execute(t *txnRequest) (err error) {
 	d.out = mvccwire.AppendBool(d.out, 2, t.succeeded)
 	for _, op := range t.chosen() {
+		if d.exhausted() {
+			return mvccwire.ErrTooMuchWork
+		}
 		start, field := len(d.out), 0
 		switch op := op.(type) {
 		case *rangeRequest:

@@ -1,6 +1,10 @@
 package mvcc
 
-import "flotilla/mvcc/mvccwire"
+import (
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
 
 func (d *draft) checkPut(p *putRequest) error {
 	if p.lease != 0 {
@@ -38,21 +42,33 @@ func (d *draft) put(p *putRequest) error {
 	return nil
 }
 
+// deleteSlice is how many keys a DeleteRange gathers at a time.
+const deleteSlice = 4096
+
 func (d *draft) deleteRange(r *deleteRequest) error {
 	var hits []hit
-	d.eachKey(r.span, d.now(), func(key []byte, v version) bool {
-		hits = append(hits, hit{key, v})
-		return true
-	})
-	d.out = mvccwire.AppendInt(d.out, 2, int64(len(hits)))
-	if r.withPrev {
-		if err := d.answerPairs(3, hits); err != nil {
-			return err
+	start, count := len(d.out), 0
+	for rest, more := r.span, true; more; count += len(hits) {
+		hits, more = hits[:0], false
+		d.eachKey(rest, d.now(), func(key []byte, v version) bool {
+			if more = len(hits) == deleteSlice; more {
+				rest.key = key
+			} else {
+				hits = append(hits, hit{key, v})
+			}
+			return !more
+		})
+		if r.withPrev {
+			if err := d.answerPairs(3, hits); err != nil {
+				return err
+			}
+		}
+		for _, h := range hits {
+			d.change(h.version, mvccwire.KeyValue{Key: h.key})
 		}
 	}
-	for _, h := range hits {
-		d.change(h.version, mvccwire.KeyValue{Key: h.key})
-	}
+	d.value = mvccwire.AppendInt(d.value[:0], 2, int64(count))
+	d.out = slices.Insert(d.out, start, d.value...)
 	return nil
 }
 

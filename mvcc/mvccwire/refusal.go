@@ -27,6 +27,7 @@ const (
 	ErrStreamSorted
 	ErrStreamFiltered
 	ErrAnswerDropped // the exception: this command has taken effect
+	ErrTooMuchWork
 )
 
 // Status codes of gRPC.
@@ -66,6 +67,7 @@ var refusals = [...]struct {
 	ErrStreamSorted:      {unimplemented, "RangeStream does not support custom sort orders"},
 	ErrStreamFiltered:    {unimplemented, "RangeStream does not support revision filters"},
 	ErrAnswerDropped:     {unavailable, "flotilla: the request was applied, but its answer was dropped: too many large answers at a time"},
+	ErrTooMuchWork:       {resourceExhausted, "flotilla: the transaction reads too much: split it, or narrow its ranges"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

@@ -16,7 +16,8 @@ import (
 // A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
-	headerBytes = 4096
+	pageBytes   = 4096
+	headerBytes = pageBytes
 	firstNode   = 2 * headerBytes
 )
 
@@ -28,6 +29,7 @@ type File struct {
 	pool    *Pool
 	id      uint64
 	end     int64 // where the next node goes
+	kept    int64 // no header refers to anything from here on
 	commits uint64
 
 	mu      sync.Mutex
@@ -59,7 +61,7 @@ func (p *Pool) Create(path string) (Version, error) {
 		return Version{}, err
 	}
 	p.open.Add(1)
-	return Version{File: &File{pool: p, id: p.ids.Add(1), path: path, fd: fd, holders: 1, end: firstNode}}, nil
+	return Version{File: &File{pool: p, id: p.ids.Add(1), path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
 }
 
 // Load returns the newest commit of a file whose header is intact, with its note. It leaves the file closed.
@@ -73,6 +75,7 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 	if f.end, err = fd.Seek(0, io.SeekEnd); err != nil {
 		return v, nil, err
 	}
+	f.kept = f.end
 	var headers [firstNode]byte
 	if _, err := fd.ReadAt(headers[:], 0); err != nil {
 		return v, nil, f.readError(0, err)
@@ -102,6 +105,7 @@ func (v Version) Commit(note []byte) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
+	f.kept = f.end // even if the rest fails, the header may reach the disk
 	n := f.commits + 1
 	h := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), n)
 	h = order.AppendUint16(order.AppendUint64(v.root.append(h), uint64(v.Live)), uint16(len(note)))
@@ -117,12 +121,27 @@ func (v Version) Commit(note []byte) error {
 	return nil
 }
 
-// Sync waits until the disk has what was written.
+// Sync waits until the disk has what was written. If it fails, it calls Revert, because no later sync writes those pages.
 func (f *File) Sync() error {
-	if f.pool.NoSync {
-		return nil
+	err := f.pool.Sync(f.fd)
+	if err != nil {
+		f.Revert()
 	}
-	return f.fd.Sync()
+	return err
+}
+
+// Revert drops the versions that were merged since the last Commit.
+func (f *File) Revert() {
+	f.end = f.kept
+	_ = f.fd.Truncate(f.end) // only to give the room back
+}
+
+// next returns where a merge begins. After a commit that is a new page, so that a torn write spares the committed nodes.
+func (f *File) next() int64 {
+	if f.end > f.kept {
+		return f.end
+	}
+	return (f.end + pageBytes - 1) / pageBytes * pageBytes
 }
 
 // Rename moves the file. The caller syncs the directory.

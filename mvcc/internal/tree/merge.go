@@ -18,7 +18,7 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	}
 	buffer := writeBuffers.Get().(*[writeBytes + 4*nodeBytes]byte)
 	defer writeBuffers.Put(buffer)
-	b := builder{file: v.File, at: v.File.end, live: v.Live, out: buffer[:0]}
+	b := builder{file: v.File, at: v.File.next(), live: v.Live, out: buffer[:0]}
 	if v.root == (ref{}) {
 		b.addAll(changes)
 	} else {

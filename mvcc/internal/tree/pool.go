@@ -1,6 +1,9 @@
 package tree
 
-import "sync/atomic"
+import (
+	"os"
+	"sync/atomic"
+)
 
 const (
 	cacheBits    = 13
@@ -9,8 +12,8 @@ const (
 
 // Pool is what the files of one node share: a bound on descriptors, and a cache of at most 64 MiB of nodes.
 type Pool struct {
-	MaxOpen int  // beyond this many open files, a file is closed as soon as nobody holds it
-	NoSync  bool // for tests
+	MaxOpen int                  // beyond this many open files, a file is closed as soon as nobody holds it
+	Sync    func(*os.File) error // (*os.File).Sync, but for tests
 
 	open  atomic.Int64
 	ids   atomic.Uint64

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -51,7 +52,7 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 	key := func(i int) string {
 		return fmt.Sprintf("%04d%s", i, strings.Repeat("k", 9000*(i%200/197)+i%150))
 	}
-	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{NoSync: true}, filepath.Join(t.TempDir(), "f")
+	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{Sync: func(*os.File) error { return nil }}, filepath.Join(t.TempDir(), "f")
 	empty, err := pool.Create(path)
 	must(t, err)
 	defer empty.File.Release()

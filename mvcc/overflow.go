@@ -1,0 +1,81 @@
+package mvcc
+
+import (
+	"errors"
+	"slices"
+
+	"flotilla"
+	"flotilla/mvcc/internal/tree"
+)
+
+// errOverflow ends the attempt to apply a batch in memory.
+var errOverflow = errors.New("the changes of a batch do not fit in memory")
+
+// overflow bounds the memory of a batch. Its length says nothing about that: a few bytes delete a million keys, or repeat a large
+// value with ignore_value.
+type overflow struct {
+	limit   int64     // of the draft's layer
+	to      *Store    // nil unless the draft may write its file
+	written int64     // bytes of the layers that went there
+	before  *tree.Map // the data before the current command, if some of its changes went there
+}
+
+// applyLarge applies a batch straight to the file, as one commit.
+func (m *Machine) applyLarge(batch []flotilla.Command) ([][]byte, error) {
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	if err := m.catchUp(); err != nil {
+		return nil, err
+	}
+	for m.rewrite != nil { // its copy would miss the batch
+		_ = m.rewriteSlice() // a failure ends it too, and Tick begins another
+	}
+	if v := m.view.Load(); v.data.Stored.File == nil {
+		if err := m.withFile(func(*draft) error { return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep) }); err != nil {
+			return nil, err
+		}
+	}
+	return m.applyBatch(batch, true)
+}
+
+// commitLarge makes d durable, or sets d.data.Err.
+func (m *Machine) commitLarge(d *draft) {
+	if d.spillLayer(); d.data.Err == nil {
+		d.data.Err = d.data.Stored.Commit(appendNote(nil, d.head, d.sweep))
+	}
+	if d.data.Err != nil {
+		d.data.Stored.File.Revert()
+		return
+	}
+	m.stored = d.head
+	m.oweSweep(d.overflow.written)
+}
+
+// spillLayer moves the draft's layer to the file without a commit, or sets d.data.Err.
+func (d *draft) spillLayer() {
+	o, layer := &d.overflow, d.data.Recent
+	if d.data.Err != nil {
+		return
+	} else if o.to == nil {
+		d.data.Err = errOverflow
+		return
+	}
+	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
+	if err == nil {
+		err = stored.File.Sync() // one sync of it all would hold up the log's
+	}
+	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
+	clear(d.undo)
+	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
+}
+
+// beforeCommand returns the data without the current command's changes. The caller must replace d.data.
+func (d *draft) beforeCommand() tree.Map {
+	if d.overflow.before != nil {
+		return *d.overflow.before
+	}
+	for _, u := range slices.Backward(d.undo) {
+		d.data.Recent.Undo(u)
+	}
+	return d.data.Map
+}

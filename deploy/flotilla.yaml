@@ -24,3 +24,6 @@ tls-dir: /etc/flotilla/tls
 # Serves keyspaces over etcd's API. Off loopback it uses TLS and demands client certificates.
 #etcd-listen: 0.0.0.0:2379
 #etcd-advertise: 10.0.0.1:2379
+
+# Keyspaces keep all history until a client compacts it. If yours do not, set this on every node.
+#etcd-auto-compaction-retention: 1h

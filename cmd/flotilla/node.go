@@ -98,6 +98,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		return errors.Join(err, n.keyspaces.Close())
 	}
 	n.keyspaces.Start(n.host)
+	n.keyspaces.AutoCompact(o.etcd.retention)
 	n.tls, n.cluster = n.host.TLS(), n.host.Status().Cluster
 	registry.MustRegister(metrics.New(n.host))
 	n.clients = server.New(n.host, server.Config{

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/server/etcd"
+	"flotilla/server/keyspaces"
 )
 
 // etcdFlags are serve's flags for etcd's API.
@@ -24,12 +26,16 @@ func etcdFlags() []cli.Flag {
 		text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
 		text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
 		text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
+		text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
+		text("etcd-max-bytes", fmt.Sprintf("%dMiB", d.Bytes>>20), "`SIZE` of requests under way, and of unread answers, of all keyspaces"),
 		text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections with certificates for one keyspace"),
 		text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
 		text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
 		text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
 		text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(), "`DURATION` between progress notifications to an idle watch"),
 		text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
+		text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
+		text("etcd-auto-compaction-retention", "0", "`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; set it on every node"),
 	}
 }
 
@@ -39,12 +45,14 @@ type etcdOptions struct {
 	listen    func() (net.Listener, error)
 	advertise string
 	config    etcd.Config
+	// retention also holds for a node that does not listen.
+	retention keyspaces.Retention
 }
 
 func (s *settings) etcd() etcdOptions {
 	count := func(name string) int { return int(s.number(name, 1, 1<<20)) }
 	addr := s.address("etcd-listen")
-	o := etcdOptions{advertise: s.address("etcd-advertise"), config: etcd.Config{
+	o := etcdOptions{advertise: s.address("etcd-advertise"), retention: s.retention(), config: etcd.Config{
 		Plain:            !s.on("etcd-tls") && isLoopback(addr),
 		ProgressInterval: s.duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
 		Limits: etcd.Limits{
@@ -53,6 +61,7 @@ func (s *settings) etcd() etcdOptions {
 			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
 			KeyspaceWatches: count("etcd-keyspace-watches"),
 			KeyspaceBytes:   int(s.bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
+			Calls:           count("etcd-max-calls"), Bytes: int(s.bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
 		},
 	}}
 	if addr != "" {
@@ -66,6 +75,18 @@ func (s *settings) etcd() etcdOptions {
 		s.fault(x, "nobody can dial %s", o.advertise)
 	}
 	return o
+}
+
+// retention reads its flags as etcd does, so a period without a unit is in hours.
+func (s *settings) retention() keyspaces.Retention {
+	const name, maxHours = "etcd-auto-compaction-retention", 10 * 365 * 24
+	if s.oneOf("etcd-auto-compaction-mode", "periodic", "revision") == "revision" {
+		return keyspaces.Retention{Revisions: int64(s.number(name, 0, math.MaxInt64))}
+	}
+	if _, err := strconv.Atoi(s.find(name).value); err == nil {
+		return keyspaces.Retention{Age: time.Duration(s.number(name, 0, maxHours)) * time.Hour}
+	}
+	return keyspaces.Retention{Age: s.duration(name, 0, maxHours*time.Hour)}
 }
 
 // url returns what clients are told of a node that listens on bound.

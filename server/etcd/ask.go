@@ -13,12 +13,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-const (
-	// maxRetryPause is the longest that a request overlooks a new leader.
-	maxRetryPause = 50 * time.Millisecond
-	// scanTimeout is the extra time of a query that may read a whole keyspace.
-	scanTimeout = 2 * time.Minute
-)
+// maxRetryPause is the longest that a request overlooks a new leader.
+const maxRetryPause = 50 * time.Millisecond
 
 // propose has the keyspace apply a command, at most once. Errors are gRPC statuses.
 func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
@@ -85,18 +81,6 @@ func (c *call) hasReplica() bool {
 	replica, _ := host.Replica(c.keyspace.id)
 	placed, _ := host.View().FindGroup(c.keyspace.id)
 	return slices.Contains(replica.Voters, host.NodeID()) && replica.Applied >= max(placed.SinceOf(host.NodeID()), 1)
-}
-
-// scan is read for a query that may visit many keys.
-func (c *call) scan(query []byte, stale bool) ([]byte, error) {
-	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
-		return nil, err
-	}
-	defer c.keyspace.scans.Release(1)
-	if err := c.awaitReaders(); err != nil {
-		return nil, err
-	}
-	return c.read(query, stale, scanTimeout)
 }
 
 // persist calls ask within timeout. It repeats the call for a while after failures that rule out an effect.

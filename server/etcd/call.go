@@ -11,8 +11,8 @@ import (
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
 type transport interface {
 	recv() ([]byte, error)
-	// send counts the message in unread, unless that is nil, until it is written.
-	send(message encoded, unread *gauge) error
+	// send counts the message in unread, unless that is zero, until it is written.
+	send(message encoded, unread account) error
 }
 
 // call is one request or stream of a client, over gRPC or JSON.
@@ -32,6 +32,8 @@ type call struct {
 
 	keyspace *keyspace
 	readOnly bool
+	// received is the size of the request that recvRequest has counted.
+	received int
 }
 
 // with returns a copy of c that works within ctx.
@@ -44,21 +46,23 @@ func (c *call) with(ctx context.Context) *call {
 // recv returns the client's next message, or io.EOF if it sends no more.
 func (c *call) recv() ([]byte, error) { return c.transport.recv() }
 
-// recvRequest returns the only message of a client.
+// recvRequest returns the only message of a client. The message counts until the method returns.
 func (c *call) recvRequest() ([]byte, error) {
-	if err := c.keyspace.arriving.Acquire(c.ctx, 1); err != nil {
-		return nil, err
-	}
-	defer c.keyspace.arriving.Release(1)
-	request, err := c.recv()
-	if errors.Is(err, io.EOF) {
+	request, err := holding(c.ctx, c.conn.usage.arriving, func() ([]byte, error) { return holding(c.ctx, c.keyspace.arriving, c.recv) })
+	switch {
+	case errors.Is(err, io.EOF):
 		return nil, malformed(io.ErrUnexpectedEOF)
+	case err != nil:
+		return nil, err
+	case !c.requestBytes().take(len(request)):
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	return request, err
+	c.received = len(request)
+	return request, nil
 }
 
 // send blocks while the client is behind. Only one goroutine may send at a time.
-func (c *call) send(message encoded) error { return c.transport.send(message, nil) }
+func (c *call) send(message encoded) error { return c.transport.send(message, account{}) }
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
@@ -73,23 +77,23 @@ func (c *call) serve(m *method) (err error) {
 	if m.lasts() {
 		return statusOf(c.serveLasting(m))
 	}
-	if !c.keyspace.requests.take(1) {
+	if !c.requests().take(1) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	defer c.keyspace.requests.add(-1)
-	return statusOf(c.serveUnary(m))
+	defer c.requests().add(-1)
+	return statusOf(c.run(m))
 }
 
-func (c *call) serveUnary(m *method) error {
-	k := c.keyspace
+// run calls the handler of m.
+func (c *call) run(m *method) error {
+	defer func() { c.requestBytes().add(-c.received) }()
+	if m.stream != nil {
+		return m.stream(c)
+	}
 	request, err := c.recvRequest()
 	if err != nil {
 		return err
 	}
-	if !k.requestBytes.take(len(request)) {
-		return rpctypes.ErrGRPCRequestTooManyRequests
-	}
-	defer k.requestBytes.add(-len(request))
 	if err := c.awaitReaders(); err != nil {
 		return err
 	}
@@ -97,7 +101,7 @@ func (c *call) serveUnary(m *method) error {
 	if err != nil {
 		return err
 	}
-	return c.transport.send(response, &k.unread)
+	return c.transport.send(response, c.unread())
 }
 
 // serveLasting runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
@@ -115,17 +119,13 @@ func (c *call) serveLasting(m *method) error {
 		defer k.led.leave()
 	}
 	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
-	if !k.streams.take(1) {
+	if !c.streams().take(1) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	done := make(chan error, 1)
 	c.server.running.Go(func() {
-		defer k.streams.add(-1)
-		if m.stream != nil {
-			done <- m.stream(c)
-		} else {
-			done <- c.serveUnary(m)
-		}
+		defer c.streams().add(-1)
+		done <- c.run(m)
 	})
 	select {
 	case err := <-done:

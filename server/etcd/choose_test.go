@@ -76,7 +76,11 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 		`kv/range {"key":"aw=="}`: 200, `kv/txn {"success":[{"request_range":{"key":"aw=="}}]}`: 200, `maintenance/alarm {}`: 200,
 		`kv/put {"key":"aw=="}`: 403, `kv/deleterange {"key":"aw=="}`: 403, `kv/compaction {"revision":1}`: 403, `lease/grant {"TTL":9}`: 403,
 		`kv/txn {"success":[{"request_txn":{"failure":[{"request_put":{"key":"aw=="}}]}}]}`: 403,
-		`maintenance/alarm {"action":"ACTIVATE","alarm":"NOSPACE"}`:                         403,
+		`lease/revoke {"ID":1}`: 403, `kv/lease/revoke {"ID":1}`: 403, `lease/keepalive {"ID":1}`: 403, `lease/timetolive {"ID":1}`: 200,
+		`lock/lock {"name":"aw=="}`: 403, `lock/unlock {"key":"aw=="}`: 403, `maintenance/defragment {}`: 403, `lease/leases {}`: 200,
+		`election/campaign {"name":"aw=="}`: 403, `election/proclaim {}`: 403, `election/resign {}`: 403,
+		`kv/txn {"failure":[{"request_delete_range":{"key":"aw=="}}]}`: 403, `maintenance/alarm {"action":"DEACTIVATE"}`: 403,
+		`maintenance/alarm {"action":"ACTIVATE","alarm":"NOSPACE"}`: 403,
 	} {
 		path, body, _ := strings.Cut(request, " ")
 		response := sure(client.Do(sure(httpRequest(c, "POST /v3/"+path, body))))

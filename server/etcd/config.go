@@ -35,6 +35,8 @@ type Config struct {
 
 // Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.
 // The clients of a keyspace share its limits, so a tenant gains nothing from more connections or certificates.
+// One connection may use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
+// The upper half of Calls and Bytes is kept for keyspaces that use little.
 type Limits struct {
 	// RequestBytes is the size of one request, at most MaxRequestBytes.
 	RequestBytes int
@@ -42,6 +44,10 @@ type Limits struct {
 	TxnOps int
 	// Connections is the number of all connections.
 	Connections int
+	// Calls is the number of all requests under way, and again of all streams.
+	Calls int
+	// Bytes is the size of all requests under way, and again of all unread answers.
+	Bytes int
 	// KeyspaceConnections is the number of connections with certificates for one keyspace.
 	KeyspaceConnections int
 	// KeyspaceRequests is the number of one keyspace's requests under way.
@@ -60,7 +66,7 @@ const MaxRequestBytes = keyspaces.MaxCommand - 1<<10
 // DefaultLimits returns the limits of a zero Config. RequestBytes and TxnOps are etcd's.
 func DefaultLimits() Limits {
 	return Limits{
-		RequestBytes: 3 << 19, TxnOps: 128, Connections: 32768,
+		RequestBytes: 3 << 19, TxnOps: 128, Connections: 32768, Calls: 1 << 18, Bytes: 1 << 30,
 		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceWatches: 65536, KeyspaceBytes: 256 << 20,
 	}
 }
@@ -71,14 +77,14 @@ func (c *Config) complete() error {
 	for limit, standard := range map[*int]int{
 		&l.RequestBytes: d.RequestBytes, &l.TxnOps: d.TxnOps, &l.Connections: d.Connections, &l.KeyspaceConnections: d.KeyspaceConnections,
 		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
-		&l.KeyspaceWatches: d.KeyspaceWatches,
+		&l.KeyspaceWatches: d.KeyspaceWatches, &l.Calls: d.Calls, &l.Bytes: d.Bytes,
 	} {
 		if *limit = cmp.Or(*limit, standard); *limit < 0 {
 			return errors.New("etcd: a limit is negative")
 		}
 	}
-	if most := min(MaxRequestBytes, l.KeyspaceBytes); l.RequestBytes > most {
-		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes and KeyspaceBytes allow %d", l.RequestBytes, most)
+	if most := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > most {
+		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, most)
 	}
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second

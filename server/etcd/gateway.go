@@ -118,8 +118,8 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 	return text, err
 }
 
-func (t *jsonTransport) send(message encoded, unread *gauge) error {
-	if size := message.size(); unread != nil {
+func (t *jsonTransport) send(message encoded, unread account) error {
+	if size := message.size(); unread != (account{}) {
 		unread.add(size)
 		defer unread.add(-size)
 	}

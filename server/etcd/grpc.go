@@ -80,10 +80,10 @@ func (t *grpcTransport) recv() (message []byte, err error) {
 	return message, err
 }
 
-func (t *grpcTransport) send(message encoded, unread *gauge) error {
+func (t *grpcTransport) send(message encoded, unread account) error {
 	parts := make(mem.BufferSlice, len(message))
 	for i, part := range message {
-		if unread == nil || len(part) < minTrackedBytes {
+		if unread == (account{}) || len(part) < minTrackedBytes {
 			parts[i] = mem.SliceBuffer(part)
 		} else {
 			parts[i] = t.track(part, unread)
@@ -94,7 +94,7 @@ func (t *grpcTransport) send(message encoded, unread *gauge) error {
 
 // track counts part in unread for as long as gRPC holds it: SendMsg only queues it.
 // If a connection or stream breaks, gRPC may drop a buffer without freeing it.
-func (t *grpcTransport) track(part []byte, unread *gauge) mem.Buffer {
+func (t *grpcTransport) track(part []byte, unread account) mem.Buffer {
 	size := len(part)
 	unread.add(size)
 	release := sync.OnceFunc(func() { unread.add(-size) })

@@ -38,7 +38,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	if k == nil {
 		cluster := view.Identity.ClusterID
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
-		k = &keyspace{name: name, id: id, group: s.host.Group(id), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: newUsage(&s.cfg)}
+		k = &keyspace{name: name, id: id, group: s.host.Group(id), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
 	}
@@ -50,7 +50,7 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roles[role] == nil {
-		s.roles[role] = &keyspace{life: s.life, usage: newUsage(&s.cfg)}
+		s.roles[role] = &keyspace{life: s.life, usage: s.keyspaceUsage()}
 	}
 	return s.roles[role]
 }

@@ -42,7 +42,9 @@ func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 		case !traits.ReadOnly:
 			return c.reply(answerOf(c.write(request)))
 		case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
-			return c.reply(answerOf(c.scan(request, traits.Serializable)))
+			return c.reply(answerOf(c.readKeys(request, traits.Serializable)))
+		case op == mvccwire.OpRange:
+			return c.reply(answerOf(c.readKey(request, traits.Serializable)))
 		}
 		return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
 	}
@@ -71,6 +73,6 @@ func (c *call) rangeStream() error {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
 		head := append(mvccwire.AppendLength(nil, 1, len(header)+len(chunk.Message)), header...)
-		return c.transport.send(encoded{head, chunk.Message}, &c.keyspace.unread)
+		return c.transport.send(encoded{head, chunk.Message}, c.unread())
 	})
 }

@@ -107,7 +107,7 @@ func (l *listener) greet(raw net.Conn) (c *conn, err error) {
 	ctx, cancel := context.WithTimeout(l.life, greetingTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	c = &conn{Conn: raw, raw: raw, rights: pki.AllRights(), unread: make([]byte, len(http2Start))}
+	c = &conn{Conn: raw, raw: raw, rights: pki.AllRights(), unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
 	if !l.cfg.Plain {
 		secure := tls.Server(raw, l.tls)
 		if err := secure.Handshake(); err != nil {
@@ -182,6 +182,7 @@ type conn struct {
 	cut     context.CancelFunc
 	// chosen is the keyspace of the latest request.
 	chosen atomic.Pointer[choice]
+	usage  usage
 }
 
 func (c *conn) Read(p []byte) (int, error) {

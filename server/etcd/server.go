@@ -26,6 +26,8 @@ type Server struct {
 	http     *http.Server
 	// methods are found by their gRPC name.
 	methods map[string]*method
+	// usage is the sum over all keyspaces.
+	usage usage
 
 	// life ends when Close begins.
 	life context.Context
@@ -53,7 +55,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: node.Host(), node: node, methods: map[string]*method{},
+		cfg: cfg, host: node.Host(), node: node, methods: map[string]*method{}, usage: nodeUsage(cfg.Limits),
 		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{},
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())

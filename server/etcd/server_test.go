@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/leak"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/keyspaces"
 )
 
 // sure returns v, and panics on an error.
@@ -149,6 +150,19 @@ func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 	wantHTTP(t, sure(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
 	c.Restart(2)
 	comesTo(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
+}
+
+func TestHistoryIsCompactedAutomatically(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	c.Node(1).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Millisecond})
+	conn := c.Dial(1, "default")
+	for _, value := range []string{"old", "new"} {
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", value) })
+	}
+	comesTo(t, rpctypes.ErrGRPCCompacted, func() error {
+		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 2}))
+	})
 }
 
 func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {

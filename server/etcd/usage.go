@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -10,10 +11,14 @@ import (
 	"flotilla/internal/pause"
 )
 
-// maxScans bounds one keyspace's reads of many keys at a time, because their size is not known in advance.
-const maxScans = 32
+const (
+	// modestPart is the fraction of its limit that a keyspace may hold once the node is half full. So a few cannot shut out the rest.
+	modestPart = 64
+	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than a stream.
+	watchesPerCall = 8
+)
 
-// usage is what the clients of one keyspace hold at this node.
+// usage is what one connection, the clients of one keyspace, or all clients hold at this node.
 type usage struct {
 	requests, streams, requestBytes gauge
 	// unread are the bytes of answers that wait for their clients.
@@ -22,45 +27,130 @@ type usage struct {
 	watches, stalled gauge
 	// arriving bounds the requests that are being read. Each may turn out to have the largest size.
 	arriving *semaphore.Weighted
-	scans    *semaphore.Weighted
+	// scans bounds the reads of many keys, and largeScans those whose answer exceeds scanAnswer.
+	scans, largeScans *semaphore.Weighted
 }
 
-func newUsage(cfg *Config) usage {
-	l := cfg.Limits
+func nodeUsage(l Limits) usage {
 	return usage{
-		watches: gauge{limit: l.KeyspaceWatches}, stalled: gauge{limit: l.KeyspaceBytes},
-		requests: gauge{limit: l.KeyspaceRequests}, streams: gauge{limit: l.KeyspaceStreams},
-		requestBytes: gauge{limit: l.KeyspaceBytes}, unread: gauge{limit: l.KeyspaceBytes},
-		arriving: semaphore.NewWeighted(int64(max(l.KeyspaceBytes/cfg.messageBytes(), 8))), scans: semaphore.NewWeighted(maxScans),
+		requests: gauge{limit: l.Calls}, streams: gauge{limit: l.Calls}, watches: gauge{limit: watchesPerCall * l.Calls},
+		requestBytes: gauge{limit: l.Bytes}, unread: gauge{limit: l.Bytes}, stalled: gauge{limit: l.Bytes},
+		largeScans: semaphore.NewWeighted(maxLargeScans),
 	}
 }
+
+func (s *Server) keyspaceUsage() usage {
+	l, all := s.cfg.Limits, &s.usage
+	return usage{
+		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
+		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
+		arriving: semaphore.NewWeighted(s.cfg.maxArriving()), scans: semaphore.NewWeighted(maxScans), largeScans: semaphore.NewWeighted(1),
+	}
+}
+
+// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves room for the others.
+func connUsage(cfg *Config) usage {
+	l, half := cfg.Limits, func(n int) int { return n - n/2 }
+	return usage{
+		requests: gauge{limit: half(l.KeyspaceRequests)}, streams: gauge{limit: half(l.KeyspaceStreams)},
+		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())}, unread: gauge{limit: half(l.KeyspaceBytes)},
+		arriving: semaphore.NewWeighted(cfg.maxArriving() / 2),
+	}
+}
+
+func (c *Config) maxArriving() int64 { return int64(max(c.Limits.KeyspaceBytes/c.messageBytes(), 8)) }
 
 // gauge is an amount with a limit.
 type gauge struct {
 	amount atomic.Int64
 	limit  int
+	// sum is the node's gauge if this one is a keyspace's, and nil otherwise.
+	sum *gauge
 }
 
-func (g *gauge) add(n int) { g.amount.Add(int64(n)) }
+// part returns a gauge that also counts in g.
+func (g *gauge) part(limit int) gauge { return gauge{limit: limit, sum: g} }
 
-func (g *gauge) exceeded() bool { return g.amount.Load() > int64(g.limit) }
+func (g *gauge) add(n int) {
+	g.amount.Add(int64(n))
+	if g.sum != nil {
+		g.sum.add(n)
+	}
+}
 
-// take adds n if that fits the limit.
+// fits reports whether there is room for n more.
+func (g *gauge) fits(n int) bool { return g.allows(g.amount.Load()+int64(n), n) }
+
+// allows reports whether g may hold amount, of which g.sum has yet to count n.
+func (g *gauge) allows(amount int64, n int) bool {
+	if amount > int64(g.limit) {
+		return false
+	}
+	if g.sum == nil || amount == 0 { // answers can overfill the node, which must not stop a keyspace that has none
+		return true
+	}
+	room := g.sum.limit
+	if amount > int64(max(g.limit/modestPart, 1)) {
+		room /= 2
+	}
+	return g.sum.amount.Load()+int64(n) <= int64(room)
+}
+
+// take adds n if that fits.
 func (g *gauge) take(n int) bool {
-	if g.amount.Add(int64(n)) > int64(g.limit) {
-		g.add(-n)
+	if !g.allows(g.amount.Add(int64(n)), n) {
+		g.amount.Add(int64(-n))
+		return false
+	}
+	if g.sum != nil {
+		g.sum.add(n)
+	}
+	return true
+}
+
+// account has the two gauges in which a call counts one thing.
+type account struct{ conn, keyspace *gauge }
+
+func (c *call) requests() account { return account{&c.conn.usage.requests, &c.keyspace.requests} }
+func (c *call) streams() account  { return account{&c.conn.usage.streams, &c.keyspace.streams} }
+func (c *call) requestBytes() account {
+	return account{&c.conn.usage.requestBytes, &c.keyspace.requestBytes}
+}
+func (c *call) unread() account { return account{&c.conn.usage.unread, &c.keyspace.unread} }
+
+func (a account) add(n int) {
+	a.conn.add(n)
+	a.keyspace.add(n)
+}
+
+func (a account) take(n int) bool {
+	if !a.conn.take(n) {
+		return false
+	}
+	if !a.keyspace.take(n) {
+		a.conn.add(-n)
 		return false
 	}
 	return true
 }
 
-// awaitReaders waits about a second for the keyspace's clients to read their answers, if too many bytes are unread.
+// holding calls do while it holds one of slots.
+func holding(ctx context.Context, slots *semaphore.Weighted, do func() ([]byte, error)) ([]byte, error) {
+	if err := slots.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer slots.Release(1)
+	return do()
+}
+
+// awaitReaders waits a while for clients to read their answers, if too many bytes are unread.
 func (c *call) awaitReaders() error {
-	for delay := time.Millisecond; c.keyspace.unread.exceeded(); delay *= 2 {
-		if delay > time.Second {
+	const step = 20 * time.Millisecond
+	for unread, left := c.unread(), c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
+		if left <= 0 {
 			return rpctypes.ErrGRPCRequestTooManyRequests
 		}
-		if err := pause.For(c.ctx, delay); err != nil {
+		if err := pause.For(c.ctx, step); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -42,7 +43,9 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 
 func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.KeyspaceBytes = 2 << 20 }})
+	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
+		c.Limits.KeyspaceBytes, c.ElectionTimeout = 2<<20, 100*time.Millisecond
+	}})
 	c.Create("other")
 	conn := c.Dial(1, "default")
 	fillMiB(t, conn, 2)
@@ -65,4 +68,40 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 		}
 		comesTo(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
 	}
+}
+
+func TestAHangingClientLeavesRoomInItsKeyspace(t *testing.T) {
+	t.Parallel()
+	const requests = 32
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
+		c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceRequests: requests, KeyspaceBytes: 4 << 20}
+	}})
+	hanging, other := c.Dial(1, "default"), c.Dial(1, "default")
+	sure(idleStream(ctx, hanging))
+	refusals := make(chan error, requests+1)
+	for range cap(refusals) { // requests whose message never comes
+		request := sure(hanging.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
+		go func() { refusals <- request.RecvMsg(&pb.PutResponse{}) }()
+	}
+	wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
+	wantError(t, tryPut(ctx, other, "k", "v"), nil)
+	wantError(t, errOf(idleStream(ctx, hanging)), rpctypes.ErrGRPCRequestTooManyRequests)
+	sure(idleStream(ctx, other))
+}
+
+func TestAFullNodeServesModestKeyspaces(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits = etcd.Limits{Calls: 4, KeyspaceStreams: 64} }})
+	open := func(name string) error {
+		c.Create(name)
+		return errOf(idleStream(t.Context(), c.Dial(1, name)))
+	}
+	wantError(t, open("greedy"), nil)
+	wantError(t, open("greedy"), nil)
+	wantError(t, open("greedy"), rpctypes.ErrGRPCRequestTooManyRequests)
+	wantError(t, open("a"), nil)
+	wantError(t, open("b"), nil)
+	wantError(t, open("c"), rpctypes.ErrGRPCRequestTooManyRequests)
+	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(t.Context(), "greedy"), nil)
+	comesTo(t, nil, func() error { return open("c") })
 }

@@ -1,0 +1,70 @@
+package etcd
+
+import (
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pipeServer serves gRPC without a host, and returns a function that connects to it.
+func pipeServer(t *testing.T) (dial func() net.Conn) {
+	s := &Server{cfg: Config{Plain: true}}
+	if err := s.cfg.complete(); err != nil {
+		t.Fatal(err)
+	}
+	socket := newConnQueue(&net.TCPAddr{})
+	l, server := newListener(t.Context(), socket, &s.cfg, nil), s.newGRPC()
+	go l.run()
+	go func() { _ = server.Serve(l.grpc) }()
+	t.Cleanup(func() {
+		_ = socket.Close()
+		server.Stop()
+	})
+	return func() net.Conn {
+		near, far := net.Pipe()
+		socket.conns <- far
+		return near
+	}
+}
+
+func TestSilentConnectionsMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial, began := pipeServer(t), time.Now()
+		var conns []net.Conn
+		for range maxGreetings + 1 {
+			conns = append(conns, dial())
+		}
+		for i, want := range []time.Duration{0, greetingTimeout} {
+			if _, err := conns[i].Read(make([]byte, 1)); !errors.Is(err, io.EOF) || time.Since(began) != want {
+				t.Errorf("connection %d: %v after %v, want its end after %v", i, err, time.Since(began), want)
+			}
+		}
+	})
+}
+
+func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
+	const (
+		preface  = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+		ping     = "\x00\x00\x08\x06\x00\x00\x00\x00\x00" + "anything"
+	)
+	synctest.Test(t, func(t *testing.T) {
+		conn, ended := pipeServer(t)(), make(chan time.Time, 1)
+		go func() {
+			_, _ = io.Copy(io.Discard, conn)
+			ended <- time.Now()
+		}()
+		_, err := io.WriteString(conn, preface+settings)
+		for i := 0; i < 100 && err == nil; i++ {
+			time.Sleep(5 * time.Second) // the shortest pause that etcd allows
+			_, err = io.WriteString(conn, ping)
+		}
+		last := time.Now()
+		if silence := (<-ended).Sub(last); err != nil || silence != pingAfter+pingTimeout {
+			t.Errorf("the connection ended after %v of silence; pings: %v", silence, err)
+		}
+	})
+}

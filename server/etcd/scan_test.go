@@ -1,0 +1,33 @@
+package etcd_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestSerializableReadsSkipAFillingReplica(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	g, newcomer := c.Create("default"), 3-c.Leader("default")
+	conn, host, count := c.Dial(newcomer, "default"), c.Node(newcomer).Host, everyKey()
+	count.Serializable, count.CountOnly = true, true
+	fillMiB(t, conn, 4)
+	comesTo(t, nil, func() error { return host.Admin().PlaceGroup(ctx, g, []flotilla.NodeID{1, 2}, nil, 0) })
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
+		replica, _ := host.Replica(g)
+		switch got, err := pb.NewKVClient(conn).Range(ctx, count); {
+		case err != nil:
+		case got.Count != 4:
+			t.Fatalf("%d of 4 keys at %+v", got.Count, replica)
+		case slices.Contains(replica.Voters, newcomer):
+			return
+		}
+	}
+	t.Fatal("the new replica never answered as a voter")
+}

@@ -54,6 +54,8 @@ type Host struct {
 	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
 	calls     *calls.Exchange
+	etcdPeers []etcdPeer    // as stored at the start
+	peerMet   chan struct{} // wakes keepEtcdPeers
 	removed   birth.Verdict // peers say that this node was removed
 	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
@@ -325,6 +327,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 
 func (h *Host) startUp(context.Context) error {
 	h.founding.Store(h.newborn())
+	h.loadEtcdPeers()
 	h.meta.dialPeers()
 	stewardship, stopSteward := context.WithCancel(h.life)
 	h.stopSteward = stopSteward
@@ -346,6 +349,9 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
 	h.tasks.Go(h.watchSplit)
+	if h.cfg.EtcdAddr != "" {
+		h.tasks.Go(h.keepEtcdPeers)
+	}
 	return nil
 }
 

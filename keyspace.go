@@ -51,10 +51,18 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	return h.Group(id), nil
 }
 
-// EtcdAddr returns the Config.EtcdAddr of a node. It is empty for a node that has not been connected since this one started.
-func (h *Host) EtcdAddr(node NodeID) string {
-	profile, _ := h.transport.Profile(node)
-	return profile.EtcdAddr
+// afterSpreading wraps vet, which may be nil, so that an imported keyspace takes no command while it awaits its voters.
+func (h *Host) afterSpreading(id GroupID, vet func([]byte) error) func([]byte) error {
+	return func(command []byte) error {
+		view := h.catalog.View()
+		if g, found := view.FindGroup(id); !found || view.AwaitsVoters(&g) {
+			return multiraft.NotYet("the keyspace is being imported: too few nodes have it yet")
+		}
+		if vet == nil {
+			return nil
+		}
+		return vet(command)
+	}
 }
 
 func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }

@@ -2,6 +2,7 @@ package flotilla_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -357,6 +358,74 @@ func TestImportOutrunsSnapshotRate(t *testing.T) {
 		check(t, err)
 		if took := time.Since(began); took > 750*time.Millisecond {
 			t.Errorf("took %v, as long as one copy at the default rate", took)
+		}
+	})
+}
+
+// The other nodes cannot make replicas, so the importer has the only copy.
+func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) {
+			if withKeyspaces(cfg); cfg.NodeID != 1 {
+				cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{New: func(flotilla.GroupID) flotilla.StateMachine { return nil }}
+			}
+		}
+		c.openAll()
+		pauseFor(t, time.Second)
+		var last flotilla.GroupID
+		for i := range 9 { // more than placement moves at once
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			id, err := c.hosts[1].Admin().ImportKeyspaceState(ctx, fmt.Sprint("k", i), strings.NewReader("old"))
+			cancel()
+			if last = id; id == 0 || err == nil {
+				t.Fatalf("group %d, %v", id, err)
+			}
+		}
+		write := func() error {
+			_, err := c.hosts[1].Group(last).Propose(t.Context(), []byte("new"))
+			return err
+		}
+		wantErr(t, write(), &flotilla.Error{Code: flotilla.CodeNotApplied})
+		c.hosts[1].Kill()
+		c.open(1)
+		pauseFor(t, 3*time.Second)
+		wantErr(t, write(), &flotilla.Error{Code: flotilla.CodeNotApplied})
+
+		c.close(2)
+		c.change = withKeyspaces
+		c.open(2)
+		eventually(t, "two of three voters take a write", func() bool { return write() == nil })
+		if g, _ := c.hosts[1].View().FindGroup(last); g.Spreading || len(g.Members.Voters) != 2 {
+			t.Errorf("%+v", g)
+		}
+	})
+}
+
+func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
+	fleet(t, 3, func(t *testing.T, c *testCluster) {
+		createKeyspace(t, c.hosts[1], "first")
+		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "first"))
+		c.closeAll()
+		h := c.open(1)
+		c.open(2)
+		c.await(1)
+		c.await(2)
+		pauseFor(t, time.Second)
+		if got := h.EtcdAddr(3); got != "http://127.0.0.3:2379" {
+			t.Errorf("node 3 serves etcd at %q", got)
+		}
+		for i := range 6 {
+			began := time.Now()
+			createKeyspace(t, h, fmt.Sprint("k", i))
+			if took := time.Since(began); took > 150*time.Millisecond {
+				t.Errorf("keyspace %d took %v", i, took)
+			}
+		}
+		c.close(1)
+		stored := fmt.Sprintf(`[{"node":3,"generation":1,"addr":"other"},{"node":3,"generation":%d,"addr":"stored"}]`, c.hosts[2].View().Topology.Nodes[2].Generation)
+		check(t, os.WriteFile(filepath.Join(c.dirOf(1), "etcd-peers"), []byte(stored), 0o600))
+		if got := c.open(1).EtcdAddr(3); got != "stored" {
+			t.Errorf("the stored file gives %q", got)
 		}
 	})
 }

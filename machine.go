@@ -143,6 +143,9 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	if len(g.Members.Voters) == 0 {
 		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet
 	}
+	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
+		c.Vet = h.afterSpreading(g.ID, c.Vet)
+	}
 	return c
 }
 

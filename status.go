@@ -402,6 +402,12 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	}
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	h.heedRefusal(e)
+	if e.Kind == quictransport.EventConnected {
+		select {
+		case h.peerMet <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryLook. An unchanged warning is repeated

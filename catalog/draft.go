@@ -27,6 +27,7 @@ func (s *draft) ownGroups() {
 // putGroup adds g or replaces it, and raises the topology's version.
 func (s *draft) putGroup(g Group) {
 	s.indexName(&g)
+	g.Spreading = s.AwaitsVoters(&g)
 	switch i, found := s.searchGroup(g.ID); {
 	case found:
 		s.ownGroups()
@@ -73,7 +74,7 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 }
 
 func (g *Group) equal(o *Group) bool {
-	return g.ID == o.ID && g.Kind == o.Kind && g.Name == o.Name && g.Leader == o.Leader && g.Deleted == o.Deleted &&
+	return g.ID == o.ID && g.Kind == o.Kind && g.Name == o.Name && g.Leader == o.Leader && g.Deleted == o.Deleted && g.Spreading == o.Spreading &&
 		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
 		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left)
 }

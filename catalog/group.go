@@ -34,6 +34,8 @@ type Group struct {
 	Left []Since
 	// Deleted is a tombstone: the id never comes back. All other fields are zero then.
 	Deleted bool
+	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
+	Spreading bool
 }
 
 // Since says that Node became a member not after Index.
@@ -169,12 +171,20 @@ func (s *View) Only(ids []wire.GroupID) *View {
 }
 
 func appendGroup(b []byte, g *Group) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, withName(11, g.Name)), uint64(g.ID))
+	fields := withName(11, g.Name)
+	if g.Spreading {
+		fields++
+	}
+	b = wire.AppendUint(wire.AppendArray(b, fields), uint64(g.ID))
 	b = wire.AppendString(b, g.Kind)
 	b = wire.AppendUint(wire.AppendNodes(wire.AppendNodes(b, g.Voters), g.Learners), uint64(g.Leader))
 	b = wire.AppendMembership(wire.AppendMembership(b, &g.Origin), &g.Members)
 	b = appendSince(wire.AppendNodes(appendSince(b, g.Since), g.Lost), g.Left)
-	return appendName(wire.AppendBool(b, g.Deleted), g.Name)
+	b = appendName(wire.AppendBool(b, g.Deleted), g.Name)
+	if g.Spreading {
+		b = wire.AppendBool(b, true)
+	}
+	return b
 }
 
 func appendSince(b []byte, list []Since) []byte {
@@ -199,14 +209,17 @@ func readSince(r *wire.Reader, limit int) []Since {
 }
 
 func readGroup(r *wire.Reader) Group {
-	named := readNamedArray(r, 11)
+	extra := readOpenArray(r, 11, 2)
 	g := Group{
 		ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r),
 		Leader: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Origin: wire.ReadMembership(r), Members: wire.ReadMembership(r),
 	}
 	g.Since, g.Lost = readSince(r, wire.MaxMembers), wire.ReadNodes(r)
 	g.Left, g.Deleted = readSince(r, maxNodes), r.Bool()
-	g.Name = readName(r, named)
+	g.Name, g.Spreading = readName(r, extra > 0), extra > 1
+	if g.Spreading && !r.Bool() && r.Err() == nil {
+		r.Fail("spreading", wire.ErrInvalid)
+	}
 	return g
 }
 

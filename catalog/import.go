@@ -104,7 +104,7 @@ func (s *draft) endImport(i Import, made bool) {
 	}
 	g := Group{ID: i.ID, Deleted: true}
 	if made {
-		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Voters: []wire.NodeID{i.Node}}.Founded()
+		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Spreading: i.Name != "", Voters: []wire.NodeID{i.Node}}.Founded()
 	}
 	s.putGroup(g)
 }
@@ -168,7 +168,7 @@ func appendImports(b []byte, s *View) []byte {
 
 func readImports(r *wire.Reader, s *View) {
 	for range r.ArrayLen(maxImports) {
-		named := readNamedArray(r, 4)
+		named := readOpenArray(r, 4, 1) > 0
 		i := Import{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}
 		i.Name = readName(r, named)
 		if r.Err() != nil {

@@ -48,6 +48,21 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 	return s.Keyspace(name)
 }
 
+// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the voters that a group is due.
+// It must take no command then, because too few disks would hold it.
+func (s *View) AwaitsVoters(g *Group) bool {
+	if !g.Spreading {
+		return false
+	}
+	var eligible uint64
+	for _, n := range s.Topology.Nodes {
+		if s.Eligible(n) {
+			eligible++
+		}
+	}
+	return uint64(len(g.Members.Voters)) <= min(uint64(s.Settings.Replication), eligible)/2
+}
+
 func (s *View) searchName(name string) (int, bool) {
 	return slices.BinarySearchFunc(s.Names, name, func(k Keyspace, name string) int { return strings.Compare(k.Name, name) })
 }
@@ -115,7 +130,7 @@ func validNames(s *View) error {
 	return nil
 }
 
-// A name is the optional last field of a group, an import or a command. Without it the encoding is one that all versions read.
+// A name is an optional field of a group, an import or a command. Without it the encoding is one that all versions read.
 
 // withName returns the length of an array of so many fields and name.
 func withName(fields int, name string) int { return fields + min(len(name), 1) }
@@ -127,13 +142,13 @@ func appendName(b []byte, name string) []byte {
 	return wire.AppendString(b, name)
 }
 
-// readNamedArray begins an array of so many fields, and reports whether a name follows them.
-func readNamedArray(r *wire.Reader, fields int) bool {
-	n := r.ArrayLen(fields + 1)
+// readOpenArray begins an array of so many fields, and returns how many of the optional ones follow them.
+func readOpenArray(r *wire.Reader, fields, optional int) int {
+	n := r.ArrayLen(fields + optional)
 	if r.Err() == nil && n < fields {
 		r.Fail("array of fixed length", wire.ErrInvalid)
 	}
-	return n > fields
+	return n - fields
 }
 
 func readName(r *wire.Reader, present bool) string {

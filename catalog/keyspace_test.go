@@ -62,10 +62,18 @@ func TestKeyspaces(t *testing.T) {
 	if diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{before.Keyspaces(), c.View().Keyspaces()}); diff != "" {
 		t.Error(diff)
 	}
-	stored, err := os.ReadFile("testdata/keyspaces.state")
+	if g, _ := c.View().FindGroup(4); !c.View().AwaitsVoters(&g) {
+		t.Errorf("an import is open with one voter: %+v", g)
+	}
+	stored, err := os.ReadFile("testdata/spreading.state")
 	must(t, err)
 	if v, err := ReadState(1, bytes.NewReader(stored)); err != nil || v.Digest() != c.View().Digest() {
 		t.Errorf("the stored state of format 4 differs: %v", err)
+	}
+	stored, err = os.ReadFile("testdata/keyspaces.state")
+	must(t, err)
+	if v, err := ReadState(1, bytes.NewReader(stored)); err != nil || !slices.Equal(v.Names, c.View().Names) || v.Groups[4].Spreading {
+		t.Errorf("the stored state without the mark of an import differs: %v", err)
 	}
 	twice := *c.View()
 	twice.Imports = []Import{{ID: 9, Kind: KeyspaceKind, Node: 1, Token: 1, Name: "a"}}

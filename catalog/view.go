@@ -129,6 +129,16 @@ type View struct {
 // Snapshot is another name of View, kept for programs that use it.
 type Snapshot = View
 
+// Eligible reports whether n may be given replicas: it is active, or a founding member that is still only listed. A node that an
+// operator has added is not eligible until it joins.
+func (s *View) Eligible(n Node) bool {
+	if n.State != NodeListed {
+		return n.State == NodeActive
+	}
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	return meta.Members.Contains(n.ID)
+}
+
 // FindGroup returns the group with id, or its tombstone.
 func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 	i, found := s.searchGroup(id)

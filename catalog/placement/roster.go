@@ -26,16 +26,10 @@ type seat struct {
 // roster is the topology, sorted by id.
 type roster []seat
 
-// newRoster marks the eligible nodes: active ones, and founding members that are still only listed. A node that an operator has
-// added is not eligible until it joins.
 func newRoster(v *catalog.View) roster {
-	meta, _ := v.FindGroup(wire.MetadataGroup)
 	r := make(roster, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {
-		r[i] = seat{
-			id: n.ID, state: n.State, registered: n.Generation != 0,
-			eligible: n.State == catalog.NodeActive || n.State == catalog.NodeListed && meta.Members.Contains(n.ID),
-		}
+		r[i] = seat{id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n)}
 	}
 	return r
 }

@@ -18,6 +18,8 @@ const (
 	leaving
 	// bereft: the group is wanted on a removed node.
 	bereft
+	// imported: the keyspace takes no writes until it has voters, so it does not wait for other moves.
+	imported
 	// rerouted: the group is moving to a node that is no longer eligible. It already counts towards maxMoving.
 	rerouted
 )
@@ -33,7 +35,7 @@ func (p *planner) repair() {
 	}
 	for u := rerouted; u > content; u-- {
 		for _, g := range queues[u] {
-			if !p.room() || !g.moving && !p.mayMove() {
+			if !p.room() || !g.moving && u != imported && !p.mayMove() {
 				break
 			}
 			p.replace(g, p.refill(g))
@@ -46,6 +48,9 @@ func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
 // urgencyOf says how urgently g needs other voters. A moving group is left alone while all its targets are eligible.
 func (p *planner) urgencyOf(g *placed) urgency {
+	if g.Spreading && !g.moving && len(g.voters) < p.want {
+		return imported
+	}
 	worst := content
 	if !g.moving && (len(g.voters) != p.want || len(g.learners) > 0) {
 		worst = misplaced

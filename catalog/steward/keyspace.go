@@ -44,7 +44,7 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	}
 	defer a.s.births.enter()()
 	c := a.s.births.next(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
-	c.Name = name
+	c.Name, c.Leader = name, a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
 	r, err := a.s.propose(ctx, c)
 	switch {
 	case err != nil:
@@ -60,8 +60,21 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	return wire.GroupID(r.Value), nil
 }
 
+// firstUp returns the first of nodes that is connected or this one, or NoNode. A new group whose preferred leader is down would
+// wait for an election timeout.
+func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
+	peers := s.cfg.Peers()
+	for _, n := range nodes {
+		if _, up := peers[n]; up || n == s.cfg.Self {
+			return n
+		}
+	}
+	return wire.NoNode
+}
+
 // ImportKeyspaceState creates a keyspace from the stream that its machine's Restore reads. The name leads to the keyspace only when
-// the state is complete. Results and errors are those of ImportGroup and CreateKeyspace.
+// the state is complete. Commands get CodeNotApplied until a majority of its voters has the state.
+// Results and errors are those of ImportGroup and CreateKeyspace.
 func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.Reader) (wire.GroupID, error) {
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err

@@ -84,6 +84,12 @@ func (r *request) beginProposal() error {
 	return nil
 }
 
+// NotYet is an error of GroupConfig.Vet that says why the group takes no commands for now. The caller gets CodeNotApplied.
+type NotYet string
+
+// Error returns the reason.
+func (n NotYet) Error() string { return string(n) }
+
 // vet refuses a command that the machine could not read.
 func (p *proposal) vet() (err error) {
 	g := p.g
@@ -94,6 +100,9 @@ func (p *proposal) vet() (err error) {
 	}
 	if abort, ok := err.(*guard.Abort); ok {
 		return g.requestAborted(wire.CodeBadRequest, "Vet", abort)
+	}
+	if why, ok := err.(NotYet); ok {
+		return g.errorf(wire.CodeNotApplied, "%s", why)
 	}
 	if err != nil {
 		return g.errorf(wire.CodeBadRequest, "the state machine cannot read this command: %v", err)

@@ -54,7 +54,7 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 	case id == 0:
 		return flotilla.Imported{}, err
 	case err != nil:
-		summary.Notes = append(summary.Notes, "not all replicas have the data yet: keep the file until flotilla status is healthy")
+		summary.Notes = append(summary.Notes, "not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy")
 	}
 	return flotilla.Imported{Group: id, Revision: summary.Revision, Notes: summary.Notes}, nil
 }

@@ -1,0 +1,72 @@
+package flotilla
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"flotilla/internal/atomicfile"
+	"flotilla/raft/wire"
+)
+
+// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer tells its address again when it connects.
+const etcdPeersFile = "etcd-peers"
+
+// etcdPeer is an element of etcdPeersFile. Generation tells the node from one with its id in an earlier cluster.
+type etcdPeer struct {
+	Node       NodeID          `json:"node"`
+	Generation wire.Generation `json:"generation"`
+	Addr       string          `json:"addr"`
+}
+
+// EtcdAddr returns the Config.EtcdAddr that a node last told this one, or "". If this node has such an address itself, it remembers
+// the others over a restart.
+func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
+
+func (h *Host) etcdPeer(node NodeID) etcdPeer {
+	if profile, generation := h.transport.Profile(node); generation != 0 {
+		return etcdPeer{node, generation, profile.EtcdAddr}
+	}
+	for _, p := range h.etcdPeers {
+		if p.Node == node && p.Generation == h.meta.generation(node) {
+			return p
+		}
+	}
+	return etcdPeer{}
+}
+
+// loadEtcdPeers must run before the transport starts.
+func (h *Host) loadEtcdPeers() {
+	path := filepath.Join(h.cfg.Dir, etcdPeersFile)
+	if b, err := os.ReadFile(path); err != nil || json.Unmarshal(b, &h.etcdPeers) != nil {
+		h.etcdPeers = nil
+	}
+	h.peerMet = make(chan struct{}, 1)
+}
+
+// keepEtcdPeers rewrites etcdPeersFile when a peer has told a new address, until the node closes.
+func (h *Host) keepEtcdPeers() {
+	for stored := h.etcdPeers; ; {
+		select {
+		case <-h.peerMet:
+		case <-h.life.Done():
+			return
+		}
+		var peers []etcdPeer
+		for _, peer := range h.transport.Peers() {
+			if p := h.etcdPeer(peer.ID); p.Addr != "" {
+				peers = append(peers, p)
+			}
+		}
+		if slices.Equal(peers, stored) {
+			continue
+		}
+		b, _ := json.Marshal(peers) // numbers and strings always encode
+		if err := atomicfile.Write(filepath.Join(h.cfg.Dir, etcdPeersFile), b); err != nil {
+			h.log.Warn("the peers' addresses for etcd's clients were not stored", "error", err)
+			continue
+		}
+		stored = peers
+	}
+}

@@ -21,8 +21,9 @@ const (
 
 // Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use. A nil Pacer sets no limit.
 type Pacer struct {
-	full float64 // bytes per second
-	busy func() bool
+	full    float64 // bytes per second
+	busy    func() bool
+	hurried bool
 
 	mu      sync.Mutex
 	next    time.Time // when the bytes so far are paid for
@@ -39,11 +40,12 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
 }
 
-// Hurried returns a Pacer for work that somebody waits for. It runs at 16 times bytesPerSecond, and backs off to bytesPerSecond.
+// Hurried returns a Pacer for work that somebody waits for. It runs at bytesPerSecond while busy returns true, and at 16 times that
+// otherwise. With a gradual recovery, a few late commits a second would keep it at the floor.
 func Hurried(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
-		p.full *= steps
+		p.full, p.hurried = p.full*steps, true
 	}
 	return p
 }
@@ -67,7 +69,12 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
 		p.share, p.changed = min(p.share+regained, steps), now
 	}
-	if busy {
+	switch {
+	case p.hurried && busy:
+		p.share = 1
+	case p.hurried:
+		p.share = steps
+	case busy:
 		p.share, p.changed = max(p.share/2, 1), now
 	}
 	wait := max(p.next.Sub(now), -burst)

@@ -78,3 +78,13 @@ func TestPacerEndsWithItsContext(t *testing.T) {
 		}
 	}
 }
+
+func TestHurriedYieldsOnlyWhileBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		p := Hurried(32<<20, func() bool { return time.Since(began)%(200*time.Millisecond) < 20*time.Millisecond })
+		if got := took(t, p, 4096, 256<<10); got < 2100*time.Millisecond || got > 2400*time.Millisecond {
+			t.Errorf("1 GiB at 512 MiB/s, busy a tenth of the time: %v", got)
+		}
+	})
+}

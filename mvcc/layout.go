@@ -108,6 +108,13 @@ func readVersion(b numbers) version {
 	return version{position{b.next(), b.next()}, b.next(), b.next(), b.next(), b.next()}
 }
 
+// existsSince reports whether an encoded version exists, and is not newer than revision.
+func existsSince(b []byte, revision int64) bool {
+	changed, n := binary.Uvarint(b)
+	_, sub := binary.Uvarint(b[n:])
+	return int64(changed) <= revision && b[n+sub] != 0
+}
+
 func (r record) append(b []byte) []byte {
 	return append(appendNumbers(b, flag(r.deleted), r.previous.revision, r.previous.sub, r.obsolete), r.pair...)
 }

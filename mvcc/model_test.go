@@ -22,7 +22,7 @@ import (
 	"flotilla/raft/multiraft/machinetest"
 )
 
-var seeds = flag.Uint64("seeds", 6, "seeds of TestStorageChangesNoAnswer")
+var seeds = flag.Uint64("seeds", 6, "seeds of the random tests")
 
 func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
@@ -74,6 +74,11 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 	want = mvccwire.AppendInt(want, 4, int64(len(h[revision])))
 	if got := r.query(request(mvccwire.OpRange, everything(revision))); !bytes.Equal(got[mvccwire.AnswerHead:], want) {
 		t.Fatalf("the pairs at %d are not those of the events", revision)
+	}
+	page := everything(revision)
+	page.Limit = 1
+	if got := response(t, r.query(request(mvccwire.OpRange, page)), &pb.RangeResponse{}).Count; got != int64(len(h[revision])) {
+		t.Fatalf("a page at %d counts %d keys, want %d", revision, got, len(h[revision]))
 	}
 	size := 64 * s.Leases
 	for _, pair := range h[s.Revision] {

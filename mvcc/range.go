@@ -60,7 +60,12 @@ func (d *draft) rangeKeys(r *rangeRequest) error {
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	hits, count := d.hits[:0], int64(0)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		if count++; !r.countOnly && (needsAll || int64(len(hits)) <= r.limit) && r.admits(v) {
+		enough := r.countOnly || !needsAll && int64(len(hits)) > r.limit
+		if enough && len(r.end) > 0 {
+			count += d.countKeys(span{key, r.end}, revision)
+			return false
+		}
+		if count++; !enough && r.admits(v) {
 			hits = appendHit(hits, hit{key, v})
 		}
 		return true

@@ -66,19 +66,42 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 		}
 		return
 	}
-	to := []byte{tableKeys + 1}
-	if string(s.end) != "\x00" {
-		to = latestKey(nil, s.end)
-	}
-	d.data.Scan(latestKey(nil, s.key), to, func(key, value []byte) bool {
-		v := readVersion(value)
-		d.work += flag(v.exists() || v.revision > d.Compacted) // not all replicas have the others
-		if v.revision > revision {
-			d.work += lookupSteps
-			v = d.versionAt(key[1:], v, revision)
-		}
+	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
+		v := d.pass(key[1:], readVersion(value), revision)
 		return !v.exists() || yield(key[1:], v)
 	})
+}
+
+// countKeys returns how many keys eachKey would yield for a span with an end. Each page of a list counts all the keys after it, so
+// this decodes as little as it can.
+func (d *draft) countKeys(s span, revision int64) (count int64) {
+	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
+		if existsSince(value, revision) {
+			d.work++
+			count++
+		} else if d.pass(key[1:], readVersion(value), revision).exists() {
+			count++
+		}
+		return true
+	})
+	return count
+}
+
+func (s span) tableEnd() []byte {
+	if string(s.end) == "\x00" {
+		return []byte{tableKeys + 1}
+	}
+	return latestKey(nil, s.end)
+}
+
+// pass is versionAt for a key that a scan passes, and counts the work. A compacted deletion is free: not all replicas have it.
+func (d *draft) pass(key []byte, latest version, revision int64) version {
+	d.work += flag(latest.exists() || latest.revision > d.Compacted)
+	if latest.revision <= revision {
+		return latest
+	}
+	d.work += lookupSteps
+	return d.versionAt(key, latest, revision)
 }
 
 // record returns a record that must be there.

@@ -2,12 +2,12 @@ package tree
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"sync"
 	"syscall"
 )
@@ -212,19 +212,13 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 }
 
 // read returns a verified node. If buffer is not nil, a node that is not in the cache goes there instead.
-func (f *File) read(r ref, buffer *node) (node, error) {
+func (f *File) read(r ref, buffer *window) (node, error) {
 	slot := f.pool.slot(f.id, r)
 	if c := slot.Load(); c != nil && c.file == f.id && c.ref == r {
 		return c.node, nil
 	}
-	var n node
-	if buffer == nil {
-		n = make(node, r.size)
-	} else {
-		n = slices.Grow((*buffer)[:0], int(r.size))[:r.size]
-		*buffer = n
-	}
-	if _, err := f.fd.ReadAt(n, r.offset); err != nil {
+	n, err := cmp.Or(buffer, new(window)).read(f.fd, r)
+	if err != nil {
 		return nil, f.readError(r.offset, err)
 	}
 	if checksum(n) != r.sum {

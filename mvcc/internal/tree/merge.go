@@ -55,7 +55,7 @@ func (b *builder) merge(r ref, changes []Entry) {
 		return
 	}
 	var n node
-	if n, b.err = b.file.read(r, &n); b.err != nil {
+	if n, b.err = b.file.read(r, new(window)); b.err != nil {
 		return
 	}
 	b.live -= int64(r.size)

@@ -18,7 +18,7 @@ type Reader struct {
 
 	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
 	got, borrowed, parent node
-	buffer                node // for borrowed
+	buffer                window // for borrowed
 }
 
 type visit = func(key, value []byte) bool
@@ -29,7 +29,7 @@ func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 // Borrow is Get for many lookups that would flood the cache. The value is valid until the next Borrow.
 func (r *Reader) Borrow(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
 
-func (r *Reader) find(key []byte, leaf, buffer *node) []byte {
+func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
 	if i, found := r.Recent.get(key); found {
 		return i.value()
 	}
@@ -62,9 +62,9 @@ func (n node) covers(key []byte) bool {
 
 // Scan yields the entries with from <= key < to in order, until yield returns false. The Map must not change meanwhile.
 func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
-	var buffer *node
+	var buffer *window
 	if r.Once {
-		buffer = new(node)
+		buffer = new(window)
 	}
 	layers := overlay{r.Recent.seek(from), r.Sealed.seek(from)}
 	emit := func(key, value []byte) bool {
@@ -92,7 +92,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 }
 
 // walk reports whether it has reached the end of n.
-func (r *Reader) walk(n node, from []byte, buffer *node, yield visit) bool {
+func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 	if n == nil {
 		return r.Err == nil
 	}
@@ -109,14 +109,14 @@ func (r *Reader) walk(n node, from []byte, buffer *node, yield visit) bool {
 }
 
 // child uses buffer only for a leaf.
-func (r *Reader) child(n node, i int, buffer *node) node {
+func (r *Reader) child(n node, i int, buffer *window) node {
 	if n.level() > 1 {
 		buffer = nil
 	}
 	return r.node(n.child(i), buffer)
 }
 
-func (r *Reader) node(at ref, buffer *node) (n node) {
+func (r *Reader) node(at ref, buffer *window) (n node) {
 	if r.Err == nil && at.size > 0 {
 		n, r.Err = r.Stored.File.read(at, buffer)
 	}

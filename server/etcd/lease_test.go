@@ -204,3 +204,16 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 	}
 	leaseClient{KVClient: pb.NewKVClient(cluster.Dial(1, "moved")), t: t}.awaitKeys(1)
 }
+
+func BenchmarkKeepAlivesOnOneStream(b *testing.B) {
+	c := etcdtest.Start(b, etcdtest.Options{Nodes: 3})
+	leases := pb.NewLeaseClient(c.Dial(c.Leader("default")%3+1, "default"))
+	id, stream := sure(leases.LeaseGrant(b.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID, sure(leases.LeaseKeepAlive(b.Context()))
+	go func() {
+		for stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) == nil {
+		}
+	}()
+	for b.Loop() {
+		sure(stream.Recv())
+	}
+}

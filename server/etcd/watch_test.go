@@ -186,13 +186,13 @@ func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
 	w.deleteAll()
 	for _, want := range []string{"0 false 01234", "1 true 01", "1 true 23", "1 false 4"} {
 		r := w.next()
-		got := fmt.Sprint(r.WatchId, r.Fragment, " ")
+		got := fmt.Append(nil, r.WatchId, r.Fragment, " ")
 		for _, e := range r.Events {
 			if string(e.PrevKv.GetValue()) == value {
-				got += string(e.Kv.Key)
+				got = append(got, e.Kv.Key...)
 			}
 		}
-		if got != want {
+		if string(got) != want {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 	}

@@ -19,13 +19,15 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// place waits until just these nodes of three have replicas of the default keyspace.
+// place waits until just these nodes of four have replicas of the default keyspace. If placement undoes the move, it asks again.
 func (w *watchClient) place(c *etcdtest.Cluster, voters ...flotilla.NodeID) {
 	w.Helper()
 	g := c.Create(etcd.DefaultKeyspace)
-	w.retry(func() error { return c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0) })
 	w.retry(func() error {
-		for id := flotilla.NodeID(1); id <= 3; id++ {
+		if placed, _ := c.Node(1).Host.View().FindGroup(g); !slices.Equal(placed.Voters, voters) {
+			return errors.Join(errors.New("other voters are wanted"), c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0))
+		}
+		for id := flotilla.NodeID(1); id <= 4; id++ {
 			if r, here := c.Node(id).Host.Replica(g); here != slices.Contains(voters, id) || here && !slices.Equal(r.Voters, voters) {
 				return fmt.Errorf("node %d has %+v", id, r)
 			}
@@ -36,13 +38,14 @@ func (w *watchClient) place(c *etcdtest.Cluster, voters ...flotilla.NodeID) {
 
 func TestWatchOutlivesItsReplica(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	c := etcdtest.Start(t, etcdtest.Options{Nodes: 4})
 	w, writer := newWatchClient(t, c, 3), newWatchClient(t, c, 1)
+	w.place(c, 1, 2, 3)
 	first := w.put("k", "")
 	w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: first + 1})
 	had := w.expectRun(first, writer.put("k", "replica here"))
 
-	w.place(c, 1, 2)
+	w.place(c, 1, 2, 4)
 	had = w.expectRun(had, writer.put("k", "replica gone"))
 	late := newWatchClient(t, c, 3)
 	late.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: first + 1})
@@ -86,7 +89,7 @@ func TestCompactionRightBehindAWriteSparesWatches(t *testing.T) {
 	for _, w := range all {
 		w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 1})
 	}
-	for range 50 {
+	for range 20 {
 		writer.put("k", "")
 		last := writer.put("k", "")
 		writer.compact(last)

@@ -11,6 +11,8 @@ import (
 	"math"
 	"net"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"testing"
 	"time"
 
@@ -33,6 +35,14 @@ const Domain = "etcd.test"
 
 // patience bounds every wait, generously enough for a starved machine.
 const patience = 2 * time.Minute
+
+// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds.
+func electionTimeout() time.Duration {
+	if build, ok := debug.ReadBuildInfo(); ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		return 4 * time.Second
+	}
+	return time.Second
+}
 
 // Options describe a cluster. The zero value is one node without TLS.
 type Options struct {
@@ -124,7 +134,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	cfg := flotilla.Config{
 		Dir: n.Dir, NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
 		Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
-		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond, EtcdAddr: c.URL(id),
+		Heartbeat: 100 * time.Millisecond, ElectionTimeout: electionTimeout(), EtcdAddr: c.URL(id),
 		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
 	}
 	if c.options.Host != nil {

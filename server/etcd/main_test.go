@@ -1,0 +1,13 @@
+package etcd_test
+
+import (
+	"testing"
+
+	"flotilla/internal/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.UseFastDir()
+	testenv.Overlap(6)
+	m.Run()
+}

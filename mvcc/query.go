@@ -14,7 +14,7 @@ func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurre
 // QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its answer, and no error.
 func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
 	err = m.read(func(d *draft) error {
-		d.beginAnswer(maxQueryAnswer)
+		d.beginAnswer(answerLimit(split(request)))
 		err := d.query(split(request))
 		if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
 			return err
@@ -26,6 +26,15 @@ func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
 		return nil, err
 	}
 	return answer, nil
+}
+
+// answerLimit returns the size that a query's answer may have. A Range or Txn can lower it with field 15.
+func answerLimit(op mvccwire.Op, message []byte) int {
+	var n [16]int64
+	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) && mvccwire.Decode(message, n[:], nil) == nil && n[15] > 0 {
+		return int(min(n[15], maxQueryAnswer))
+	}
+	return maxQueryAnswer
 }
 
 func (d *draft) query(op mvccwire.Op, message []byte) error {

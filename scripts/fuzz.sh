@@ -13,8 +13,10 @@ case "$pattern" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 said=$(mktemp)
 trap 'rm -f "$said"' EXIT
 
+# Only this module is instrumented. With -fuzz, go would also compile the standard library and every dependency again.
 fuzz() { # fuzz NAME PACKAGE
-	go test "$2" -run '^$' -fuzz "^$1\$" -fuzztime "$fuzztime" -fuzzminimizetime 2s >"$said" 2>&1
+	go test "$2" -gcflags='flotilla/...=-d=libfuzzer' -timeout 0 -run '^$' -args -test.fuzz="^$1\$" -test.fuzztime="$fuzztime" \
+		-test.fuzzminimizetime=2s -test.fuzzcachedir="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz/$2" >"$said" 2>&1
 }
 
 ran_out() { # the end of the time was all there was to tell

@@ -5,6 +5,8 @@ import (
 	"flag"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -42,6 +44,12 @@ func Overlap(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}
+}
+
+// Race reports whether the program was built with the race detector.
+func Race() bool {
+	build, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // Quick reports whether a long search should run at its small size. FULL_TESTS=1 selects the full size, unless -short is given.

@@ -8,6 +8,8 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
-	testenv.Overlap(6)
+	if !testenv.Race() { // with it, idle clusters alone can use up a starved machine
+		testenv.Overlap(6)
+	}
 	m.Run()
 }

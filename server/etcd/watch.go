@@ -124,8 +124,8 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 }
 
 func (w *watchCall) create(r watch.Request, now watch.Position) {
-	if all := &w.keyspace.watches; int(all.amount.Load())+r.Weight() > all.limit {
-		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node", all.limit), now)
+	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
+		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit), now)
 		return
 	}
 	w.stream.Create(r, now)

@@ -11,8 +11,6 @@ import (
 	"math"
 	"net"
 	"path/filepath"
-	"runtime/debug"
-	"slices"
 	"testing"
 	"time"
 
@@ -22,6 +20,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/pause"
+	"flotilla/internal/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -38,7 +37,7 @@ const patience = 2 * time.Minute
 
 // electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds.
 func electionTimeout() time.Duration {
-	if build, ok := debug.ReadBuildInfo(); ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if testenv.Race() {
 		return 4 * time.Second
 	}
 	return time.Second

@@ -28,11 +28,11 @@ func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
 	return answer, nil
 }
 
-// answerLimit returns the size that a query's answer may have. A Range or Txn can lower it with field 15.
+// answerLimit returns the size that a query's answer may have. A Range or Txn can lower it by mvccwire.Within.
 func answerLimit(op mvccwire.Op, message []byte) int {
-	var n [16]int64
-	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) && mvccwire.Decode(message, n[:], nil) == nil && n[15] > 0 {
-		return int(min(n[15], maxQueryAnswer))
+	var n [mvccwire.WithinField + 1]int64
+	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) && mvccwire.Decode(message, n[:], nil) == nil && n[mvccwire.WithinField] > 0 {
+		return int(min(n[mvccwire.WithinField], maxQueryAnswer))
 	}
 	return maxQueryAnswer
 }

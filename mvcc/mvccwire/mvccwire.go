@@ -44,6 +44,12 @@ func Request(op Op, message []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(message)), byte(op)), message...)
 }
 
+// WithinField is the field that Within adds. etcd's requests have none of this number.
+const WithinField = 15
+
+// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the answer is ErrAnswerTooLarge.
+func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
+
 // Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
 // The caller may append a term as field 3. The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {

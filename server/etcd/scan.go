@@ -32,7 +32,7 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 
 // readKey runs a Range of one key.
 func (c *call) readKey(query []byte, stale bool) ([]byte, error) {
-	if answer, err := c.read(within(query, smallAnswer), stale, 0); err != nil || !tooLarge(answer) {
+	if answer, err := c.read(mvccwire.Within(query, smallAnswer), stale, 0); err != nil || !tooLarge(answer) {
 		return answer, err
 	}
 	return c.scan(query, stale)
@@ -40,7 +40,7 @@ func (c *call) readKey(query []byte, stale bool) ([]byte, error) {
 
 // readKeys runs any Range, or a Txn that changes nothing.
 func (c *call) readKeys(query []byte, stale bool) ([]byte, error) {
-	if answer, err := c.scan(within(query, scanAnswer), stale); err != nil || !tooLarge(answer) {
+	if answer, err := c.scan(mvccwire.Within(query, scanAnswer), stale); err != nil || !tooLarge(answer) {
 		return answer, err
 	}
 	return holding(c.ctx, c.keyspace.largeScans, func() ([]byte, error) {
@@ -50,9 +50,6 @@ func (c *call) readKeys(query []byte, stale bool) ([]byte, error) {
 		return holding(c.ctx, c.server.usage.largeScans, func() ([]byte, error) { return c.read(query, stale, scanTimeout) })
 	})
 }
-
-// within returns a query that is refused if its answer would exceed size.
-func within(query []byte, size int64) []byte { return mvccwire.AppendInt(query, 15, size) }
 
 func tooLarge(answer []byte) bool {
 	_, err := mvccwire.ReadAnswer(answer)

@@ -1,6 +1,10 @@
 package mvcc
 
-import "flotilla/mvcc/mvccwire"
+import (
+	"bytes"
+
+	"flotilla/mvcc/mvccwire"
+)
 
 // Event is one change of one key. Its bytes stay valid and must not be changed.
 type Event struct {
@@ -78,9 +82,9 @@ func (d *draft) event(r record, withPrev bool) Event {
 		r = d.record(r.previous)
 	}
 	// If the change before was a deletion, the sweep may have removed it.
-	if value := d.get(recordKey(d.key[:0], r.previous)); value != nil {
+	if value := d.borrow(recordKey(d.key[:0], r.previous)); value != nil {
 		if before := readRecord(d.key, value); !before.deleted {
-			e.Prev = before.pair
+			e.Prev = bytes.Clone(before.pair)
 		}
 	}
 	return e

@@ -175,7 +175,7 @@ func (d *draft) end() {
 	d.data.Stored.File.Release()
 	const maxScratch = 64 << 10
 	if len(d.undo) == 0 && cap(d.key)+cap(d.value)+cap(d.pair)+cap(d.undo)+cap(d.hits) <= maxScratch {
-		*d = draft{key: d.key, value: d.value, pair: d.pair, undo: d.undo, hits: d.hits}
+		*d = draft{data: d.data.Emptied(), key: d.key, value: d.value, pair: d.pair, undo: d.undo, hits: d.hits}
 		drafts.Put(d)
 	}
 }

@@ -32,10 +32,16 @@ type draft struct {
 // span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end is "\x00".
 type span struct{ key, end []byte }
 
-// get and set take a key that was appended to d.key[:0].
+// get, borrow and set take a key that was appended to d.key[:0].
 func (d *draft) get(key []byte) []byte {
 	d.key = key
 	return d.data.Get(key)
+}
+
+// borrow is get without a place in the cache. The value is valid until the next borrow.
+func (d *draft) borrow(key []byte) []byte {
+	d.key = key
+	return d.data.Borrow(key)
 }
 
 func (d *draft) set(key, value []byte) {
@@ -109,10 +115,9 @@ func (d *draft) record(p position) record {
 	return d.expectRecord(p, d.get(recordKey(d.key[:0], p)))
 }
 
-// borrowRecord is record for one of very many. Its pair is valid until the next call.
+// borrowRecord is record for one of very many. Its pair is valid until the next borrow.
 func (d *draft) borrowRecord(p position) record {
-	d.key = recordKey(d.key[:0], p)
-	return d.expectRecord(p, d.data.Borrow(d.key))
+	return d.expectRecord(p, d.borrow(recordKey(d.key[:0], p)))
 }
 
 func (d *draft) expectRecord(p position, value []byte) record {

@@ -18,9 +18,20 @@ func (d *draft) checkPut(p *putRequest) error {
 	return nil
 }
 
+// busyBytes is the size of recent changes from which a keyspace counts as busy.
+const busyBytes = 512 << 10
+
+// replaced is latest for a put. Only a busy keyspace caches the leaf: those of many quiet ones would push the branches out.
+func (d *draft) replaced(key []byte) version {
+	if d.data.Recent.Bytes >= busyBytes {
+		return d.latest(key)
+	}
+	return readVersion(d.borrow(latestKey(d.key[:0], key)))
+}
+
 // put carries out a request that has passed checkPut.
 func (d *draft) put(p *putRequest) error {
-	old, revision := d.latest(p.key), d.Revision+1
+	old, revision := d.replaced(p.key), d.Revision+1
 	kv := mvccwire.KeyValue{Key: p.key, Value: p.value, Lease: p.lease, CreateRevision: revision, ModRevision: revision, Version: old.count + 1}
 	if old.exists() {
 		kv.CreateRevision = old.created

@@ -23,6 +23,14 @@ type Reader struct {
 
 type visit = func(key, value []byte) bool
 
+// Emptied returns an empty Reader that takes over r's buffer, if that is small.
+func (r *Reader) Emptied() (next Reader) {
+	if cap(r.buffer.data) <= maxReadAhead {
+		next.buffer.data = r.buffer.data[:0]
+	}
+	return next
+}
+
 // Get returns the value of key, or nil.
 func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 

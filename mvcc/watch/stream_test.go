@@ -16,19 +16,19 @@ func expect(t *testing.T, s *Stream, want ...string) {
 	t.Helper()
 	var got []string
 	for _, r := range s.Take() {
-		text := fmt.Sprintf("%d@%d", r.ID, r.Revision)
+		text := fmt.Appendf(nil, "%d@%d", r.ID, r.Revision)
 		switch {
 		case r.Created && r.Canceled:
-			text += " " + r.Reason
+			text = fmt.Append(text, " ", r.Reason)
 		case r.Created:
-			text += " created"
+			text = fmt.Append(text, " created")
 		case r.Canceled:
-			text += fmt.Sprint(" canceled ", r.Compacted)
+			text = fmt.Append(text, " canceled ", r.Compacted)
 		}
 		for e := range r.Events() {
-			text += fmt.Sprintf(" %d(%s)", e.Revision, e.Prev)
+			text = fmt.Appendf(text, " %d(%s)", e.Revision, e.Prev)
 		}
-		got = append(got, text)
+		got = append(got, string(text))
 	}
 	if !slices.Equal(got, want) {
 		t.Fatalf("got %q, want %q", got, want)

@@ -372,6 +372,9 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		}
 		c.openAll()
 		pauseFor(t, time.Second)
+		time.AfterFunc(time.Second, func() { wantErr(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"), nil) })
+		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "gone", strings.NewReader("old"))
+		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeConflict})
 		var last flotilla.GroupID
 		for i := range 9 { // more than placement moves at once
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

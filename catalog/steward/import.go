@@ -71,7 +71,11 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged
 	if err := a.s.importState(ctx, &i, state); err != nil {
 		return 0, err
 	}
-	return i.ID, a.s.spread(ctx, i.ID)
+	err := a.s.spread(ctx, i.ID)
+	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
+		return 0, &wire.Error{Code: wire.CodeConflict, Group: i.ID, Detail: "the keyspace was deleted while it was imported"}
+	}
+	return i.ID, err
 }
 
 // unstaged gives an error of Importer.Stage its code.

@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -216,4 +217,55 @@ func BenchmarkKeepAlivesOnOneStream(b *testing.B) {
 	for b.Loop() {
 		sure(stream.Recv())
 	}
+}
+
+// Nobody can renew a lease while its keyspace awaits voters, so its time must not run.
+func TestImportedLeasesWaitForVoters(t *testing.T) {
+	t.Parallel()
+	var stream bytes.Buffer
+	w := state.NewWriter(&stream, state.Head{Revision: 2, Compacted: -1, Stamp: 1})
+	kv := mvccwire.KeyValue{Key: []byte("k"), Value: make([]byte, 6<<20), CreateRevision: 2, ModRevision: 2, Version: 1}
+	if err := errors.Join(w.Lease(state.Lease{ID: 1, TTL: 1000, Stamp: 1}), w.Record(state.Record{Revision: 2, KV: kv.Append(nil)}), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	stalled := true
+	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(cfg *flotilla.Config) {
+		if stalled && cfg.NodeID == 2 {
+			cfg.SnapshotRate = 64 << 10 // the transfer would take over a minute
+		}
+	}})
+	host := cluster.Node(1).Host
+	ctx, cancel := context.WithCancel(t.Context())
+	var importing errgroup.Group
+	defer importing.Wait()
+	defer cancel()
+	importing.Go(func() error {
+		for id := flotilla.GroupID(0); id == 0 && pause.For(ctx, 20*time.Millisecond) == nil; {
+			id, _ = host.Admin().ImportKeyspaceState(ctx, "moved", bytes.NewReader(stream.Bytes()))
+		}
+		return nil
+	})
+	leases := pb.NewLeaseClient(cluster.Dial(1, "moved"))
+	left := func() (ttl int64) {
+		insist(t, func() error {
+			r, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1})
+			ttl = r.GetTTL()
+			return err
+		})
+		return ttl
+	}
+	left()
+	_ = pause.For(ctx, 1300*time.Millisecond)
+	if ttl := left(); ttl < 999 {
+		t.Errorf("%d s are left before a renewal is possible", ttl)
+	}
+	stalled = false
+	cluster.Kill(2)
+	cluster.Restart(2)
+	insist(t, func() error {
+		if left() >= 999 {
+			return errors.New("the time does not run")
+		}
+		return nil
+	})
 }

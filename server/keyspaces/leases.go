@@ -45,8 +45,14 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
 	l.node.every(expireEvery, l.readAll)
+	imports := map[flotilla.GroupID]bool{}
 	l.node.every(expireEvery, func() {
-		for _, g := range changes().Take() {
+		for _, g := range append(changes().Take(), slices.Collect(maps.Keys(imports))...) {
+			if l.importing(g) { // the feed does not tell when that ends
+				imports[g] = true
+			} else {
+				delete(imports, g)
+			}
 			l.noteLeader(g)
 		}
 		l.expireDue()
@@ -118,11 +124,19 @@ func (l *leases) noteLeader(g flotilla.GroupID) flotilla.NodeID {
 	if s.Err != nil {
 		s.Leader = 0
 	}
-	if s.Leader != l.node.host.NodeID() {
+	if s.Leader != l.node.host.NodeID() || l.importing(g) {
 		s.Term = 0
 	}
 	l.queue.Lead(g, s.Term, l.now())
 	return s.Leader
+}
+
+// importing reports whether g takes no commands yet. Its leases cannot be renewed then, so their time must not run.
+func (l *leases) importing(g flotilla.GroupID) bool {
+	view := l.node.host.View()
+	_, reserved := view.FindImport(g)
+	placed, _ := view.FindGroup(g)
+	return reserved || view.AwaitsVoters(&placed)
 }
 
 // expireDue begins as many batches as are due and allowed.

@@ -44,10 +44,10 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request
 	l.mu.Lock()
 	left, known := l.queue.Remaining(g, lease, l.now())
 	l.mu.Unlock()
-	if known {
+	if known && !l.importing(g) {
 		return wire.AppendUint(nil, uint64(left)), nil
 	}
-	// The lease has just ended, or the queue has yet to hear of it.
+	// The lease has just ended, its time does not run yet, or the queue has yet to hear of it.
 	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, 1, lease)))
 	if err != nil {
 		return nil, err

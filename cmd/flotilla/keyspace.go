@@ -128,23 +128,24 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 	return errors.Join(failures...)
 }
 
-// condensed lists by name the failures that repeat the message of the first.
+// condensed keeps the first failure with each message, and lists the others by name.
 func condensed(failures []error) (kept []error) {
-	var message string
-	var same []string
-	for i, err := range failures {
-		e, ok := errors.AsType[*client.Error](err)
-		switch {
-		case ok && i == 0:
-			message = e.Message
-		case ok && e.Message == message:
-			same = append(same, e.Key)
-			continue
+	same := map[string][]string{}
+	for _, err := range failures {
+		if e, ok := errors.AsType[*client.Error](err); ok {
+			same[e.Message] = append(same[e.Message], e.Key)
 		}
-		kept = append(kept, err)
 	}
-	if len(same) > 0 {
-		kept = slices.Insert(kept, 1, fmt.Errorf("likewise: %s", list(same)))
+	for _, err := range failures {
+		switch e, ok := errors.AsType[*client.Error](err); {
+		case !ok || len(same[e.Message]) == 1:
+			kept = append(kept, err)
+		case len(same[e.Message]) > 1:
+			others := same[e.Message][1:]
+			slices.Sort(others)
+			kept = append(kept, err, fmt.Errorf("likewise: %s", list(others)))
+			delete(same, e.Message)
+		}
 	}
 	return kept
 }

@@ -1,0 +1,26 @@
+package main
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+)
+
+func TestEachRefusalIsSaidOnce(t *testing.T) {
+	var failures []error
+	for _, pair := range strings.Fields("a:down b:taken e:taken d:down c:taken f:full") {
+		name, message, _ := strings.Cut(pair, ":")
+		failures = append(failures, &client.Error{Op: "create", Key: name, Problem: protocol.Problem{Message: message}})
+	}
+	const want = `create "a": down
+likewise: d
+create "b": taken
+likewise: c e
+create "f": full`
+	if got := errors.Join(condensed(failures)...).Error(); got != want {
+		t.Error(got)
+	}
+}

@@ -112,3 +112,15 @@ func TestTombstonesAreSwept(t *testing.T) {
 	apply(t, c, 1, EndImport{ID: 5, Token: 1, Made: true})
 	wantCarried(t, c, path)
 }
+
+func TestStoredKeyspaceCommands(t *testing.T) {
+	for stored, want := range map[string]Change{
+		"\x98\x01\x14\x00\xa8keyspace\x91\x01\x90\x00\xa1a": keyspace("a"),
+		"\x96\x01\x15\xa8keyspace\x01\x02\xa1a":             BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "a"},
+	} {
+		got, err := ParseChange([]byte(stored))
+		if written := want.Append(nil); err != nil || !cmp.Equal(got, want) || string(written) != stored {
+			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
+		}
+	}
+}

@@ -44,7 +44,7 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 			return err
 		}
 	}
-	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | server CPU per operation, µs |\n|---|---|---|---|---|---|")
+	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | server CPU per operation, µs | client CPU, µs |\n|---|---|---|---|---|---|---|")
 	for shape := range strings.SplitSeq(*shapeList, ",") {
 		var results [2][]result
 		for turn := range 2 * *rounds {
@@ -56,8 +56,9 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 			results[i] = append(results[i], r)
 		}
 		a, b := median(results[0]), median(results[1])
-		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.0f / %.0f |\n", shape,
-			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[cpuPerOp], b[cpuPerOp])
+		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.0f / %.0f | %.0f / %.0f |\n", shape,
+			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[cpuPerOp], b[cpuPerOp],
+			a[clientCPUPerOp], b[clientCPUPerOp])
 	}
 	return nil
 }

@@ -127,7 +127,11 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 }
 
 // usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
-type usage struct{ cpuSeconds, rssMiB, anonymousMiB float64 }
+type usage struct {
+	cpuSeconds, rssMiB, anonymousMiB float64
+	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
+	clientCPUSeconds float64
+}
 
 func (c *cluster) usage() (u usage, err error) {
 	for _, m := range c.Members {
@@ -144,7 +148,13 @@ func (c *cluster) usage() (u usage, err error) {
 		u.rssMiB += float64(status.VmRSS) / (1 << 20)
 		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
 	}
-	return u, nil
+	self, err := procfs.Self()
+	if err != nil {
+		return u, err
+	}
+	stat, err := self.Stat()
+	u.clientCPUSeconds = stat.CPUTime()
+	return u, err
 }
 
 // profile starts the profiles that -profile asks for.

@@ -67,6 +67,7 @@ const (
 	p50
 	p99
 	cpuPerOp // in microseconds
+	clientCPUPerOp
 	cores
 	rss
 	anonymous
@@ -126,5 +127,6 @@ func (c *cluster) measure(ctx context.Context, name string, l load, meanwhile fu
 	return result{
 		perSecond: ops / seconds, p50: quantile(ms, 0.5), p99: quantile(ms, 0.99),
 		cpuPerOp: cpu * 1e6 / max(1, ops), cores: cpu / seconds, rss: after.rssMiB, anonymous: after.anonymousMiB,
+		clientCPUPerOp: (after.clientCPUSeconds - before.clientCPUSeconds) * 1e6 / max(1, ops),
 	}, errors.Join(err, usageErr, profiled())
 }

@@ -17,6 +17,8 @@ type Refounding struct {
 	Archive [32]byte
 	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
+	// BumpRevision is what was added to the revision of each keyspace.
+	BumpRevision int64
 }
 
 // versionMargin is added to the saved versions of topology and routing. The old cluster may have gone on after the save, and
@@ -40,8 +42,13 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 
 // ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
 // same list and authority. The epoch counts because nodes restored with different epochs would take each other for stale.
+// BumpRevision counts because replicas restored with different ones would differ.
 func (r *Refounding) ClusterID() wire.ClusterID {
-	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], binary.BigEndian.AppendUint64(nil, uint64(r.Epoch)))
+	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
+	if r.BumpRevision != 0 {
+		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpRevision))
+	}
+	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
 }
 
 // Groups places the groups of Old round robin, so replica counts differ by one at most. Otherwise the planner would move replicas

@@ -16,6 +16,9 @@ import (
 // election. A million elections take eleven days at one per second.
 const EpochMargin = 1_000_000
 
+// MaxBumpRevision bounds Config.BumpRevision. It leaves room for thousands of restores.
+const MaxBumpRevision = 1_000_000_000_000_000
+
 // Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are required.
 type Config struct {
 	// Archive is the file, Dir the data directory to make. Dir may be there, with its tls in it and nothing else.
@@ -32,6 +35,9 @@ type Config struct {
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the same at each node. Default: the
 	// archive's plus EpochMargin.
 	Epoch epoch.Epoch
+	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted there. It should exceed the
+	// number of revisions since the save. It is part of the cluster's id, so it must be the same at each node.
+	BumpRevision int64
 	// Progress, when not nil, is told now and then how many bytes of the archive were read, of how many.
 	Progress func(done, total int64)
 	// Free says how many bytes are free in a directory; nil asks the operating system.
@@ -50,6 +56,7 @@ func (c *Config) Validate() error {
 	fault(c.Dir == "", "no data directory to make")
 	fault(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
 	fault(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
+	fault(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
 	if c.Cluster != "" {
 		if err := pki.ValidateCluster(c.Cluster); err != nil {
 			fault(true, "%v", err)

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
 	"flotilla/internal/diskspace"
+	"flotilla/mvcc/state"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -29,6 +30,8 @@ type Restored struct {
 	Sum  [32]byte
 	// Nodes is the number of nodes, Groups that of groups, Here that of those with a replica on this node.
 	Nodes, Groups, Here int
+	// Keyspaces is the number of groups that are keyspaces.
+	Keyspaces int
 	// Bytes of the archive were read.
 	Bytes uint64
 }
@@ -71,6 +74,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	}
 	m := &maker{cfg: cfg, src: src, last: max(src.Manifest().Epoch, src.Catalog().Epoch, epoch.Epoch(src.Meta().Epoch))}
 	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: src.Catalog()}
+	m.plan.BumpRevision = cfg.BumpRevision
 	if m.plan.Epoch, err = cfg.above(m.last); err != nil {
 		return Restored{}, err
 	}
@@ -129,20 +133,23 @@ func (m *maker) make(dir string) (Restored, error) {
 	if err := errors.Join(birth.CreateBases(store, groups, m.bases), store.Close()); err != nil {
 		return Restored{}, err
 	}
-	id, state := m.plan.Of(m.cfg.NodeID)
+	id, view := m.plan.Of(m.cfg.NodeID)
 	c, err := catalog.Open(filepath.Join(dir, catalogName), catalog.Options{FreeBytes: m.cfg.Free})
 	if err != nil {
 		return Restored{}, err
 	}
-	if err := errors.Join(c.Refound(id, &state), c.Close()); err != nil {
+	if err := errors.Join(c.Refound(id, &view), c.Close()); err != nil {
 		return Restored{}, err
 	}
 	r := Restored{
 		Identity: id, Epoch: m.plan.Epoch, From: m.src.Manifest(), Sum: m.src.Sum(), Bytes: m.src.Bytes(),
 		Nodes: len(m.cfg.Nodes), Here: len(m.bases),
 	}
-	for range state.Live() {
+	for g := range view.Live() {
 		r.Groups++
+		if g.Kind == catalog.KeyspaceKind {
+			r.Keyspaces++
+		}
 	}
 	return r, nil
 }
@@ -189,7 +196,12 @@ func (m *maker) state(store *snapshotstream.Store, g *archive.Group, origin wire
 	if err != nil {
 		return err
 	}
-	if _, err := io.Copy(w, g); err != nil {
+	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind && m.plan.BumpRevision > 0 {
+		err = state.Bump(w, g, m.plan.BumpRevision)
+	} else {
+		_, err = io.Copy(w, g)
+	}
+	if err != nil {
 		return errors.Join(err, w.Abort())
 	}
 	_, err = w.Commit()

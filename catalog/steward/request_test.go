@@ -111,3 +111,18 @@ func FuzzReadAdmitted(f *testing.F) {
 		}
 	})
 }
+
+func TestStoredAdmitRequests(t *testing.T) {
+	for stored, keyspaces := range map[string]bool{
+		"\x96\x01\x01\x07\x09\xa3n:7\xa2v1": false,
+		"\x96\x01\x04\x07\x09\xa3n:7\xa2v1": true,
+	} {
+		want := &admit{Node: 7, Generation: 9, Addr: "n:7", Version: "v1", Keyspaces: keyspaces}
+		if got, err := readRequest([]byte(stored)); err != nil || !cmp.Equal(got, want) {
+			t.Errorf("% x reads as %+v, %v", stored, got, err)
+		}
+		if got := want.append(nil); string(got) != stored {
+			t.Errorf("%+v is written as % x", want, got)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"sync"
 
@@ -162,8 +163,14 @@ func gravity(err error) int {
 	return 1
 }
 
+// sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which --quota refuses as ambiguous.
+var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
+
 func (sh *shell) keyspaceCreate(ctx context.Context, s *settings) error {
 	names, quota := s.keyspaceNames(len(s.args)), s.quota()
+	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
+		s.faults = append(s.faults, fmt.Errorf("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i]))
+	}
 	s.output(sh)
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {

@@ -73,7 +73,10 @@ func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 	case err != nil:
 		return salvageFault(err)
 	}
-	return sh.done(cfg.Archive+" is saved", func() error { return printSalvage(sh, mode, cfg.Archive, &report) })
+	return sh.done(cfg.Archive+" is saved", func() error {
+		sh.noteDash(cfg.Archive)
+		return printSalvage(sh, mode, cfg.Archive, &report)
+	})
 }
 
 // consentFlags returns the flags that would lift the refusal err, each after a space.

@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
+	"os"
 
 	"flotilla"
 	"flotilla/catalog/restore"
 	"flotilla/client"
+	"flotilla/raft/logstore/boltfile"
 	"flotilla/snapshotstream"
 
 	"github.com/urfave/cli/v2"
@@ -24,7 +27,7 @@ func snapshotCommand(sh *shell) *cli.Command {
 				Action: onFile(sh.snapshotSave),
 			}, {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
-				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onFile(sh.snapshotInspect),
+				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onArchive(sh.snapshotInspect),
 			}, {
 				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
 				Flags: []cli.Flag{
@@ -34,9 +37,10 @@ func snapshotCommand(sh *shell) *cli.Command {
 					text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
 					text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 					text("epoch", "", "`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
+					text("bump-revision", "", "raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
 					outputFlag(), configFlag(),
 				},
-				Action: onFile(sh.snapshotRestore),
+				Action: onArchive(sh.snapshotRestore),
 			},
 		},
 	}
@@ -45,6 +49,32 @@ func snapshotCommand(sh *shell) *cli.Command {
 // onFile is action for commands on a backup file, whose errors have their own hints.
 func onFile(fn func(context.Context, *settings) error) cli.ActionFunc {
 	return action(func(ctx context.Context, s *settings) error { return fileFault(fn(ctx, s)) })
+}
+
+// onArchive is onFile for commands that read the archive in their first argument.
+func onArchive(fn func(context.Context, *settings) error) cli.ActionFunc {
+	return onFile(func(ctx context.Context, s *settings) error {
+		err := fn(ctx, s)
+		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.args[0]) {
+			return fail(exitCorrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.args[0]),
+				"make a keyspace of it with: flotilla keyspace import NAME FILE")
+		}
+		return err
+	})
+}
+
+// isBoltFile reports whether the file at path begins as a bbolt database does.
+func isBoltFile(path string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // opening a pipe again would block
+		return false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = boltfile.ReadMeta(f, 0)
+	return err == nil
 }
 
 func fileFault(err error) error {

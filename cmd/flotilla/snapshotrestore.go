@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"flotilla"
+	"flotilla/catalog/restore"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
 )
@@ -19,6 +20,7 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 	cfg := flotilla.RestoreConfig{
 		Archive: s.args[0], Dir: s.text("data"), NodeID: flotilla.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID))),
 		Nodes: s.initialCluster(), TLSDir: s.text("tls-dir"), Epoch: epoch.Epoch(s.number("epoch", 1, wire.MaxNumber)),
+		BumpRevision: int64(s.number("bump-revision", 0, restore.MaxBumpRevision)),
 	}
 	if s.given("cluster") {
 		cfg.Cluster = s.cluster()
@@ -44,7 +46,13 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 		return err
 	}
 	p.End()
-	return sh.done("restored to "+cfg.Dir, func() error { return printRestored(sh, mode, &cfg, &r) })
+	return sh.done("restored to "+cfg.Dir, func() error {
+		if r.Keyspaces > 0 && s.text("bump-revision") == "" {
+			fmt.Fprintln(sh.err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
+			fmt.Fprintln(sh.err, "  -> restart all their clients, or restore every node to an empty directory with --bump-revision 1000000000")
+		}
+		return printRestored(sh, mode, &cfg, &r)
+	})
 }
 
 func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {

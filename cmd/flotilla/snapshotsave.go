@@ -47,8 +47,16 @@ func (c connection) save(sh *shell, path string, f *archive.File, m archive.Mani
 	}
 	p.End()
 	return sh.done("saved to "+path, func() error {
+		sh.noteDash(path)
 		return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
 	})
+}
+
+// noteDash says where an archive went if its path is "-", which other commands take for standard output.
+func (sh *shell) noteDash(path string) {
+	if path == "-" {
+		fmt.Fprintln(sh.err, "flotilla: the backup is in the file ./-, not on standard output")
+	}
 }
 
 func tellSaving(p *progress.Progress, now *client.Saving) {

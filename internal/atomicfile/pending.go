@@ -8,7 +8,12 @@ import (
 	"path/filepath"
 )
 
-// Pending is a file of any size that gets its name when it is whole. Until Commit it is PATH.tmp, which the next Create removes.
+// pendingSuffix names the program, because the directory is the user's and Create removes a file with this suffix. It is not
+// random, so that saves which are killed again and again do not fill the disk.
+const pendingSuffix = ".flotilla-partial"
+
+// Pending is a file of any size that gets its name when it is whole. Until Commit it is PATH.flotilla-partial, which the next
+// Create removes.
 type Pending struct {
 	*os.File
 	path           string
@@ -39,7 +44,7 @@ func Create(path string, replace bool) (*Pending, error) {
 // directory.
 func replaceable(m fs.FileMode) bool { return m.IsRegular() || m.Type() == fs.ModeSymlink }
 
-func (f *Pending) tmp() string { return f.path + ".tmp" }
+func (f *Pending) tmp() string { return f.path + pendingSuffix }
 
 // Commit durably gives the file its final name. After an error the new file is either absent or, if only
 // the last steps failed, complete but perhaps not durable.

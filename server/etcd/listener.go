@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -111,6 +112,9 @@ func (l *listener) greet(raw net.Conn) (c *conn, err error) {
 	if !l.cfg.Plain {
 		secure := tls.Server(raw, l.tls)
 		if err := secure.Handshake(); err != nil {
+			if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
+				refusePlainHTTP(raw)
+			}
 			return nil, err
 		}
 		state := secure.ConnectionState()
@@ -121,6 +125,17 @@ func (l *listener) greet(raw net.Conn) (c *conn, err error) {
 	}
 	_, err = io.ReadFull(c.Conn, c.unread)
 	return c, err
+}
+
+// httpStart matches the first five bytes of an HTTP/1 request.
+var httpStart = regexp.MustCompile(`^(GET |HEAD |POST |PUT |DELET|OPTIO|PATCH)`)
+
+// refusePlainHTTP answers a request that came without TLS.
+func refusePlainHTTP(raw net.Conn) {
+	const cause = "This port takes HTTPS, not HTTP: use https:// and a client certificate.\n"
+	_ = raw.SetDeadline(time.Now().Add(time.Second))
+	fmt.Fprintf(raw, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(cause), cause)
+	_, _ = io.CopyN(io.Discard, raw, 1<<20) // a close with unread bytes resets the connection, which can lose the answer
 }
 
 // admit counts c if the limits leave room. l.mu is held.

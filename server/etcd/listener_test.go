@@ -1,9 +1,12 @@
 package etcd
 
 import (
+	"bufio"
 	"errors"
 	"io"
 	"net"
+	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,6 +68,31 @@ func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
 		last := time.Now()
 		if silence := (<-ended).Sub(last); err != nil || silence != pingAfter+pingTimeout {
 			t.Errorf("the connection ended after %v of silence; pings: %v", silence, err)
+		}
+	})
+}
+
+func TestPlainHTTPIsToldToUseTLS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cfg Config
+		if err := cfg.complete(); err != nil {
+			t.Fatal(err)
+		}
+		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
+		for _, method := range []string{"GET", "POST", "DELETE"} {
+			near, far := net.Pipe()
+			go l.route(far)
+			go func() { _, _ = io.WriteString(near, method+" /health HTTP/1.1\r\nHost: a\r\n\r\n") }()
+			answer, err := http.ReadResponse(bufio.NewReader(near), nil)
+			if err != nil {
+				t.Fatalf("%s: %v", method, err)
+			}
+			if body, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != http.StatusBadRequest || !strings.Contains(string(body), "https://") {
+				t.Errorf("%s: %s %q, %v", method, answer.Status, body, err)
+			}
+			if _, err := near.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+				t.Errorf("%s: after the answer: %v", method, err)
+			}
 		}
 	})
 }

@@ -268,7 +268,7 @@ func TestFile(t *testing.T) {
 		}
 		return f
 	}
-	if err := os.WriteFile(path+".tmp", []byte("of a crash"), 0o600); err != nil {
+	if err := os.WriteFile(path+".flotilla-partial", []byte("of a crash"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f := create(Fresh)
@@ -333,7 +333,7 @@ func TestOnlyFilesAreReplaced(t *testing.T) {
 		if failed := (*fs.PathError)(nil); !errors.As(err, &failed) {
 			t.Errorf("%s: %v, %v", path, f, err)
 		}
-		if names, _ := filepath.Glob(path + ".tmp"); len(names) != 0 {
+		if names, _ := filepath.Glob(path + ".flotilla-partial"); len(names) != 0 {
 			t.Errorf("left behind: %v", names)
 		}
 	}

@@ -19,11 +19,11 @@ const (
 	Replace
 )
 
-// File writes an archive to a file. Until Commit, the data is in PATH.tmp, which the next Create removes.
+// File writes an archive to a file. Until Commit, the data is in PATH.flotilla-partial, which the next Create removes.
 type File struct {
 	*Writer
 	path   string
-	file *atomicfile.Pending
+	file   *atomicfile.Pending
 	buffer *bufio.Writer
 }
 

@@ -24,7 +24,7 @@ const (
 // ErrDamaged says that a file is gone, unreadable, or not what was written.
 var ErrDamaged = errors.New("damaged file")
 
-// File is one tree file. Whoever reads or writes it must hold it. One goroutine at a time may write.
+// File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
 type File struct {
 	pool    *Pool
 	id      uint64

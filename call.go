@@ -54,8 +54,21 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	reply, err := in.Engine.HandleForward(ctx, from, request)
+	return in.parkLarge(from, multiraft.ForwardedTo(request), reply, err)
+}
+
+func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
+	if !in.host.cfg.Keyspaces { // saves an allocation
+		return in.Engine.StartForward(from, request, done)
+	}
+	id := multiraft.ForwardedTo(request)
+	return in.Engine.StartForward(from, request, func(reply []byte, err error) { done(in.parkLarge(from, id, reply, err)) })
+}
+
+// parkLarge replaces a keyspace's large reply by a ticket.
+func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
-	if len(reply) > calls.MaxWhole && in.host.placed(multiraft.ForwardedTo(request)).Name != "" {
+	if len(reply) > calls.MaxWhole && in.host.placed(id).Name != "" {
 		return in.host.calls.Park(from, reply)
 	}
 	return reply, err

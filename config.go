@@ -104,7 +104,7 @@ type Config struct {
 	// OpenKind makes the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
 	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then made only with
-	// a name, and take commands of up to MaxKeyspaceCommand bytes. Package server/keyspaces sets it.
+	// a name, and take commands of up to MaxKeyspaceCommand bytes. Its Vet must not block. Package server/keyspaces sets it.
 	Keyspaces bool
 	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
 	EtcdFiles EtcdFiles

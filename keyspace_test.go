@@ -267,6 +267,37 @@ func TestKeyspaceElsewhere(t *testing.T) {
 	})
 }
 
+// verbose answers each command with more than a frame of the forward lane holds.
+type verbose struct{ notes }
+
+const verboseAnswer = 9 << 20
+
+func (*verbose) Apply(batch []flotilla.Command) ([][]byte, error) {
+	return slices.Repeat([][]byte{make([]byte, verboseAnswer)}, len(batch)), nil
+}
+
+func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
+	simulated(t, 2, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) {
+			withKeyspaces(cfg)
+			cfg.NoGoexit, cfg.Replication = true, 1
+			cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{
+				New: func(flotilla.GroupID) flotilla.StateMachine { return &verbose{} },
+				Vet: func([]byte) error { return nil },
+			}
+		}
+		c.openAll()
+		createKeyspace(t, c.hosts[1], "a")
+		for node, h := range c.hosts {
+			g, err := h.Keyspace(t.Context(), "a")
+			check(t, err)
+			if result, err := g.Propose(t.Context(), []byte("x")); err != nil || len(result.Value) != verboseAnswer {
+				t.Errorf("node %d: %d bytes, %v", node, len(result.Value), err)
+			}
+		}
+	})
+}
+
 func TestDamagedMachineIsRepaired(t *testing.T) {
 	fleet(t, 3, func(t *testing.T, c *testCluster) {
 		h := c.hosts[3]

@@ -140,6 +140,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		return c
 	}
 	c.Fault = h.makeMachine(&c, g.Kind)
+	c.QuickVet = h.cfg.isKeyspace(g.Kind)
 	if len(g.Members.Voters) == 0 {
 		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet
 	}

@@ -87,7 +87,7 @@ func readForwardRequest(b []byte) (forwardRequest, error) {
 	return req, r.Done()
 }
 
-// ForwardedTo returns the group of a request that HandleForward has served.
+// ForwardedTo returns the group of a forwarded request. For a malformed one the result means nothing.
 func ForwardedTo(request []byte) wire.GroupID {
 	req, _ := readForwardRequest(request)
 	return req.group

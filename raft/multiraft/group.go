@@ -21,6 +21,7 @@ type group struct {
 	// Owned by the worker.
 	core        *raft.Core
 	active      bool  // it is in worker.active
+	quickVet    bool  // never changes; it shares a word with active
 	slot        int   // its place in worker.groups
 	maxCommand  int32 // never changes; it shares a word with eager
 	eager       int32 // ticks for which GroupConfig.Campaign still holds
@@ -89,7 +90,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if !ok {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
 	}
-	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet}
+	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet, quickVet: cfg.QuickVet}
 	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)

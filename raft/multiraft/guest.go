@@ -23,7 +23,7 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 		return nil
 	}
 	g := e.lookup(req.group)
-	if g == nil || g.clogged() || g.vet != nil { // a Vet that blocks would hold up the peer's requests for all groups
+	if g == nil || g.clogged() || !g.vetsAtOnce(req.data) { // a slow Vet would hold up the peer's requests for all groups
 		return nil
 	}
 	s := &guest{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
@@ -36,6 +36,14 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 		s.finish()
 	}
 	return s.leave
+}
+
+// maxQuickVetBytes is the largest command for which a Vet counts as quick.
+const maxQuickVetBytes = 16 << 10
+
+// vetsAtOnce reports whether command is checked without any wait.
+func (g *group) vetsAtOnce(command []byte) bool {
+	return g.vet == nil || g.quickVet && g.e.cfg.NoGoexit && len(command) <= maxQuickVetBytes
 }
 
 func (s *guest) answered(out outcome) {

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
@@ -58,5 +59,22 @@ func TestStartForwardCallsNoVet(t *testing.T) {
 	encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte("x")}).append(nil)
 	if c.prepare(1).engine.StartForward(2, encoded, func([]byte, error) {}) != nil {
 		t.Error("the request was not left to HandleForward")
+	}
+}
+
+func TestStartForwardCallsAQuickVet(t *testing.T) {
+	for _, tc := range []struct {
+		size              int
+		noGoexit, started bool
+	}{{maxQuickVetBytes, true, true}, {maxQuickVetBytes + 1, true, false}, {1, false, false}} {
+		c := newCluster(t, 1, 1)
+		c.config = func(cfg *Config) { cfg.NoGoexit = tc.noGoexit }
+		c.vet, c.quickVet = func([]byte) error { return errors.New("unreadable") }, true
+		encoded := (&forwardRequest{group: 1, op: opPropose, data: make([]byte, tc.size)}).append(nil)
+		refused := false
+		leave := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) { refused = wire.CodeOf(err) == wire.CodeBadRequest })
+		if started := leave != nil; started != tc.started || refused != tc.started {
+			t.Errorf("%+v: started %v, refused %v", tc, started, refused)
+		}
 	}
 }

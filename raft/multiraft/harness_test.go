@@ -400,6 +400,7 @@ type cluster struct {
 	machines func(wire.NodeID, wire.GroupID) StateMachine
 	starts   uint64
 	vet      func(command []byte) error
+	quickVet bool
 }
 
 type node struct {
@@ -479,7 +480,7 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 				m = own
 			}
 		}
-		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.vet}); err != nil {
+		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.vet, QuickVet: c.quickVet}); err != nil {
 			c.t.Fatal(err)
 		}
 	}

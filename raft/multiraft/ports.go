@@ -131,6 +131,8 @@ type GroupConfig struct {
 	// Vet, if not nil, checks a command before this node proposes it, forwarded commands included. An error refuses the command
 	// with CodeBadRequest. Once in the log, a command that the machine cannot read would take the group down on every node.
 	Vet func(command []byte) error
+	// QuickVet promises that Vet never blocks. With Config.NoGoexit, a small forwarded command then needs no goroutine.
+	QuickVet bool
 	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
 	MaxCommand int
 }

@@ -45,7 +45,7 @@ var storeys = map[string]int{
 	"kv/kvwire":              1,
 	"mvcc/state":             1,
 	"mvcc/expiry":            2,
-	"mvcc/etcdfile": 2,
+	"mvcc/etcdfile":          2,
 	"mvcc/watch":             2,
 	"raft/quorum":            1,
 	"raft/progress":          1,

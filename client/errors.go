@@ -90,7 +90,7 @@ func (e *Error) Ambiguous() bool { return e.Class == protocol.ClassOutcomeUnknow
 const (
 	codeNotFound     = "not_found"
 	codeConflict     = "conflict"
-	codeBadFile = "bad_file"
+	codeBadFile      = "bad_file"
 	codeClosed       = "closed"
 	codeTLS          = "tls"
 	codeCanceled     = "canceled"

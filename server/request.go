@@ -19,7 +19,7 @@ type task struct {
 	timeout     time.Duration
 	consistency protocol.Consistency
 	admin       protocol.Admin
-	keyspace protocol.Keyspace
+	keyspace    protocol.Keyspace
 	// payload is the command or the query for the group's machine.
 	payload []byte
 	cost    int64

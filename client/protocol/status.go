@@ -22,8 +22,8 @@ type Status struct {
 	Groups   []GroupStatus `json:"groups"`
 	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not fit a frame.
 	// Both fields are encoded only if the totals count a keyspace, which needs VersionKeyspaces.
-	Keyspaces []KeyspaceStatus `json:"keyspaces,omitzero"`
-	KeyspaceTotals KeyspaceTotals `json:"keyspace_totals,omitzero"`
+	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero"`
+	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero"`
 	// Traffic has the last two minutes, oldest second first. A survey has it only at /v1/status?traffic.
 	Traffic []Second `json:"traffic,omitzero"`
 	// AllTransfers are the transfers between any nodes, each once.
@@ -228,8 +228,8 @@ func readStatus(r *wire.Reader) *Status {
 		readSurvey(r, s)
 	}
 	if size > 8 {
-readFigures(r, s)
-}
+		readFigures(r, s)
+	}
 	s.Normalize()
 	return s
 }

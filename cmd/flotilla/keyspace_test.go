@@ -11,7 +11,7 @@ import (
 
 func TestEachRefusalIsSaidOnce(t *testing.T) {
 	var failures []error
-	for _, pair := range strings.Fields("a:down b:taken e:taken d:down c:taken f:full") {
+	for pair := range strings.FieldsSeq("a:down b:taken e:taken d:down c:taken f:full") {
 		name, message, _ := strings.Cut(pair, ":")
 		failures = append(failures, &client.Error{Op: "create", Key: name, Problem: protocol.Problem{Message: message}})
 	}

@@ -136,7 +136,7 @@ func dumpJSON(sh *shell, v *catalog.View) error {
 		Voters   []uint64 `json:"voters"`
 		Learners []uint64 `json:"learners"`
 		Shards   int      `json:"shards"`
-Name string `json:"keyspace,omitempty"`
+		Name     string   `json:"keyspace,omitempty"`
 	}
 	out := struct {
 		Format          uint64  `json:"format"`

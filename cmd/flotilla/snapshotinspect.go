@@ -97,7 +97,6 @@ func present(c *catalog.View) (n int) {
 	return n
 }
 
-
 // summaryJSON writes one object with everything.
 func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
 	type node struct {
@@ -114,7 +113,7 @@ func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
 		Epoch  uint64 `json:"epoch"`
 		Bytes  uint64 `json:"bytes"`
 		Shards int    `json:"shards"`
-Name string `json:"keyspace,omitempty"`
+		Name   string `json:"keyspace,omitempty"`
 	}
 	m, c := sum.Manifest, sum.Catalog
 	out := struct {

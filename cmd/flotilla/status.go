@@ -88,8 +88,8 @@ func printTables(sh *shell, st *client.Status) error {
 		fmt.Fprintf(sh.out, "and %d more, none of them worse: flotilla group list\n", more)
 	}
 	if err := printStatusKeyspaces(sh, st); err != nil {
-return err
-}
+		return err
+	}
 	return printTransfers(sh, st)
 }
 

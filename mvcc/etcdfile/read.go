@@ -22,7 +22,7 @@ const (
 // Summary describes a file that was read.
 type Summary struct {
 	Revision int64
-	Size int64 // as the quota counts it
+	Size     int64 // as the quota counts it
 	// Notes name what was left out or could not be checked.
 	Notes []string
 }

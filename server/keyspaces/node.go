@@ -33,7 +33,7 @@ type Node struct {
 	store  *mvcc.Store
 	host   *flotilla.Host
 	log    *slog.Logger
-	files *files
+	files  *files
 	leases *leases
 	meters *meters
 

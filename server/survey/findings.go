@@ -187,14 +187,14 @@ func (m *merger) judgeReplicas() {
 
 // maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.
 const (
-maxNames = 16
-maxNameBytes = 384
+	maxNames     = 16
+	maxNameBytes = 384
 )
 
 // Names lists ids for people: "group 1", or "groups 1, 2".
 func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
 	var names []string
-room := maxNameBytes
+	room := maxNameBytes
 	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
 		name := fmt.Sprint(id)
 		if room -= len(name); room < 0 {

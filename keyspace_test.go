@@ -381,13 +381,13 @@ func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
 
 func TestImportOutrunsSnapshotRate(t *testing.T) {
 	if os.Getenv("FULL_TESTS") == "" {
-		t.Skip("it moves 24 MiB through the simulated network: set FULL_TESTS=1")
+		t.Skip("it moves 128 MiB through the simulated network: set FULL_TESTS=1")
 	}
 	fleet(t, 2, func(t *testing.T, c *testCluster) {
 		began := time.Now()
-		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 24<<20)))
+		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 128<<20)))
 		check(t, err)
-		if took := time.Since(began); took > 750*time.Millisecond {
+		if took := time.Since(began); took >= 4*time.Second {
 			t.Errorf("took %v, as long as one copy at the default rate", took)
 		}
 	})

@@ -81,7 +81,7 @@ func (g *gauge) add(n int) {
 // fits reports whether there is room for n more.
 func (g *gauge) fits(n int) bool { return g.allows(g.amount.Load()+int64(n), n) }
 
-// allows reports whether g may hold amount, of which g.sum has yet to count n.
+// allows reports whether g may hold amount. The amount includes n, and g.sum does not count n yet.
 func (g *gauge) allows(amount int64, n int) bool {
 	if amount > int64(g.limit) {
 		return false

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
@@ -65,13 +66,25 @@ func (l lookup) HasSnapshot(id GroupID) bool {
 func (l loop) replica(s *GroupStatus) steward.Replica {
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
-		Settled: s.SteadyTicks > settledElections*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
+		Settled: s.SteadyTicks > l.electionsToSettle()*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
 	}
 }
 
 // settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
 // preferences slowly, and never during an election.
 const settledElections = 3
+
+// startingElections is for how many election timeouts after its start a node takes new leaders for the result of that start.
+const startingElections = 10
+
+// electionsToSettle shortens settledElections while a large cluster starts. If its nodes stopped one by one, most preferred leaders
+// have shorter logs and lose the first election, which is no sign of unrest. One timeout shows a leader which followers answer.
+func (l loop) electionsToSettle() int {
+	if placement.Large(l.catalog.View()) && time.Since(l.began) < startingElections*l.cfg.ElectionTimeout {
+		return 1
+	}
+	return settledElections
+}
 
 // Create implements steward.Engine.
 func (l loop) Create(ctx context.Context, g *catalog.Group) error {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -41,6 +42,7 @@ type Host struct {
 	log      *slog.Logger
 	identity catalog.Identity
 	start    wire.Incarnation
+	began    time.Time // when the engine started
 	tls      *pki.Source
 	move     *birth.Move // nil unless this start has a new list of addresses
 
@@ -334,6 +336,7 @@ func (h *Host) startUp(context.Context) error {
 	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
 		h.standStill(why)
 	}
+	h.began = time.Now()
 	h.engine.Start()
 	if err := h.transport.Start(foundingGate{inbound{h.engine, h}, h}); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,14 +19,18 @@ import (
 var (
 	importMiB   = flag.Int("import-mib", 1024, "import: about the size of the snapshot")
 	importValue = flag.Int("import-value", 1900, "import: bytes of a value")
+	importKeep  = flag.String("import-keep", "", "import: `directory` that keeps the snapshot for later runs")
 )
 
 // importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what the neighbours notice of each.
 func importFile(ctx context.Context, c *cluster) error {
 	const overhead = 150 // bytes of etcd's file for a pair, beside its value
-	file, keys := filepath.Join(c.Dir, "snapshot.db"), int64(*importMiB)<<20/int64(*importValue+overhead)
-	if err := saveSnapshot(ctx, file, int(keys)); err != nil {
-		return err
+	keys := int64(*importMiB) << 20 / int64(*importValue+overhead)
+	file, copied := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue)), filepath.Join(c.Dir, "copy")
+	if _, err := os.Stat(file); err != nil {
+		if err := saveSnapshot(ctx, file, int(keys)); err != nil {
+			return err
+		}
 	}
 	info, err := os.Stat(file)
 	if err != nil {
@@ -41,9 +46,9 @@ func importFile(ctx context.Context, c *cluster) error {
 		do   func(context.Context) error
 	}{
 		{"nothing", lasting(*duration)},
-		{"one-copy", func(context.Context) error { return copyAndSync(file, file+".copy") }},
+		{"one-copy", func(context.Context) error { return copyAndSync(file, copied) }},
 		{"a-copy-per-node", func(context.Context) error {
-			return inParallel(c.Nodes, c.Nodes, func(i int) error { return copyAndSync(file, fmt.Sprint(file, i)) })
+			return inParallel(c.Nodes, c.Nodes, func(i int) error { return copyAndSync(file, fmt.Sprint(copied, i)) })
 		}},
 		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
 	} {

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 
 	"flotilla/catalog"
@@ -17,7 +16,8 @@ import (
 // Reader reads an archive sequentially and rejects anything that a Writer would not have written. Errors are permanent. Trust
 // the data only after Next has returned io.EOF. A Reader is not safe for concurrent use.
 type Reader struct {
-	in       *counted
+	in       io.Reader
+	seen     *summed // all that was read from in
 	manifest Manifest
 	meta     snapshotstream.Header
 	catalog  *catalog.View
@@ -28,28 +28,12 @@ type Reader struct {
 	err      error
 }
 
-// counted counts and sums what is read through it.
-type counted struct {
-	r   *bufio.Reader
-	sum hash.Hash
-	n   uint64
-}
-
-// Read implements io.Reader.
-func (c *counted) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	c.sum.Write(p[:n])
-	c.n += uint64(n)
-	return n, err
-}
-
 // Group is one group's snapshot. Read returns its state, which is verified once Read has returned io.EOF.
 type Group struct {
 	snapshotstream.Header
 	// Kind names the group's state machine.
-	Kind    string
-	body    *snapshotstream.Decoder
-	limited *io.LimitedReader
+	Kind string
+	body *snapshotstream.Decoder
 }
 
 // Read implements io.Reader. Errors are those of a snapshotstream.Decoder.
@@ -58,7 +42,8 @@ func (g *Group) Read(p []byte) (int, error) { return g.body.Read(p) }
 // NewReader reads the manifest and group 0's state. Errors: *snapshotstream.CorruptError, *snapshotstream.VersionError, or r's,
 // wrapped.
 func NewReader(r io.Reader) (*Reader, error) {
-	x := &Reader{in: &counted{r: bufio.NewReaderSize(r, bufferBytes), sum: sha256.New()}}
+	seen := &summed{w: io.Discard, sum: sha256.New()}
+	x := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
 	var err error
 	if x.manifest, err = readLead(x.in); err != nil {
 		return nil, err
@@ -67,7 +52,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	at := x.in.n
+	at := x.seen.n
 	x.meta = g.Header
 	x.catalog, err = catalogOf(g.body)
 	switch {
@@ -90,7 +75,7 @@ func (x *Reader) Meta() snapshotstream.Header { return x.meta }
 func (x *Reader) Catalog() *catalog.View { return x.catalog }
 
 // Bytes returns the number of bytes read so far.
-func (x *Reader) Bytes() uint64 { return x.in.n }
+func (x *Reader) Bytes() uint64 { return x.seen.n }
 
 // Sum is the checksum of the whole, which tells archives apart; known once Next has returned io.EOF.
 func (x *Reader) Sum() [32]byte { return x.sum }
@@ -99,42 +84,33 @@ func (x *Reader) Sum() [32]byte { return x.sum }
 // verified.
 func (x *Reader) Next() (*Group, error) {
 	if x.err == nil {
-		x.err = x.finish()
+		x.present, x.err = x.next()
 	}
-	if x.err != nil {
-		return nil, x.err
+	return x.present, x.err
+}
+
+func (x *Reader) next() (*Group, error) {
+	if g := x.present; g != nil {
+		if _, err := io.Copy(io.Discard, g); err != nil {
+			return nil, fmt.Errorf("group %d: %w", g.Group, err)
+		}
 	}
 	if len(x.left) == 0 {
-		x.err = x.end()
-		return nil, x.err
+		return nil, x.end()
 	}
 	g, err := x.begin(x.left[0])
 	if err != nil {
-		x.err = err
 		return nil, err
 	}
 	placed, _ := x.catalog.FindGroup(g.Group)
 	g.Kind = placed.Kind
-	x.present, x.left, x.groups = g, x.left[1:], x.groups+1
+	x.left, x.groups = x.left[1:], x.groups+1
 	return g, nil
-}
-
-// finish reads what is left of the present group.
-func (x *Reader) finish() error {
-	g := x.present
-	if g == nil {
-		return nil
-	}
-	x.present = nil
-	if _, err := io.Copy(io.Discard, g); err != nil {
-		return fmt.Errorf("group %d: %w", g.Group, err)
-	}
-	return nil
 }
 
 // begin reads up to the body of group id's snapshot.
 func (x *Reader) begin(id wire.GroupID) (*Group, error) {
-	at := x.in.n
+	at := x.seen.n
 	lead := make([]byte, groupSize)
 	if err := readFull(x.in, lead, "group", at); err != nil {
 		return nil, err
@@ -143,8 +119,8 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Group{limited: &io.LimitedReader{R: x.in, N: int64(length)}}
-	if g.body, err = snapshotstream.NewDecoder(g.limited); err != nil {
+	g := &Group{}
+	if g.body, err = snapshotstream.NewDecoder(io.LimitReader(x.in, int64(length))); err != nil {
 		return nil, fmt.Errorf("group %d: %w", id, err)
 	}
 	if g.Header = g.body.Header(); g.Group != id || uint64(g.FileSize()) != length {
@@ -155,7 +131,7 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 
 // end verifies the trailer, and that no bytes follow it. It returns io.EOF on success, never nil.
 func (x *Reader) end() error {
-	at, sum := x.in.n, [32]byte(x.in.sum.Sum(nil))
+	at, sum := x.seen.n, [32]byte(x.seen.sum.Sum(nil))
 	b := make([]byte, trailerSize)
 	if err := readFull(x.in, b, "trailer", at); err != nil {
 		return err

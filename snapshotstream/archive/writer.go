@@ -101,8 +101,8 @@ func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 
 func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	var header bytes.Buffer
-	src := &copying{r: r, to: &header}
-	d, err := snapshotstream.NewDecoder(src)
+	copied := &struct{ io.Writer }{&header} // the header waits here, because the record before it needs the snapshot's length
+	d, err := snapshotstream.NewDecoder(io.TeeReader(r, copied))
 	if err != nil {
 		return snapshotstream.Header{}, err
 	}
@@ -113,30 +113,13 @@ func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	if _, err := x.out.Write(append(appendGroup(nil, uint64(h.FileSize())), header.Bytes()...)); err != nil {
 		return h, err
 	}
-	src.to = x.out
+	copied.Writer = x.out
 	if h.Group != wire.MetadataGroup {
 		_, err = io.Copy(io.Discard, d)
 		return h, err
 	}
 	x.catalog, err = catalogOf(d)
 	return h, err
-}
-
-// copying is like io.TeeReader, but its writer can be replaced.
-type copying struct {
-	r  io.Reader
-	to io.Writer
-}
-
-// Read implements io.Reader.
-func (c *copying) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	if n > 0 {
-		if _, failed := c.to.Write(p[:n]); failed != nil {
-			return 0, failed
-		}
-	}
-	return n, err
 }
 
 // catalogOf decodes group 0's state. It returns an ErrGroup if the state is not a catalog.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/sized"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -20,11 +21,11 @@ import (
 
 // calls and says write what a sender and a receiver begin with.
 func calls(w io.Writer, c *call) {
-	_ = writeFrame(w, func(dst []byte) []byte { return appendCall(dst, c) })
+	_, _ = w.Write(sized.Append(nil, appendCall(nil, c)))
 }
 
 func says(w io.Writer, p *reply) {
-	_ = writeFrame(w, func(dst []byte) []byte { return appendReply(dst, p) })
+	_, _ = w.Write(sized.Append(nil, appendReply(nil, p)))
 }
 
 func TestCarry(t *testing.T) {

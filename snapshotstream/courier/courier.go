@@ -67,11 +67,11 @@ type Courier struct {
 	hurried *pace.Pacer
 	life    context.Context
 	end     context.CancelCauseFunc
-	table   table
 	running sync.WaitGroup
 
 	mu         sync.Mutex // guards what follows
 	closed     bool
+	transfers  map[*underway]struct{}
 	installing map[wire.GroupID]bool
 
 	stats struct{ sent, received, resumed, refused atomic.Uint64 }
@@ -92,7 +92,7 @@ func New(cfg Config) *Courier {
 	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
 	c := &Courier{cfg: cfg, out: pace.New(rate, cfg.Busy), in: pace.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
-	c.hurried = pace.Hurried(rate, cfg.Busy)
+	c.hurried, c.transfers = pace.Hurried(rate, cfg.Busy), map[*underway]struct{}{}
 	c.life, c.end = context.WithCancelCause(context.Background())
 	return c
 }

@@ -1,12 +1,12 @@
 package courier
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 
 	"flotilla/epoch"
+	"flotilla/internal/sized"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -150,25 +150,15 @@ func parseReply(b []byte) (p reply, err error) {
 	return p, nil
 }
 
-// writeFrame writes b with its length in front, in one Write.
-func writeFrame(w io.Writer, body func(dst []byte) []byte) error {
-	b := body(make([]byte, 4))
-	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
-	_, err := w.Write(b)
-	return err
-}
-
 // readFrame reads a frame of at most maxFrame.
 func readFrame(r io.Reader) ([]byte, error) {
-	var lead [4]byte
+	var lead [sized.HeaderBytes]byte
 	if _, err := io.ReadFull(r, lead[:]); err != nil {
 		return nil, err
 	}
-	n := binary.BigEndian.Uint32(lead[:])
+	n := sized.Length(lead[:])
 	if n > maxFrame {
 		return nil, fmt.Errorf("a frame of %d bytes, %d at most: %w", n, maxFrame, errFrame)
 	}
-	b := make([]byte, n)
-	_, err := io.ReadFull(r, b)
-	return b, err
+	return sized.ReadBody(r, nil, int(n), maxFrame)
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"flotilla/internal/sized"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -58,8 +59,12 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 			moved()
 		},
 	})
-	count(sent.Bytes) // includes bytes that were never confirmed
-	err = c.ended(ctx, x, err)
+	count(sent.Bytes)                              // includes bytes that were never confirmed
+	if errors.Is(err, snapshotstream.ErrCorrupt) { // it always concerns the local file
+		err = errors.Join(err, c.cfg.Store.SetAside(h))
+	} else {
+		err = caused(ctx, err)
+	}
 	u.end(err)
 	return err
 }
@@ -78,7 +83,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	var answer reply
 	err := talk(ctx, stream, func() error {
 		say.stamp = c.cfg.Fence.Stamp()
-		if err := writeFrame(stream, func(dst []byte) []byte { return appendCall(dst, &say) }); err != nil {
+		if _, err := stream.Write(sized.Append(nil, appendCall(nil, &say))); err != nil {
 			return err
 		}
 		b, err := readFrame(stream)
@@ -123,14 +128,6 @@ func caused(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: %w", cause, err)
 	}
 	return err
-}
-
-// ended returns the final error of a session. An ErrCorrupt always concerns the local file, so the file is set aside.
-func (c *Courier) ended(ctx context.Context, x *snapshotstream.Snapshot, err error) error {
-	if errors.Is(err, snapshotstream.ErrCorrupt) {
-		return errors.Join(err, c.cfg.Store.SetAside(x.Header()))
-	}
-	return caused(ctx, err)
 }
 
 // sentRange is the part of the body that a session sent.
@@ -248,8 +245,7 @@ func (s *sending) because(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}
-	var refused *snapshotstream.RefusedError
-	if _, said := s.answer(0); errors.As(said, &refused) {
+	if _, said := s.answer(0); errors.As(said, new(*snapshotstream.RefusedError)) {
 		return said
 	}
 	return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"flotilla/internal/diskspace"
+	"flotilla/internal/sized"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -50,7 +51,8 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 			}
 		}
 		answer.stamp = c.cfg.Fence.Stamp()
-		return errors.Join(err, writeFrame(stream, func(dst []byte) []byte { return appendReply(dst, &answer) }))
+		_, unsent := stream.Write(sized.Append(nil, appendReply(nil, &answer)))
+		return errors.Join(err, unsent)
 	})
 	return asked, want, err
 }
@@ -183,9 +185,9 @@ var ErrNotWanted = errors.New("snapshot is not wanted")
 //
 // Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
 func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
-	r := &receiving{session: newSession(ctx, conn, cfg), store: store}
+	r := newSession(ctx, conn, cfg)
 	defer r.release()
-	h, err := r.run()
+	h, err := r.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
 		if told := r.say(answer{outcome: outcomeHeld}); told != nil {
 			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, told)
@@ -198,12 +200,7 @@ func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstr
 	return h, err
 }
 
-type receiving struct {
-	*session
-	store *snapshotstream.Store
-}
-
-func (s *receiving) run() (h snapshotstream.Header, err error) {
+func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header, err error) {
 	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
 	if err != nil {
 		return h, err
@@ -216,11 +213,11 @@ func (s *receiving) run() (h snapshotstream.Header, err error) {
 			return h, fmt.Errorf("%w: %w", ErrNotWanted, err)
 		}
 	}
-	r, err := s.store.Accept(h)
+	r, err := store.Accept(h)
 	if err != nil {
 		return h, err
 	}
-	if err := s.body(r); err != nil {
+	if err := s.receiveBody(r); err != nil {
 		return h, errors.Join(err, r.Close())
 	}
 	trailer, err := s.read(frameDone, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
@@ -231,8 +228,8 @@ func (s *receiving) run() (h snapshotstream.Header, err error) {
 	return h, errors.Join(err, r.Close())
 }
 
-// body receives all chunks. At the start and after each window it tells the sender where to continue.
-func (s *receiving) body(r *snapshotstream.Receiver) error {
+// receiveBody receives all chunks. At the start and after each window it tells the sender where to continue.
+func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	h := r.Header()
 	for {
 		if durable := r.Durable(); durable == r.Offset() {
@@ -258,28 +255,22 @@ func (s *receiving) body(r *snapshotstream.Receiver) error {
 	}
 }
 
-func (s *receiving) say(a answer) error {
+func (s *session) say(a answer) error {
 	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
 }
 
 // reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.
 func reasonOf(err error) snapshotstream.Reason {
-	var (
-		version *snapshotstream.VersionError
-		out     *snapshotstream.QuarantinedError
-		stale   *staleError
-		link    *linkError
-	)
 	switch {
-	case errors.As(err, &link):
+	case errors.As(err, new(*linkError)):
 		return 0
-	case errors.As(err, &stale):
+	case errors.As(err, new(*staleError)):
 		return snapshotstream.ReasonStale
 	case errors.Is(err, ErrNotWanted):
 		return snapshotstream.ReasonNotWanted
 	case errors.Is(err, snapshotstream.ErrOvertaken):
 		return snapshotstream.ReasonOvertaken
-	case errors.As(err, &out):
+	case errors.As(err, new(*snapshotstream.QuarantinedError)):
 		return snapshotstream.ReasonQuarantined
 	case diskspace.Full(err):
 		return snapshotstream.ReasonNoSpace
@@ -287,7 +278,7 @@ func reasonOf(err error) snapshotstream.Reason {
 		return snapshotstream.ReasonCorrupt
 	case errors.Is(err, snapshotstream.ErrTakenOver):
 		return snapshotstream.ReasonTakenOver
-	case errors.As(err, &version):
+	case errors.As(err, new(*snapshotstream.VersionError)):
 		return snapshotstream.ReasonVersion
 	}
 	return snapshotstream.ReasonFailed

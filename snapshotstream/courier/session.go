@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"slices"
 	"time"
 
 	"flotilla/epoch"
@@ -104,18 +105,21 @@ func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]b
 	if err := s.touch(more); err != nil {
 		return nil, err
 	}
-	l, err := readLead(s.conn, kind)
+	n, stamp, err := readLead(s.conn, kind)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.cfg.Admit(l.stamp); err != nil {
+	if err := s.cfg.Admit(stamp); err != nil {
 		return nil, &staleError{err}
 	}
-	if l.length < least || l.length > most {
+	if n < least || n > most {
 		return nil, corrupt("frame", 4, errLength)
 	}
-	s.buf, err = readPayload(s.conn, s.buf, l.length)
-	return s.buf, err
+	s.buf = slices.Grow(s.buf[:0], n)[:n]
+	if _, err := io.ReadFull(s.conn, s.buf); err != nil {
+		return nil, &linkError{"read payload of a frame", err}
+	}
+	return s.buf, nil
 }
 
 // staleError wraps an error of Admit.

@@ -53,52 +53,23 @@ func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// lead holds the fields before a frame's payload.
-type lead struct {
-	kind   frameKind
-	length int
-	stamp  epoch.Stamp
-}
-
-func parseLead(b []byte) (lead, error) {
-	l := lead{
-		kind: frameKind(b[1]), length: int(binary.BigEndian.Uint32(b[4:])),
-		stamp: epoch.Stamp{Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])), Applied: epoch.Epoch(binary.BigEndian.Uint64(b[16:]))},
-	}
-	switch {
-	case crc32.Checksum(b[:frameLead-4], castagnoli) != binary.BigEndian.Uint32(b[frameLead-4:]):
-		return lead{}, corrupt("frame", 0, errChecksum)
-	case b[0] != sessionVersion:
-		return lead{}, &snapshotstream.VersionError{What: "session", Version: uint32(b[0])}
-	case b[2] != 0 || b[3] != 0:
-		return lead{}, corrupt("frame", 2, errCanonical)
-	}
-	return l, nil
-}
-
-// readLead reads the lead of the next frame, which has to be of kind.
-func readLead(r io.Reader, kind frameKind) (lead, error) {
+// readLead reads the lead of the next frame, which has to be of kind. It returns the length of the payload, and the stamp.
+func readLead(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	b := make([]byte, frameLead)
-	if _, err := io.ReadFull(r, b); err != nil {
-		return lead{}, &linkError{"read frame", err}
+	switch _, err := io.ReadFull(r, b); {
+	case err != nil:
+		return 0, s, &linkError{"read frame", err}
+	case crc32.Checksum(b[:frameLead-4], castagnoli) != binary.BigEndian.Uint32(b[frameLead-4:]):
+		return 0, s, corrupt("frame", 0, errChecksum)
+	case b[0] != sessionVersion:
+		return 0, s, &snapshotstream.VersionError{What: "session", Version: uint32(b[0])}
+	case b[2] != 0 || b[3] != 0:
+		return 0, s, corrupt("frame", 2, errCanonical)
+	case frameKind(b[1]) != kind:
+		return 0, s, corrupt("frame", 1, errPlace)
 	}
-	l, err := parseLead(b)
-	if err == nil && l.kind != kind {
-		err = corrupt("frame", 1, errPlace)
-	}
-	return l, err
-}
-
-// readPayload reads n bytes into buf, growing it if needed. The caller has bounded n.
-func readPayload(r io.Reader, buf []byte, n int) ([]byte, error) {
-	if cap(buf) < n {
-		buf = make([]byte, n)
-	}
-	buf = buf[:n]
-	if _, err := io.ReadFull(r, buf); err != nil {
-		return buf, &linkError{"read payload of a frame", err}
-	}
-	return buf, nil
+	s = epoch.Stamp{Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])), Applied: epoch.Epoch(binary.BigEndian.Uint64(b[16:]))}
+	return int(binary.BigEndian.Uint32(b[4:])), s, nil
 }
 
 // outcome is what an answer says.

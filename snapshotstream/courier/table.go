@@ -3,7 +3,6 @@ package courier
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla/raft/wire"
@@ -30,35 +29,26 @@ type Transfer struct {
 	Since               time.Time
 }
 
-// table lists the running transfers.
-type table struct {
-	mu   sync.Mutex
-	rows map[*underway]struct{}
-}
-
-// underway is a row of the table. Only the transfer's own goroutine changes it.
+// underway is a row in the table of running transfers. Only the transfer's own goroutine changes it.
 type underway struct {
 	c     *Courier
 	begun bool
-	x     Transfer // the table's mutex guards changes
+	x     Transfer // the Courier's mutex guards changes
 }
 
 // track adds a new transfer to the table.
 func (c *Courier) track(x Transfer) *underway {
 	x.Since = time.Now()
 	u := &underway{c: c, x: x}
-	c.table.mu.Lock()
-	defer c.table.mu.Unlock()
-	if c.table.rows == nil {
-		c.table.rows = map[*underway]struct{}{}
-	}
-	c.table.rows[u] = struct{}{}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.transfers[u] = struct{}{}
 	return u
 }
 
 func (u *underway) change(f func(x *Transfer)) {
-	u.c.table.mu.Lock()
-	defer u.c.table.mu.Unlock()
+	u.c.mu.Lock()
+	defer u.c.mu.Unlock()
 	f(&u.x)
 }
 
@@ -94,25 +84,21 @@ func (u *underway) end(err error) {
 	case !u.begun:
 		u.begin(0) // the receiver never reported an offset
 	}
-	u.c.table.remove(u)
+	u.c.mu.Lock()
+	delete(u.c.transfers, u)
+	u.c.mu.Unlock()
 	u.c.emit(TransferEnded{
 		Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index,
 		BytesBefore: x.Before, BytesDone: x.Done, BytesTotal: x.Total, Took: time.Since(x.Since).Round(time.Millisecond), Err: err,
 	})
 }
 
-func (t *table) remove(u *underway) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.rows, u)
-}
-
 // Transfers returns what is under way, by group and peer.
 func (c *Courier) Transfers() []Transfer {
-	c.table.mu.Lock()
-	defer c.table.mu.Unlock()
-	all := make([]Transfer, 0, len(c.table.rows))
-	for u := range c.table.rows {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := make([]Transfer, 0, len(c.transfers))
+	for u := range c.transfers {
 		all = append(all, u.x)
 	}
 	slices.SortFunc(all, func(a, b Transfer) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Peer, b.Peer)) })

@@ -21,9 +21,5 @@ func ListDir(dir string) ([]Listed, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	var all []Listed
-	for _, f := range found.snaps {
-		all = append(all, Listed{Group: f.group, Path: f.path, Header: f.header, Err: f.err})
-	}
-	return all, nil
+	return found.snaps, nil
 }

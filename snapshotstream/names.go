@@ -1,7 +1,6 @@
 package snapshotstream
 
 import (
-	"encoding/hex"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -54,16 +53,9 @@ func groupNumber(name string) (wire.GroupID, bool) {
 	return g, err == nil && g.String() == name
 }
 
-// stagedName reads a name in recv/.
-func stagedName(name string) (g wire.GroupID, id ID, ok bool) {
-	number, digits, ok := strings.Cut(name, "-")
-	if !ok {
-		return 0, id, false
-	}
-	g, ok = groupNumber(number)
-	raw, err := hex.DecodeString(digits)
-	if !ok || err != nil || len(raw) != len(id) || ID(raw).String() != digits {
-		return 0, id, false
-	}
-	return g, ID(raw), true
+// isStagedName reports whether name has the form GROUP-ID.
+func isStagedName(name string) bool {
+	number, id, _ := strings.Cut(name, "-")
+	_, ok := groupNumber(number)
+	return ok && len(id) == 2*len(ID{}) && strings.Trim(id, "0123456789abcdef") == ""
 }

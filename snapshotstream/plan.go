@@ -63,17 +63,11 @@ func plan(s *survey, at layout) []Step {
 	}
 	held := map[wire.GroupID][]Header{}
 	for _, f := range s.snaps {
-		if f.err == nil {
-			held[f.group] = append(held[f.group], f.header)
-			continue
+		if f.Err == nil {
+			held[f.Group] = append(held[f.Group], f.Header)
+		} else {
+			steps = append(steps, planAside(f, s.aside)...)
 		}
-		for _, old := range s.aside {
-			if old.group == f.group {
-				remove(old.path, "a later one is set aside")
-			}
-		}
-		to := f.path[:len(f.path)-len(snapSuffix)] + badSuffix
-		steps = append(steps, Step{Kind: StepSetAside, Path: f.path, To: to, Why: "damaged", Group: f.group, Err: f.err})
 	}
 	steps = append(steps, planStaged(s, at, held)...)
 	for _, g := range slices.Sorted(maps.Keys(held)) {
@@ -86,22 +80,29 @@ func plan(s *survey, at layout) []Step {
 	return steps
 }
 
+// planAside sets f aside, in place of the earlier files of its group.
+func planAside(f Listed, earlier []Listed) (steps []Step) {
+	for _, old := range earlier {
+		if old.Group == f.Group {
+			steps = append(steps, Step{Kind: StepRemove, Path: old.Path, Why: "a later one is set aside"})
+		}
+	}
+	to := strings.TrimSuffix(f.Path, snapSuffix) + badSuffix
+	return append(steps, Step{Kind: StepSetAside, Path: f.Path, To: to, Why: "damaged", Group: f.Group, Err: f.Err})
+}
+
 // planStaged adopts sealed parts, adds them to held, and removes parts that a newer snapshot has made obsolete.
 func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
 		steps = append(steps, Step{Kind: StepRemove, Path: f.note, Why: why}, Step{Kind: StepRemove, Path: f.part, Why: why})
 	}
-	newest := func(g wire.GroupID) wire.Index {
-		var i wire.Index
-		for _, h := range held[g] {
-			i = max(i, h.Index)
-		}
-		return i
+	overtaken := func(f *stagedFile) bool {
+		return slices.ContainsFunc(held[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
 	}
 	for i := range s.staged {
 		f := &s.staged[i]
-		if f.mark.state != sealed || newest(f.header.Group) >= f.header.Index {
+		if f.mark.state != sealed || overtaken(f) {
 			continue
 		}
 		to := at.file(&f.header, snapSuffix)
@@ -114,7 +115,7 @@ func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 		g := f.header.Group
 		switch other := kept[g]; {
 		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.part }): // adopted
-		case newest(g) >= f.header.Index:
+		case overtaken(f):
 			drop(f, "a newer one is here")
 		case other == nil:
 			kept[g] = f

@@ -18,35 +18,35 @@ func TestPlan(t *testing.T) {
 	}
 	path := func(i wire.Index, as string) string { h := head(i); return at.file(&h, as) }
 	part := func(i wire.Index, as string) string { h := head(i); return at.staged(&h, as) }
-	snap := func(i wire.Index) found { return found{group: 4, path: path(i, snapSuffix), header: head(i)} }
+	snap := func(i wire.Index) Listed { return Listed{Group: 4, Path: path(i, snapSuffix), Header: head(i)} }
 	staged := func(i wire.Index, state markState) stagedFile {
 		return stagedFile{header: head(i), mark: mark{state: state}, part: part(i, partSuffix), note: part(i, markSuffix)}
 	}
 	bad := snap(7)
-	bad.err = errors.New("rot")
+	bad.Err = errors.New("rot")
 	for _, c := range []struct {
 		name string
 		has  survey
 		want []string // kind's first letter, blank, path
 	}{
 		{"nothing", survey{}, nil},
-		{"two and a part that is newer", survey{snaps: []found{snap(5), snap(6)}, staged: []stagedFile{staged(7, receiving)}}, nil},
+		{"two and a part that is newer", survey{snaps: []Listed{snap(5), snap(6)}, staged: []stagedFile{staged(7, receiving)}}, nil},
 		{"half made", survey{temps: []string{path(7, tmpSuffix)}}, []string{"r " + path(7, tmpSuffix)}},
 		{"strays", survey{strays: []string{part(7, markSuffix)}}, []string{"r " + part(7, markSuffix)}},
-		{"three", survey{snaps: []found{snap(5), snap(6), snap(7)}}, []string{"r " + path(5, snapSuffix)}},
+		{"three", survey{snaps: []Listed{snap(5), snap(6), snap(7)}}, []string{"r " + path(5, snapSuffix)}},
 		{
 			"sealed",
-			survey{snaps: []found{snap(5), snap(6)}, staged: []stagedFile{staged(7, sealed)}},
+			survey{snaps: []Listed{snap(5), snap(6)}, staged: []stagedFile{staged(7, sealed)}},
 			[]string{"a " + part(7, partSuffix), "r " + part(7, markSuffix), "r " + path(5, snapSuffix)},
 		},
 		{
 			"sealed and there already",
-			survey{snaps: []found{snap(7)}, staged: []stagedFile{staged(7, sealed)}},
+			survey{snaps: []Listed{snap(7)}, staged: []stagedFile{staged(7, sealed)}},
 			[]string{"r " + part(7, markSuffix), "r " + part(7, partSuffix)},
 		},
 		{
 			"overtaken",
-			survey{snaps: []found{snap(8)}, staged: []stagedFile{staged(7, receiving)}},
+			survey{snaps: []Listed{snap(8)}, staged: []stagedFile{staged(7, receiving)}},
 			[]string{"r " + part(7, markSuffix), "r " + part(7, partSuffix)},
 		},
 		{
@@ -61,7 +61,7 @@ func TestPlan(t *testing.T) {
 		},
 		{
 			"damaged, and the whole of it was received again",
-			survey{snaps: []found{snap(6), bad}, aside: []found{{group: 4, path: path(3, badSuffix)}}, staged: []stagedFile{staged(7, sealed)}},
+			survey{snaps: []Listed{snap(6), bad}, aside: []Listed{{Group: 4, Path: path(3, badSuffix)}}, staged: []stagedFile{staged(7, sealed)}},
 			[]string{"r " + path(3, badSuffix), "s " + path(7, snapSuffix), "a " + part(7, partSuffix), "r " + part(7, markSuffix)},
 		},
 	} {

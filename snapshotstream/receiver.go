@@ -21,8 +21,6 @@ type Receiver struct {
 	header     Header
 	part, note File
 	written    uint64 // of the body: where the next chunk goes
-	buf        []byte // for looking at chunks that are there already
-	closed     bool
 }
 
 // Header returns the header of what is received.
@@ -151,37 +149,24 @@ func (r *Receiver) fail(st *staging, bad error) error {
 	if !errors.Is(bad, ErrCorrupt) {
 		return bad
 	}
-	var at *CorruptError
-	if errors.As(bad, &at) && at.What == "chunk" && r.header.Boundary(at.Offset) {
+	err := r.strike(bad) // a quarantine deletes the part
+	if at, ok := errors.AsType[*CorruptError](bad); ok && at.What == "chunk" && r.header.Boundary(at.Offset) && r.g.staged == st {
 		r.written = at.Offset
-		return errors.Join(r.strike(bad), r.keep(st))
+		return errors.Join(err, r.advance(st))
 	}
-	return errors.Join(r.strike(bad), r.s.unstage(r.g))
-}
-
-// keep writes a mark that has moved back, unless a quarantine has deleted the files.
-func (r *Receiver) keep(st *staging) error {
-	if r.g.staged != st {
-		return nil
-	}
-	return r.advance(st)
+	return errors.Join(err, r.s.unstage(r.g))
 }
 
 // strike counts a corruption against the snapshot. The second strike deletes the part.
 func (r *Receiver) strike(cause error) error {
-	err := r.g.strikes(&r.header, cause)
-	var out *QuarantinedError
-	if errors.As(err, &out) {
-		return errors.Join(err, r.s.unstage(r.g))
+	if r.g.strikes(&r.header, cause) <= strikesAllowed {
+		return cause
 	}
-	return err
+	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.s.unstage(r.g))
 }
 
 // Close ends the session. It makes the received chunks durable, so that a later session can resume. Close is idempotent.
 func (r *Receiver) Close() error {
-	if r.closed {
-		return nil
-	}
 	err := r.do("close", func(st *staging) error {
 		if r.written == st.mark.offset {
 			return nil
@@ -190,7 +175,6 @@ func (r *Receiver) Close() error {
 	})
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
-	r.closed = true
 	if st := r.g.staged; st != nil && st.owner == r {
 		st.owner = nil
 	}
@@ -207,7 +191,7 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 	defer r.g.mu.Unlock()
 	st := r.g.staged
 	err := ErrTakenOver
-	if !r.closed && st != nil && st.owner == r {
+	if st != nil && st.owner == r {
 		err = f(st)
 	}
 	if err != nil {

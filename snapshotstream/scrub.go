@@ -91,30 +91,26 @@ func (f Finding) String() string {
 // already set aside count as harmless. It changes nothing, and the directory must not be in use. Damage and a directory without
 // snapshots are not errors; a file that cannot be read is.
 func VerifyDir(dir string, report func(Finding)) error {
-	return verifyDir(readOnly{}, layout{dir}, report)
-}
-
-func verifyDir(files Files, at layout, report func(Finding)) error {
-	found, err := look(files, at)
+	found, err := look(readOnly{}, layout{dir})
 	if err != nil {
 		return fmt.Errorf("verify snapshots: %w", err)
 	}
 	for _, f := range found.snaps {
-		if f.err == nil {
-			f.err = readThrough(files, f.path, &f.header)
+		if f.Err == nil {
+			f.Err = verifyFile(f.Path, &f.Header, mark{state: sealed})
 		}
 		switch {
-		case errors.Is(f.err, ErrCorrupt):
-			report(Finding{Group: f.group, Path: f.path, Err: f.err})
-		case f.err != nil:
-			return fmt.Errorf("verify %s: %w", f.path, f.err)
+		case errors.Is(f.Err, ErrCorrupt):
+			report(Finding{Group: f.Group, Path: f.Path, Err: f.Err})
+		case f.Err != nil:
+			return fmt.Errorf("verify %s: %w", f.Path, f.Err)
 		}
 	}
 	for _, f := range found.aside {
-		report(Finding{Group: f.group, Path: f.path, Err: fmt.Errorf("%w: it was set aside", ErrCorrupt), Harmless: true})
+		report(Finding{Group: f.Group, Path: f.Path, Err: fmt.Errorf("%w: it was set aside", ErrCorrupt), Harmless: true})
 	}
 	for _, f := range found.staged {
-		if err := f.verify(files); errors.Is(err, ErrCorrupt) {
+		if err := verifyFile(f.part, &f.header, f.mark); errors.Is(err, ErrCorrupt) {
 			report(Finding{Group: f.header.Group, Path: f.part, Err: err, Harmless: f.mark.state != sealed})
 		} else if err != nil {
 			return fmt.Errorf("verify %s: %w", f.part, err)
@@ -123,33 +119,16 @@ func verifyDir(files Files, at layout, report func(Finding)) error {
 	return nil
 }
 
-// readThrough reads the file of h to its end.
-func readThrough(files Files, path string, h *Header) error {
-	f, err := files.Open(path)
+// verifyFile reads as much of the file of h as m vouches for.
+func verifyFile(path string, h *Header, m mark) error {
+	f, err := readOnly{}.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = Verify(io.NewSectionReader(f, 0, h.FileSize()+1))
+	if m.state == sealed {
+		return verify(f, h)
+	}
+	_, err = intactIn(f, h, 0, m.offset)
 	return err
-}
-
-// verify checks the part up to its mark.
-func (s *stagedFile) verify(files Files) error {
-	if s.mark.state == sealed {
-		return readThrough(files, s.part, &s.header)
-	}
-	f, err := files.Open(s.part)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	var buf []byte
-	for at := uint64(0); at < s.mark.offset; {
-		if buf, err = chunkIn(buf[:0], f, &s.header, at); err != nil {
-			return err
-		}
-		at += uint64(len(buf) - ChunkLead)
-	}
-	return nil
 }

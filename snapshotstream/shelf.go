@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"flotilla/epoch"
 	"flotilla/internal/diskspace"
@@ -32,6 +33,9 @@ type Shelf struct {
 
 // NewShelf returns a Shelf on store. The caller may keep using the store.
 func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
+	if cfg.Epoch == nil {
+		cfg.Epoch = func() epoch.Epoch { return 0 }
+	}
 	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy), hurried: pace.Hurried(cfg.Rate, cfg.Busy)}
 }
 
@@ -46,15 +50,12 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 
 // Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and of write.
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
-	state := State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership}
-	if s.cfg.Epoch != nil {
-		state.Epoch = s.cfg.Epoch()
-	}
+	state := State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership, Epoch: s.cfg.Epoch()}
 	w, err := s.store.Create(state)
 	if err != nil {
 		return saved(err)
 	}
-	if err := write(s.paced(context.Background(), w)); err != nil {
+	if err := write(paced(context.Background(), s.pacer, w)); err != nil {
 		return markNoSpace(errors.Join(err, w.Abort()))
 	}
 	_, err = w.Commit()
@@ -97,47 +98,35 @@ func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) e
 // Drop removes everything of group g.
 func (s *Shelf) Drop(g wire.GroupID) error { return s.store.Drop(g) }
 
-// paced limits writes to w to the Shelf's rate. If there is a limit, writes fail once ctx has ended.
-func (s *Shelf) paced(ctx context.Context, w io.Writer) io.Writer {
-	if s.pacer == nil {
-		return w
-	}
-	return &paced{ctx: ctx, pacer: s.pacer, w: w}
-}
-
-type paced struct {
-	ctx   context.Context // of the one call that writes
-	pacer *pace.Pacer
-	w     io.Writer
-}
-
 // pieceBytes is how much is written between two calls of the pacer.
 const pieceBytes = 256 << 10
 
-// Write implements io.Writer.
-func (p *paced) Write(b []byte) (n int, err error) {
-	for len(b) > 0 && err == nil {
-		piece := b[:min(len(b), pieceBytes)]
-		if err = p.pacer.Wait(p.ctx, len(piece)); err != nil {
-			break
+// paced limits writes to w to the rate of p. If there is a limit, writes fail once ctx has ended.
+func paced(ctx context.Context, p *pace.Pacer, w io.Writer) io.Writer {
+	return writer(func(b []byte) (n int, err error) {
+		for piece := range slices.Chunk(b, pieceBytes) {
+			if err := p.Wait(ctx, len(piece)); err != nil {
+				return n, err
+			}
+			written, err := w.Write(piece)
+			if n += written; err != nil {
+				return n, err
+			}
 		}
-		var written int
-		written, err = p.w.Write(piece)
-		n, b = n+written, b[written:]
-	}
-	return n, err
+		return n, nil
+	})
 }
 
 // Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than least, Export
 // returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w io.Writer) (Header, error) {
-	x, err := s.open(g, least)
+	x, err := s.store.openNewest(g, least)
 	if err != nil {
 		return Header{}, err
 	}
 	defer x.Close()
 	h := x.Header()
-	err = copyOut(x, s.paced(ctx, w))
+	err = copyOut(x, paced(ctx, s.pacer, w))
 	if errors.Is(err, ErrCorrupt) {
 		err = errors.Join(err, s.store.SetAside(h))
 	}
@@ -145,28 +134,6 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w 
 		return h, fmt.Errorf("export snapshot %s of group %d at %d: %w", h.ID, g, h.Index, err)
 	}
 	return h, nil
-}
-
-// openTries bounds the retries when a snapshot is pruned between Newest and Open.
-const openTries = 8
-
-// open opens the newest snapshot of g, if its index is least or higher.
-func (s *Shelf) open(g wire.GroupID, least wire.Index) (*Snapshot, error) {
-	err := fmt.Errorf("snapshot of group %d at %d or later: %w", g, least, ErrNotHeld)
-	for range openTries {
-		h, ok := s.store.Newest(g)
-		if !ok || h.Index < least {
-			return nil, err
-		}
-		x, failed := s.store.Open(g, h.Index)
-		if failed == nil {
-			return x, nil
-		}
-		if err = failed; !errors.Is(err, ErrNotHeld) {
-			return nil, err
-		}
-	}
-	return nil, err
 }
 
 // copyOut copies x to w. It writes the trailer only if the whole body has verified.
@@ -197,15 +164,12 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 	if h.Group == wire.MetadataGroup {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "it is an export of group 0, which holds the cluster: flotilla.Restore makes a cluster of an archive"}
 	}
-	state := State{Index: h.Index, Term: h.Term, Membership: members}
-	if s.cfg.Epoch != nil {
-		state.Epoch = s.cfg.Epoch()
-	}
+	state := State{Index: h.Index, Term: h.Term, Membership: members, Epoch: s.cfg.Epoch()}
 	st, err := s.store.Stage(state, h.BodyLength)
 	if err != nil {
 		return nil, markNoSpace(err)
 	}
-	return fill(ctx, st, s.paced(ctx, st), d)
+	return fill(ctx, st, paced(ctx, s.pacer, st), d)
 }
 
 // BareStateIndex is the index of the snapshots that StageState makes.
@@ -214,16 +178,13 @@ const BareStateIndex = 1
 // StageState is Stage for a machine's bare state. Somebody waits for it, so it is written at
 // the Shelf's rate only while the disk is busy, and faster otherwise.
 func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
-	state := State{Index: BareStateIndex, Term: 1, Membership: members}
-	if s.cfg.Epoch != nil {
-		state.Epoch = s.cfg.Epoch()
-	}
+	state := State{Index: BareStateIndex, Term: 1, Membership: members, Epoch: s.cfg.Epoch()}
 	st, err := s.store.Stage(state, 0)
 	if err != nil {
 		return nil, markNoSpace(err)
 	}
-	st.unsized = true
-	return fill(ctx, st, &paced{ctx: ctx, pacer: s.hurried, w: st}, r)
+	st.sized = false
+	return fill(ctx, st, paced(ctx, s.hurried, st), r)
 }
 
 // fill copies r to w, which writes to st, and seals st. After an error it discards st.

@@ -28,10 +28,25 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	if i < 0 {
 		return nil, fmt.Errorf("open snapshot %d of group %d: %w", index, id, ErrNotHeld)
 	}
-	k := g.held[i]
+	return s.open(g, g.held[i])
+}
+
+// openNewest opens the newest snapshot of a group, if its index is least or higher.
+func (s *Store) openNewest(id wire.GroupID, least wire.Index) (*Snapshot, error) {
+	g := s.group(id)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.held) == 0 || g.held[0].header.Index < least {
+		return nil, fmt.Errorf("snapshot of group %d at %d or later: %w", id, least, ErrNotHeld)
+	}
+	return s.open(g, g.held[0])
+}
+
+// open opens k. The caller holds the group's lock.
+func (s *Store) open(g *group, k *kept) (*Snapshot, error) {
 	file, err := s.files.Open(s.at.file(&k.header, snapSuffix))
 	if err != nil {
-		return nil, fmt.Errorf("open snapshot %d of group %d: %w", index, id, err)
+		return nil, fmt.Errorf("open snapshot %d of group %d: %w", k.header.Index, g.id, err)
 	}
 	k.readers++
 	return &Snapshot{s: s, g: g, kept: k, file: file}, nil
@@ -89,6 +104,17 @@ func chunkIn(dst []byte, f File, h *Header, offset uint64) ([]byte, error) {
 		return dst[:start], err
 	}
 	return dst, checkChunk(dst[start:], offset)
+}
+
+// intactIn reads the chunks between two offsets of the body. It returns where the intact ones end, and what is wrong with the next.
+func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
+	var buf []byte
+	for end = from; end < to; end += uint64(h.ChunkAt(end)) {
+		if buf, err = chunkIn(buf[:0], f, h, end); err != nil {
+			break
+		}
+	}
+	return end, err
 }
 
 // trailerIn reads the trailer of h.

@@ -140,17 +140,6 @@ func (r *Receiver) recheck(st *staging) error {
 	if err != nil {
 		return err
 	}
-	if good == st.mark.offset {
-		for good < r.header.BodyLength {
-			if r.buf, err = chunkIn(r.buf[:0], r.part, &r.header, good); unreadable(err) {
-				return err
-			}
-			if err != nil {
-				break
-			}
-			good += uint64(r.header.ChunkAt(good))
-		}
-	}
 	r.written = good
 	if good == st.mark.offset && st.mark.state == receiving {
 		return nil
@@ -158,32 +147,19 @@ func (r *Receiver) recheck(st *staging) error {
 	return r.noteDown(st, receiving)
 }
 
-// goodUpTo returns where the intact chunks below offset end. It reads the last recheckBytes. If the first of those chunks is
-// bad, it searches further back.
+// goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the first of those chunks is bad,
+// it searches further back.
 func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
-	size := uint64(r.header.ChunkSize)
-	for end := offset; end > 0; {
-		start := max(end, recheckBytes) - recheckBytes
-		start -= start % size
-		for at := start; at < end; at += size {
-			var err error
-			r.buf, err = chunkIn(r.buf[:0], r.part, &r.header, at)
-			if unreadable(err) {
-				return 0, err
-			}
-			if err != nil {
-				end = at
-				break
-			}
-			if at+size >= end {
-				return end, nil
-			}
-		}
-		if end > start {
+	for start := offset; ; {
+		start = max(start, recheckBytes) - recheckBytes
+		start -= start % uint64(r.header.ChunkSize)
+		switch end, err := intactIn(r.part, &r.header, start, r.header.BodyLength); {
+		case unreadable(err):
+			return 0, err
+		case end > start || start == 0:
 			return end, nil
 		}
 	}
-	return 0, nil
 }
 
 // noteDown syncs the part, then writes the mark. In the other order, a power cut could leave a mark that covers lost bytes.
@@ -222,8 +198,8 @@ type strike struct {
 	err     error
 }
 
-// strikes counts a strike against h. It returns cause, or a *QuarantinedError from the second strike on.
-func (g *group) strikes(h *Header, cause error) error {
+// strikes counts a strike against h. It returns how many h has had in a row.
+func (g *group) strikes(h *Header, cause error) int {
 	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
 	if i < 0 {
 		if len(g.struck) == maxStruck {
@@ -233,33 +209,21 @@ func (g *group) strikes(h *Header, cause error) error {
 	}
 	g.struck[i].count++
 	g.struck[i].err = cause
-	if err := g.quarantined(h); err != nil {
-		return err
-	}
-	return cause
-}
-
-// quarantined returns a *QuarantinedError if h has had its strikes.
-func (g *group) quarantined(h *Header) error {
-	for _, s := range g.struck {
-		if s.id == h.ID && s.count > strikesAllowed {
-			return &QuarantinedError{Header: *h, Err: s.err}
-		}
-	}
-	return nil
+	return g.struck[i].count
 }
 
 // refuses returns a *QuarantinedError if an offer of h must be refused. After refusalsToChance refusals it allows one more try.
 // The leader may have no other snapshot to offer: its group may be unable to commit until this node has caught up.
 func (g *group) refuses(h *Header) error {
 	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
-	if err := g.quarantined(h); err == nil || g.struck[i].refused < refusalsToChance {
-		if err != nil {
-			g.struck[i].refused++
-		}
-		return err
+	if i < 0 || g.struck[i].count <= strikesAllowed {
+		return nil
 	}
-	g.struck[i].count, g.struck[i].refused = strikesAllowed, 0
+	s := &g.struck[i]
+	if s.refused++; s.refused <= refusalsToChance {
+		return &QuarantinedError{Header: *h, Err: s.err}
+	}
+	s.count, s.refused = strikesAllowed, 0
 	return nil
 }
 
@@ -268,7 +232,7 @@ func (g *group) clears(h *Header) {
 	g.struck = slices.DeleteFunc(g.struck, func(s strike) bool { return s.id == h.ID })
 }
 
-// verify reads a staged file of h to its end.
+// verify reads a file of h to its end.
 func verify(part File, h *Header) error {
 	got, err := Verify(io.NewSectionReader(part, 0, h.FileSize()+1)) // one more: nothing must follow
 	if err == nil && !got.equal(h) {

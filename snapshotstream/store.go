@@ -53,8 +53,7 @@ type group struct {
 	mu     sync.Mutex // guards everything below and the group's files
 	held   []*kept    // newest first
 	staged *staging
-	making bool
-	life   uint64   // raised by Drop, which invalidates an earlier Writer
+	making *draft   // of the one Writer; Drop clears it, which invalidates that Writer
 	struck []strike // oldest first
 }
 
@@ -73,17 +72,15 @@ func Open(cfg Config) (*Store, error) {
 	}
 	cfg.ReserveBytes = cmp.Or(cfg.ReserveBytes, defaultReserveBytes)
 	if cfg.Files == nil {
+		cfg.Files = osFiles{}
 		if err := abspath.Pin(&cfg.Dir); err != nil {
 			return nil, err
 		}
 	}
+	if cfg.Free == nil {
+		cfg.Free = diskspace.Free
+	}
 	s := &Store{cfg: cfg, files: cfg.Files, at: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
-	if s.files == nil {
-		s.files = osFiles{}
-	}
-	if s.cfg.Free == nil {
-		s.cfg.Free = diskspace.Free
-	}
 	if err := s.recover(); err != nil {
 		return nil, fmt.Errorf("open snapshots in %s: %w", cfg.Dir, err)
 	}
@@ -115,16 +112,10 @@ func (s *Store) recover() error {
 	if left := plan(&after, s.at); len(left) > 0 {
 		return fmt.Errorf("leftovers stay: %v", left)
 	}
-	for i := range after.snaps {
-		g := s.group(after.snaps[i].group)
-		g.held = append(g.held, &kept{header: after.snaps[i].header})
+	for _, f := range after.snaps {
+		s.adopt(s.group(f.Group), f.Header)
 	}
-	for _, g := range s.groups {
-		g.sort()
-		g.show()
-	}
-	for i := range after.staged {
-		f := &after.staged[i]
+	for _, f := range after.staged {
 		s.group(f.header.Group).staged = &staging{header: f.header, mark: f.mark, recheck: true}
 	}
 	return nil
@@ -195,8 +186,7 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.life++
-	g.making, g.held, g.struck = false, nil, nil
+	g.making, g.held, g.struck = nil, nil, nil
 	g.show()
 	if err := s.unstage(g); err != nil {
 		return err
@@ -243,14 +233,18 @@ func (s *Store) SetAside(h Header) error {
 	if i < 0 || g.held[i].header.ID != h.ID {
 		return fmt.Errorf("set snapshot %s of group %d aside: %w", h.ID, h.Group, ErrNotHeld)
 	}
-	steps, err := s.clearAside(h.Group)
+	names, err := s.files.List(s.at.group(h.Group))
 	if err != nil {
 		return err
 	}
-	steps = append(steps, Step{
-		Kind: StepSetAside, Path: s.at.file(&h, snapSuffix), To: s.at.file(&h, badSuffix), Why: "damaged", Group: h.Group, Err: ErrCorrupt,
-	})
-	if err := execute(s.files, steps); err != nil {
+	var earlier []Listed
+	for _, name := range names {
+		if filepath.Ext(name) == filepath.Ext(badSuffix) {
+			earlier = append(earlier, Listed{Group: h.Group, Path: filepath.Join(s.at.group(h.Group), name)})
+		}
+	}
+	damaged := Listed{Group: h.Group, Path: s.at.file(&h, snapSuffix), Err: ErrCorrupt}
+	if err := execute(s.files, planAside(damaged, earlier)); err != nil {
 		return err
 	}
 	g.held = slices.Delete(g.held, i, i+1)
@@ -267,24 +261,9 @@ func (g *group) show() {
 	g.newest.Store(&g.held[0].header)
 }
 
-func (s *Store) clearAside(id wire.GroupID) ([]Step, error) {
-	var steps []Step
-	names, err := s.files.List(s.at.group(id))
-	for _, name := range names {
-		if filepath.Ext(name) == filepath.Ext(badSuffix) {
-			steps = append(steps, Step{Kind: StepRemove, Path: filepath.Join(s.at.group(id), name), Why: "a later one is set aside"})
-		}
-	}
-	return steps, err
-}
-
 // find returns where the snapshot at index is held, or -1.
 func (g *group) find(i wire.Index) int {
 	return slices.IndexFunc(g.held, func(k *kept) bool { return k.header.Index == i })
-}
-
-func (g *group) sort() {
-	slices.SortFunc(g.held, func(a, b *kept) int { return newerFirst(&a.header, &b.header) })
 }
 
 // newer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
@@ -301,7 +280,7 @@ func (g *group) newer(h *State) error {
 // adopt records a published snapshot and prunes old ones. The caller holds the group's lock.
 func (s *Store) adopt(g *group, h Header) {
 	g.held = append(g.held, &kept{header: h})
-	g.sort()
+	slices.SortFunc(g.held, func(a, b *kept) int { return newerFirst(&a.header, &b.header) })
 	g.show()
 	s.prune(g)
 }

@@ -12,15 +12,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// found is a file that has the name of a complete snapshot.
-type found struct {
-	group  wire.GroupID
-	path   string
-	header Header
-	// err says how it is damaged.
-	err error
-}
-
 // stagedFile is a pair of files in recv/.
 type stagedFile struct {
 	header     Header
@@ -30,9 +21,9 @@ type stagedFile struct {
 
 // survey is what a directory holds at start.
 type survey struct {
-	snaps  []found
+	snaps  []Listed
 	temps  []string // unfinished when the process ended
-	aside  []found  // set aside earlier, group and path alone
+	aside  []Listed // set aside earlier, group and path alone
 	staged []stagedFile
 	strays []string // unusable files in recv/
 }
@@ -69,7 +60,7 @@ func (s *survey) lookAtGroup(files Files, at layout, g wire.GroupID) error {
 		case strings.HasSuffix(name, tmpSuffix):
 			s.temps = append(s.temps, path)
 		case strings.HasSuffix(name, badSuffix):
-			s.aside = append(s.aside, found{group: g, path: path})
+			s.aside = append(s.aside, Listed{Group: g, Path: path})
 		case strings.HasSuffix(name, snapSuffix):
 			h, err := peek(files, path)
 			if err != nil && !errors.Is(err, ErrCorrupt) {
@@ -78,7 +69,7 @@ func (s *survey) lookAtGroup(files Files, at layout, g wire.GroupID) error {
 			if err == nil && at.file(&h, snapSuffix) != path {
 				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
 			}
-			s.snaps = append(s.snaps, found{group: g, path: path, header: h, err: err})
+			s.snaps = append(s.snaps, Listed{Group: g, Path: path, Header: h, Err: err})
 		}
 	}
 	return nil
@@ -107,8 +98,7 @@ func peek(files Files, path string) (Header, error) {
 
 // unreadable reports whether err is an I/O error, as opposed to corruption or an unknown version.
 func unreadable(err error) bool {
-	var version *VersionError
-	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, &version)
+	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
 func (s *survey) lookAtReceived(files Files, at layout) error {
@@ -117,34 +107,23 @@ func (s *survey) lookAtReceived(files Files, at layout) error {
 		return err
 	}
 	for _, name := range names {
-		path := filepath.Join(at.received(), name)
-		if strings.HasSuffix(name, importSuffix) {
+		path, suffix := filepath.Join(at.received(), name), filepath.Ext(name)
+		switch base := strings.TrimSuffix(name, suffix); {
+		case suffix == importSuffix:
 			s.temps = append(s.temps, path)
-			continue
-		}
-		if base, ok := strings.CutSuffix(name, markSuffix); ok {
-			if _, _, ours := stagedName(base); ours && !slices.Contains(names, base+partSuffix) {
-				s.strays = append(s.strays, path)
+		case !isStagedName(base), suffix != partSuffix && suffix != markSuffix: // not ours
+		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+markSuffix):
+			s.strays = append(s.strays, path)
+		case suffix == partSuffix:
+			one := stagedFile{part: path, note: filepath.Join(at.received(), base+markSuffix)}
+			switch usable, err := one.read(files); {
+			case unreadable(err):
+				return err
+			case usable && at.staged(&one.header, partSuffix) == path:
+				s.staged = append(s.staged, one)
+			default:
+				s.strays = append(s.strays, one.part, one.note)
 			}
-			continue
-		}
-		base, ok := strings.CutSuffix(name, partSuffix)
-		group, id, ours := stagedName(base)
-		if !ok || !ours {
-			continue
-		}
-		one := stagedFile{part: path, note: filepath.Join(at.received(), base+markSuffix)}
-		usable, err := one.read(files)
-		if err != nil {
-			return err
-		}
-		if usable && one.header.Group == group && one.header.ID == id {
-			s.staged = append(s.staged, one)
-			continue
-		}
-		s.strays = append(s.strays, path)
-		if slices.Contains(names, base+markSuffix) {
-			s.strays = append(s.strays, one.note)
 		}
 	}
 	return nil
@@ -158,10 +137,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	}
 	defer part.Close()
 	if s.header, err = headerIn(part); err != nil {
-		if unreadable(err) {
-			return false, err
-		}
-		return false, nil
+		return false, err
 	}
 	note, err := files.Open(s.note)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -183,7 +159,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 func (s *survey) sort() {
 	slices.Sort(s.temps)
 	slices.Sort(s.strays)
-	byPath := func(a, b found) int { return cmp.Compare(a.path, b.path) }
+	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }
 	slices.SortFunc(s.snaps, byPath)
 	slices.SortFunc(s.aside, byPath)
 	slices.SortFunc(s.staged, func(a, b stagedFile) int { return cmp.Compare(a.part, b.part) })

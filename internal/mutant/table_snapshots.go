@@ -15,13 +15,9 @@ var snapshotsFaults = []Mutant{
 		Name: "publish-unsynced", Breaks: "installs a snapshot in pieces: its name is durable before its bytes are",
 		Killer: "snapshotstream TestPowerCutWhileMaking",
 		Edits: []Edit{{
-			"snapshotstream/make.go",
-			"w.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tw.g.mu.Lock()",
-			"mutant.If(FAULT, mutant.Fixed[error](nil), w.file.Sync)(); err != nil { return err }; w.g.mu.Lock()",
-		}, {
-			"snapshotstream/import.go",
-			"st.file.Sync(); err != nil {\n\t\treturn err\n\t}\n\tg :=",
-			"mutant.If(FAULT, mutant.Fixed[error](nil), st.file.Sync)(); err != nil { return err }; g :=",
+			"snapshotstream/draft.go",
+			"d.file.Sync(); err != nil {",
+			"mutant.If(FAULT, mutant.Fixed[error](nil), d.file.Sync)(); err != nil {",
 		}},
 	},
 	{
@@ -56,8 +52,8 @@ var snapshotsFaults = []Mutant{
 		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
 			"snapshotstream/shelf.go",
-			"state := State{Index: h.Index, Term: h.Term, Membership: members}",
-			"if FAULT { members = h.Membership }; state := State{Index: h.Index, Term: h.Term, Membership: members}",
+			"state := State{Index: h.Index, Term: h.Term, Membership: members,",
+			"if FAULT { members = h.Membership }; state := State{Index: h.Index, Term: h.Term, Membership: members,",
 		}},
 	},
 }

@@ -1,0 +1,97 @@
+package snapshotstream
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"io"
+)
+
+// draft is a snapshot file that is written under a temporary name: first the body, then the trailer, and last the header.
+type draft struct {
+	s      *Store
+	header Header
+	path   string
+	// sized says that header.BodyLength is known in advance, and that there was room for it.
+	sized bool
+
+	file   File
+	body   *chunker
+	asked  uint64 // length of the body when space was last asked for
+	synced uint64 // length of the body when it was last synced
+	sum    [sha256.Size]byte
+	ended  bool
+}
+
+var errBodyLength = fmt.Errorf("%w: body length", ErrHeader)
+
+func (d *draft) create() (err error) {
+	d.file, err = d.s.files.Create(d.path)
+	d.body = newChunker(io.NewOffsetWriter(d.file, d.header.at(0)), d.header.ChunkSize)
+	return err
+}
+
+// Write appends to the body. After an error all further writes fail.
+func (d *draft) Write(p []byte) (int, error) {
+	switch length := d.body.length() + uint64(len(p)); {
+	case d.body.err != nil:
+	case length > MaxBody, d.sized && length > d.header.BodyLength:
+		d.body.err = errBodyLength
+	case !d.sized && length > d.asked+spaceEveryBytes:
+		d.asked, d.body.err = length, d.s.room(int64(len(p)))
+	}
+	n, err := d.body.Write(p)
+	if err == nil && d.body.length() > d.synced+syncEveryBytes {
+		d.synced, d.body.err = d.body.length(), d.file.Sync()
+	}
+	return n, d.body.err
+}
+
+// writeTrailer ends the body.
+func (d *draft) writeTrailer() (err error) {
+	if d.sum, err = d.body.finish(); err != nil {
+		return err
+	}
+	if d.sized && d.body.offset != d.header.BodyLength {
+		return errBodyLength
+	}
+	d.header.BodyLength = d.body.offset
+	_, err = d.file.WriteAt(appendTrailer(nil, d.header.BodyLength, d.sum), d.header.at(d.header.BodyLength))
+	return err
+}
+
+// publish writes the header and makes the file a snapshot of its group. It calls ready under the group's lock, before the rename.
+func (d *draft) publish(ready func() error) error {
+	h := &d.header
+	h.ID = h.idOf(d.sum)
+	if _, err := d.file.WriteAt(AppendHeader(nil, h), 0); err != nil {
+		return err
+	}
+	// The bytes must be durable before the file gets its name.
+	if err := d.file.Sync(); err != nil {
+		return err
+	}
+	g := d.s.group(h.Group)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if err := cmp.Or(ready(), g.newer(&h.State)); err != nil {
+		return err
+	}
+	if err := publish(d.s.files, d.path, d.s.at.file(h, snapSuffix)); err != nil {
+		return err
+	}
+	d.end()
+	if g.making == d {
+		g.making = nil
+	}
+	d.s.adopt(g, *h)
+	return nil
+}
+
+// end closes the file, once. The error does not matter, because the file is either synced or discarded.
+func (d *draft) end() {
+	if !d.ended {
+		d.ended = true
+		_ = d.file.Close()
+	}
+}

@@ -35,10 +35,7 @@ func CreateCA(cluster string) (*Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create CA key: %w", err)
 	}
-	tmpl, err := template(caPrefix+cluster, CAValidity)
-	if err != nil {
-		return nil, err
-	}
+	tmpl := template(caPrefix+cluster, CAValidity)
 	tmpl.IsCA = true
 	tmpl.BasicConstraintsValid = true
 	tmpl.MaxPathLenZero = true
@@ -152,10 +149,7 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 	if !rights.All() {
 		common = fmt.Sprintf("%.64s", "flotilla "+rights.String()) // X.509 allows a common name 64 characters
 	}
-	tmpl, err := template(common, validity)
-	if err != nil {
-		return nil, err
-	}
+	tmpl := template(common, validity)
 	tmpl.URIs = []*url.URL{rights.uri(name)}
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature
 	if rights.All() {
@@ -175,18 +169,15 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 }
 
 // template returns a certificate with a fresh serial number and the given common name.
-func template(common string, validity time.Duration) (*x509.Certificate, error) {
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, fmt.Errorf("draw serial number: %w", err)
-	}
+func template(common string, validity time.Duration) *x509.Certificate {
+	serial, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // never fails
 	now := time.Now()
 	return &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: common},
 		NotBefore:    now.Add(-backdate),
 		NotAfter:     now.Add(validity),
-	}, nil
+	}
 }
 
 func sign(tmpl, parent *x509.Certificate, pub crypto.PublicKey, key crypto.Signer) (*x509.Certificate, error) {

@@ -70,18 +70,17 @@ func (n Name) holder() string {
 
 // chainError explains why a chain did not verify. Package x509 has one reason for "too early" and "too late", in any certificate of the chain.
 func chainError(err error, path string) *Error {
-	e := &Error{Fault: faultOf(err), Path: path, Cause: err}
-	var invalid x509.CertificateInvalidError
-	if e.Fault != FaultExpired || !errors.As(err, &invalid) {
-		return e
-	}
-	if time.Now().Before(invalid.Cert.NotBefore) {
-		e.Fault = FaultNotYetValid
-	}
-	if invalid.Cert.IsCA {
-		e.Detail = "that of the signing authority"
-		if e.Fault == FaultExpired {
-			e.next = renewAuthority
+	e := &Error{Fault: FaultUnknownCA, Path: path, Cause: err}
+	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
+	case ok && invalid.Reason == x509.IncompatibleUsage:
+		e.Fault = FaultWrongRole
+	case ok && invalid.Reason == x509.Expired:
+		e.Fault = FaultExpired
+		if invalid.Cert.IsCA {
+			e.Detail, e.next = "that of the signing authority", renewAuthority
+		}
+		if time.Now().Before(invalid.Cert.NotBefore) {
+			e.Fault, e.next = FaultNotYetValid, ""
 		}
 	}
 	return e

@@ -125,21 +125,11 @@ func (c *Credentials) issuer() *x509.Certificate {
 
 // joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a node's. The server's chain
 // includes the authority, because the bearer of a token knows only its hash.
-func (s *Source) joinConfig() *tls.Config {
-	c := s.Current()
-	conf := s.serverConfig(JoinProtocol, RoleNode)
+func (c *Credentials) joinConfig() *tls.Config {
+	conf := c.serverConfig(tls.VerifyClientCertIfGiven, JoinProtocol, RoleNode)
 	if issuer := c.issuer(); issuer != nil {
-		shown := c.Certificate
+		shown := &conf.Certificates[0]
 		shown.Certificate = append(slices.Clip(shown.Certificate), issuer.Raw)
-		conf.Certificates = []tls.Certificate{shown}
-	}
-	conf.ClientAuth = tls.VerifyClientCertIfGiven
-	must := conf.VerifyConnection
-	conf.VerifyConnection = func(cs tls.ConnectionState) error {
-		if len(cs.PeerCertificates) == 0 {
-			return nil
-		}
-		return must(cs)
 	}
 	return conf
 }

@@ -39,7 +39,7 @@ func save[T string | []byte](t *testing.T, dir, name string, text T) {
 
 // foreignCA makes an authority as another tool would. Without a parent it is a root.
 func foreignCA(name string, key crypto.Signer, parent *Authority, life time.Duration) *Authority {
-	tmpl := sure(template(name, life))
+	tmpl := template(name, life)
 	tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage = true, true, x509.KeyUsageCertSign
 	if parent == nil {
 		parent = &Authority{Certificate: tmpl, key: key}

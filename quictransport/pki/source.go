@@ -28,17 +28,17 @@ func NewSource(c *Credentials) *Source {
 
 // OpenNode loads a node's directory and returns a source that can reload it.
 func OpenNode(dir, cluster string, id wire.NodeID) (*Source, error) {
-	return open(dir, func(dir string) (*Credentials, error) { return LoadNode(dir, cluster, id) })
+	return open(dir, NodeName(cluster, id))
 }
 
 // OpenClient loads a client's directory and returns a source that can reload it.
 func OpenClient(dir, cluster string) (*Source, error) {
-	return open(dir, func(dir string) (*Credentials, error) { return LoadClient(dir, cluster) })
+	return open(dir, ClientName(cluster))
 }
 
 // open loads dir. Reloads read the same directory, also after the working directory has changed.
-func open(dir string, load func(dir string) (*Credentials, error)) (*Source, error) {
-	c, err := load(dir)
+func open(dir string, want Name) (*Source, error) {
+	c, err := load(dir, want)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func open(dir string, load func(dir string) (*Credentials, error)) (*Source, err
 	if err := abspath.Pin(&dir); err != nil {
 		return nil, err
 	}
-	s := &Source{reload: func() (*Credentials, error) { return load(dir) }}
+	s := &Source{reload: func() (*Credentials, error) { return load(dir, want) }}
 	s.current.Store(c)
 	return s, nil
 }

@@ -21,27 +21,27 @@ const (
 // ClientProtocol a node or client certificate, and JoinProtocol a node certificate or none. Each handshake uses the current
 // credentials. Restricted certificates are refused.
 func (s *Source) ServerConfig() *tls.Config {
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			if slices.Contains(hello.SupportedProtos, ClientProtocol) {
-				return s.serverConfig(ClientProtocol, RoleClient, RoleNode), nil
-			}
-			if slices.Contains(hello.SupportedProtos, JoinProtocol) {
-				return s.joinConfig(), nil
-			}
-			// A hello with an unknown protocol also gets this configuration, and fails with the standard ALPN alert.
-			return s.serverConfig(PeerProtocol, RoleNode), nil
-		},
-	}
+	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c := s.Current()
+		switch {
+		case slices.Contains(hello.SupportedProtos, ClientProtocol):
+			return c.serverConfig(tls.RequireAndVerifyClientCert, ClientProtocol, RoleClient, RoleNode), nil
+		case slices.Contains(hello.SupportedProtos, JoinProtocol):
+			return c.joinConfig(), nil
+		}
+		// A hello with an unknown protocol also gets this configuration, and fails with the standard ALPN alert.
+		return c.serverConfig(tls.RequireAndVerifyClientCert, PeerProtocol, RoleNode), nil
+	})
 }
 
-func (s *Source) serverConfig(protocol string, roles ...Role) *tls.Config {
-	c := s.Current()
+// serverConfig admits the unrestricted certificates of this cluster that have one of roles. auth says whether one must be shown.
+func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, roles ...Role) *tls.Config {
 	conf := c.baseConfig(protocol)
-	conf.ClientAuth = tls.RequireAndVerifyClientCert
-	conf.ClientCAs = c.pool
+	conf.ClientAuth, conf.ClientCAs = auth, c.pool
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
+		if len(cs.PeerCertificates) == 0 && auth == tls.VerifyClientCertIfGiven {
+			return nil
+		}
 		name, err := c.verify(cs, x509.ExtKeyUsageClientAuth)
 		if err != nil {
 			return err
@@ -79,22 +79,9 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 // HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one that is shown must be
 // of this cluster, and not restricted. Credentials are taken anew for each handshake.
 func (s *Source) HTTPConfig() *tls.Config {
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-			c := s.Current()
-			conf := c.baseConfig("http/1.1")
-			conf.ClientAuth, conf.ClientCAs = tls.VerifyClientCertIfGiven, c.pool
-			conf.VerifyConnection = func(cs tls.ConnectionState) error {
-				if len(cs.PeerCertificates) == 0 {
-					return nil
-				}
-				_, err := c.verify(cs, x509.ExtKeyUsageClientAuth)
-				return err
-			}
-			return conf, nil
-		},
-	}
+	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return s.Current().serverConfig(tls.VerifyClientCertIfGiven, "http/1.1", RoleClient, RoleNode), nil
+	})
 }
 
 // baseConfig is what every configuration between cluster members shares.
@@ -149,19 +136,6 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 		opts.Intermediates.AddCert(i)
 	}
 	return withClientAuth(chain[0]).Verify(opts)
-}
-
-func faultOf(err error) Fault {
-	var invalid x509.CertificateInvalidError
-	if errors.As(err, &invalid) {
-		switch invalid.Reason {
-		case x509.Expired:
-			return FaultExpired
-		case x509.IncompatibleUsage:
-			return FaultWrongRole
-		}
-	}
-	return FaultUnknownCA
 }
 
 // PeerName returns the identity of the other side of an established connection. It fails for a restricted certificate.

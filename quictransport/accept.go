@@ -5,30 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync/atomic"
 
 	"github.com/quic-go/quic-go"
 
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey finds a connection's handshake in its context.
+// handshakeKey finds, in a connection's context, the function that keeps its end from counting as a failed handshake.
 type handshakeKey struct{}
-
-// handshake tracks one incoming handshake.
-type handshake struct {
-	t    *Transport
-	over atomic.Bool
-}
-
-// finish stops counting the handshake as under way. It returns true on the first call only.
-func (h *handshake) finish() bool {
-	if !h.over.CompareAndSwap(false, true) {
-		return false
-	}
-	h.t.handshakes.Add(-1)
-	return true
-}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
 var errTooManyHandshakes = errors.New("too many handshakes under way")
@@ -36,22 +20,18 @@ var errTooManyHandshakes = errors.New("too many handshakes under way")
 // connContext counts an incoming handshake, or refuses it at the limit. The address may be forged; under load QUIC's Retry
 // validates it.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	known := false
-	if udp, ok := info.RemoteAddr.(*net.UDPAddr); ok {
-		known = (*t.peerAddrs.Load())[plain(udp.AddrPort())]
-	}
+	udp, ok := info.RemoteAddr.(*net.UDPAddr)
+	known := ok && (*t.peerAddrs.Load())[plain(udp.AddrPort())]
 	if !known && t.handshakes.Load() >= int64(t.limits.Handshakes) {
 		t.counters.handshakesRefused.Add(1)
 		return nil, errTooManyHandshakes
 	}
-	h := &handshake{t: t}
 	t.handshakes.Add(1)
-	context.AfterFunc(ctx, func() {
-		if h.finish() {
-			t.counters.handshakesRefused.Add(1)
-		}
+	stop := context.AfterFunc(ctx, func() {
+		t.handshakes.Add(-1)
+		t.counters.handshakesRefused.Add(1)
 	})
-	return context.WithValue(ctx, handshakeKey{}, h), nil
+	return context.WithValue(ctx, handshakeKey{}, stop), nil
 }
 
 // accept is the goroutine that takes in finished handshakes.
@@ -61,17 +41,17 @@ func (t *Transport) accept() {
 		if err != nil {
 			return // only when the transport closes
 		}
-		if h, ok := qc.Context().Value(handshakeKey{}).(*handshake); ok {
-			h.finish()
+		if stop, ok := qc.Context().Value(handshakeKey{}).(func() bool); ok && stop() {
+			t.handshakes.Add(-1)
 		}
-		if err := t.admitConn(qc); err != nil {
-			t.wg.Go(func() { refuse(qc, err) })
+		if why := t.admitConn(qc); why != nil {
+			t.wg.Go(func() { hangUp(qc, why.Reason, why.Text) })
 		}
 	}
 }
 
 // admitConn dispatches a connection by its negotiated protocol.
-func (t *Transport) admitConn(qc *quic.Conn) error {
+func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 	state := qc.ConnectionState().TLS
 	switch state.NegotiatedProtocol {
 	case pki.JoinProtocol:
@@ -92,7 +72,7 @@ func (t *Transport) admitConn(qc *quic.Conn) error {
 }
 
 // serveClient runs a client's connection to its end.
-func (t *Transport) serveClient(qc *quic.Conn) error {
+func (t *Transport) serveClient(qc *quic.Conn) *CloseError {
 	if t.cfg.ClientConn == nil {
 		return &CloseError{Reason: ReasonRefused, Text: "this node serves no clients"}
 	}
@@ -107,19 +87,10 @@ func (t *Transport) serveClient(qc *quic.Conn) error {
 	t.clients[qc] = struct{}{}
 	t.wg.Go(func() {
 		t.cfg.ClientConn(qc)
-		_ = qc.CloseWithError(0, "")
+		hangUp(qc, ReasonNone, "")
 		t.mu.Lock()
 		delete(t.clients, qc)
 		t.mu.Unlock()
 	})
 	return nil
-}
-
-// refuse closes a connection that was never put to use, with the reason in err.
-func refuse(qc *quic.Conn, err error) {
-	var why *CloseError
-	if !errors.As(err, &why) {
-		why = &CloseError{Reason: ReasonRefused, Text: err.Error()}
-	}
-	_ = qc.CloseWithError(quic.ApplicationErrorCode(why.Reason), why.Text)
 }

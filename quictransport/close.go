@@ -47,7 +47,7 @@ func (t *Transport) Close(ctx context.Context) error {
 		closing.Go(func() { <-c.ctx.Done() })
 	}
 	for _, qc := range t.allClients() {
-		closing.Go(func() { _ = qc.CloseWithError(quic.ApplicationErrorCode(ReasonShutdown), "node is stopping") })
+		closing.Go(func() { hangUp(qc, ReasonShutdown, "node is stopping") })
 	}
 	closing.Wait()
 	return t.finish()

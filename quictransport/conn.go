@@ -34,12 +34,10 @@ type conn struct {
 	// vetted is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the connection
 	// is the one in use.
 	vetted, ready chan struct{}
-	// ending is closed by the first fail.
-	ending chan struct{}
+	// ending takes the arguments of the first fail to run.
+	ending chan CloseError
 
 	mu sync.Mutex
-	// why holds the arguments of the first fail; guarded by mu.
-	why *CloseError
 	// hello is the peer's preface; guarded by mu until ready is closed, then immutable.
 	hello *framing.Preface
 	// stood is when the connection was put to use; guarded by the transport's mutex.
@@ -62,7 +60,7 @@ type conn struct {
 func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
 		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
-		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan struct{}), seen: map[[2]uint8]bool{},
+		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
 	}
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
@@ -94,31 +92,19 @@ func (c *conn) run() {
 		c.wg.Go(c.writeForwards)
 	}
 
-	late := time.NewTimer(prefaceTimeout)
+	late := time.AfterFunc(prefaceTimeout, func() {
+		if !c.adopted() {
+			c.fail(ReasonBadFrame, "no preface in time")
+		}
+	})
 	defer late.Stop()
 	select {
-	case <-c.ready:
-		late.Stop()
-	case <-late.C:
-		c.fail(ReasonBadFrame, "no preface in time")
-	case <-c.ending:
-	case <-c.ctx.Done():
-	}
-	select {
-	case <-c.ending:
-		c.mu.Lock()
-		why := c.why
-		c.mu.Unlock()
-		if why.Reason.travels() {
-			_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.Reason), why.Text)
-		} else {
-			_ = c.qc.CloseWithError(0, why.Text)
-		}
+	case why := <-c.ending:
+		hangUp(c.qc, why.Reason, why.Text)
 	case <-c.ctx.Done():
 	}
 	<-c.ctx.Done()
-	end := endOf(c.qc)
-	c.t.drop(c, end)
+	c.t.drop(c, endOf(c.qc))
 	c.endForwards()
 	c.endStreams()
 	c.wg.Wait()
@@ -127,12 +113,15 @@ func (c *conn) run() {
 
 // fail asks for the end of the connection. It does not block; the first call decides.
 func (c *conn) fail(r Reason, text string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.why == nil {
-		c.why = &CloseError{Reason: r, Text: text}
-		close(c.ending)
+	select {
+	case c.ending <- CloseError{Reason: r, Text: text}:
+	default:
 	}
+}
+
+// emit tells the operator about this connection.
+func (c *conn) emit(kind EventKind, err error) {
+	c.t.emit(Event{Kind: kind, Peer: c.peer, Addr: c.qc.RemoteAddr().String(), Err: err})
 }
 
 // open opens this side's lanes and writes their prefaces. Nothing here waits for the peer.

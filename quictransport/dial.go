@@ -50,7 +50,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			if up.IsZero() {
 				up = time.Now()
 			}
-			rest(ctx, wake, 0)
+			rest(ctx, wake, nil)
 			continue
 		}
 		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is not hammered.
@@ -61,7 +61,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if backoff > 0 {
 			_ = pause.For(ctx, backoff) // ctx is checked below
 		}
-		if p.t.cfg.Self > p.id && rest(ctx, wake, dialPatience) {
+		if p.t.cfg.Self > p.id && rest(ctx, wake, time.After(dialPatience)) {
 			continue
 		}
 		c, err := p.dial(ctx, addr)
@@ -84,14 +84,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// rest waits until wake is signalled, d has passed or ctx ends, and reports whether it was woken. A d of 0 means no timeout.
-func rest(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
-	var over <-chan time.Time
-	if d > 0 {
-		timer := time.NewTimer(d)
-		defer timer.Stop()
-		over = timer.C
-	}
+// rest waits until wake is signalled, over fires or ctx ends, and reports whether it was woken. over may be nil.
+func rest(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool {
 	select {
 	case <-wake:
 		return true
@@ -131,28 +125,24 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("resolve %s: %w", addr, err)
 	}
+	t.mu.Lock()
 	for _, udp := range addrs {
-		t.exempt(udp.AddrPort())
+		t.exemptLocked(udp.AddrPort())
 	}
+	t.mu.Unlock()
 	qc, err := dialAny(ctx, t.qt, addrs, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+	if errors.As(err, new(*quic.ApplicationError)) {
+		err = closeErrorOf(err)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("dial %s: %w", addr, dialError(err))
+		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 	c := newConn(t, qc, p.id, true)
 	if err := t.begin(c); err != nil {
-		refuse(qc, err)
+		hangUp(qc, err.Reason, err.Text)
 		return nil, err
 	}
 	return c, nil
-}
-
-// dialError makes QUIC's errors readable.
-func dialError(err error) error {
-	var app *quic.ApplicationError
-	if errors.As(err, &app) {
-		return closeErrorOf(err)
-	}
-	return err
 }
 
 // checkAddr accepts HOST:PORT with a host and a numeric port.
@@ -182,18 +172,10 @@ func dialAny(ctx context.Context, qt *quic.Transport, addrs []*net.UDPAddr, secu
 		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
 			return qt.Dial(ctx, to, secure, conf.Clone())
 		},
-		func(qc *quic.Conn) {
-			refuse(qc, &CloseError{Reason: ReasonDuplicate, Text: "another address answered first"})
-		})
+		func(qc *quic.Conn) { hangUp(qc, ReasonDuplicate, "another address answered first") })
 }
 
-// exempt frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.
-func (t *Transport) exempt(addr netip.AddrPort) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.exemptLocked(addr)
-}
-
+// exemptLocked frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.
 func (t *Transport) exemptLocked(addr netip.AddrPort) {
 	key := plain(addr)
 	known := *t.peerAddrs.Load()

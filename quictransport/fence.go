@@ -19,14 +19,13 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 		}
 		return true, nil
 	}
-	var stale *epoch.StaleError
-	if !errors.As(err, &stale) {
+	if !errors.As(err, new(*epoch.StaleError)) {
 		c.t.counters.fenceImplausible.Add(1)
 		return false, fmt.Errorf("frame of node %d: %w", c.peer, err)
 	}
 	c.t.counters.fenceRefused.Add(1)
 	if c.refusedSince.CompareAndSwap(0, max(1, int64(c.t.now()))) {
-		c.t.emit(Event{Kind: EventStale, Peer: c.peer, Addr: c.qc.RemoteAddr().String(), Err: err})
+		c.emit(EventStale, err)
 	}
 	// A refusal that finds no room is dropped: the next frame is refused too, and each beacon carries the epoch.
 	_ = c.sendNotice(framing.Notice{Kind: framing.NoticeRefused, Lane: l.kind, Index: l.index, Seq: l.seq})
@@ -47,14 +46,7 @@ func (c *conn) takeNotice(n framing.Notice) {
 	case framing.NoticeCommits:
 		c.noteStart(n.Seq)
 	case framing.NoticeGoodbye:
-		c.leave()
-		c.fail(ReasonShutdown, "goodbye heard")
-	}
-}
-
-// leave notes, once, that the peer is stopping on purpose.
-func (c *conn) leave() {
-	if c.goodbye.CompareAndSwap(false, true) {
 		c.t.tellGoodbye(c)
+		c.fail(ReasonShutdown, "goodbye heard")
 	}
 }

@@ -10,8 +10,7 @@ import (
 // hush keeps one peer's repeated errors from filling the log. A refused peer comes back several times a second, so a hush
 // outlives both the connection and the peer struct.
 type hush struct {
-	texts []string // the errors already reported, at most hushTexts
-	next  int      // index of the oldest text once texts is full
+	texts []string // the errors already reported, at most hushTexts, oldest first
 	last  time.Time
 }
 
@@ -25,8 +24,7 @@ func (h *hush) tells(text string, now time.Time) bool {
 	case now.Sub(h.last) < hushEvery:
 		return false
 	default:
-		h.texts[h.next] = text
-		h.next = (h.next + 1) % hushTexts
+		h.texts = append(h.texts[1:], text)
 	}
 	h.last = now
 	return true

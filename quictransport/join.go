@@ -35,7 +35,7 @@ const (
 )
 
 // admitJoiner serves one request of a joiner, unless too many are served.
-func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) error {
+func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *CloseError {
 	from := Joiner{Addr: qc.RemoteAddr()}
 	if len(state.PeerCertificates) > 0 {
 		name, err := pki.PeerName(state)
@@ -87,11 +87,11 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
 			reason = ReasonSilence
 		}
-		_ = qc.CloseWithError(quic.ApplicationErrorCode(reason), "join: "+err.Error())
+		hangUp(qc, reason, "join: "+err.Error())
 		return
 	}
 	<-ctx.Done()
-	_ = qc.CloseWithError(quic.ApplicationErrorCode(ReasonShutdown), "answered")
+	hangUp(qc, ReasonShutdown, "answered")
 }
 
 func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) error {
@@ -172,7 +172,7 @@ func askJoin(ctx context.Context, qt *quic.Transport, conf *tls.Config, addr str
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
-	defer func() { _ = qc.CloseWithError(quic.ApplicationErrorCode(ReasonShutdown), "done") }()
+	defer hangUp(qc, ReasonShutdown, "done")
 	reply, err := askOnce(ctx, qc, request)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {

@@ -137,7 +137,7 @@ func (t *Transport) tidyLocked(p *peer) {
 
 // begin registers and runs an authenticated connection. If the peer already has perIdentity connections, the oldest unused one is
 // closed.
-func (t *Transport) begin(c *conn) error {
+func (t *Transport) begin(c *conn) *CloseError {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -167,16 +167,6 @@ func (t *Transport) begin(c *conn) error {
 
 // adopt starts using a connection that both sides have vetted. If there are two, both sides choose the same one.
 func (t *Transport) adopt(c *conn) error {
-	if err := t.choose(c); err != nil {
-		return err
-	}
-	c.noteStart(0)
-	t.emit(Event{Kind: EventConnected, Peer: c.peer, Addr: c.qc.RemoteAddr().String()})
-	return nil
-}
-
-// choose is the part of adopt under the lock.
-func (t *Transport) choose(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.vetLocked(c); err != nil {
@@ -247,21 +237,20 @@ func (t *Transport) refuseSecond(old, c *conn) string {
 // drop takes an ended connection out of use.
 func (t *Transport) drop(c *conn, end *CloseError) {
 	if end.Remote && end.Reason == ReasonShutdown {
-		c.leave() // the goodbye itself may have been lost
+		t.tellGoodbye(c) // the goodbye itself may have been lost
 	}
 	t.counters.closed[end.Reason].Add(1)
-	e := Event{Kind: EventRefused, Peer: c.peer, Addr: c.qc.RemoteAddr().String(), Err: end}
 	t.mu.Lock()
 	p := t.peers[c.peer]
-	tell := true
+	kind, tell := EventRefused, true
 	if c.adopted() {
-		e.Kind = EventClosed
+		kind = EventClosed
 		if time.Since(c.stood) >= t.limits.Silence {
 			delete(t.hushes, c.peer) // the connection lasted, so report old errors again if they recur
 		}
 	} else {
 		if c.dialed && !end.Reason.travels() { // the peer did not refuse: it is starting or gone
-			e.Kind = EventDialFailed
+			kind = EventDialFailed
 		}
 		tell = t.newsLocked(c.peer, end)
 	}
@@ -278,7 +267,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	t.tidyLocked(p)
 	t.mu.Unlock()
 	if tell {
-		t.emit(e)
+		c.emit(kind, end)
 	}
 }
 
@@ -293,20 +282,19 @@ func (t *Transport) publishLocked() {
 	t.routes.Store(&routes)
 }
 
-// tellGoodbye reports that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
+// tellGoodbye reports, once, that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
 // its own goodbye.
 func (t *Transport) tellGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
-	stops := !t.closing && p != nil && p.conn == c
+	stops := !c.goodbye.Swap(true) && !t.closing && p != nil && p.conn == c
 	if stops {
 		t.tellLocked(p.id, wire.PeerGoodbye)
 	}
 	t.mu.Unlock()
-	if !stops {
-		return
+	if stops {
+		c.emit(EventGoodbye, nil)
 	}
-	t.emit(Event{Kind: EventGoodbye, Peer: c.peer, Addr: c.qc.RemoteAddr().String()})
 }
 
 // tellLocked queues news for the handler; mu is held. Handshakes bound how fast news can come.

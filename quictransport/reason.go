@@ -90,6 +90,19 @@ func (r Reason) travels() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone
 }
 
+// reasonOf reads a QUIC error code. If no reason travels under it, the result is otherwise.
+func reasonOf(code uint64, otherwise Reason) Reason {
+	if code < numReasons && Reason(code).travels() {
+		return Reason(code)
+	}
+	return otherwise
+}
+
+// hangUp closes a connection, and tells the other side why.
+func hangUp(qc *quic.Conn, r Reason, text string) {
+	_ = qc.CloseWithError(quic.ApplicationErrorCode(reasonOf(uint64(r), ReasonNone)), text)
+}
+
 // CloseError says how a connection ended.
 type CloseError struct {
 	Reason Reason
@@ -122,11 +135,7 @@ func closeErrorOf(err error) *CloseError {
 	)
 	switch {
 	case errors.As(err, &app):
-		r := ReasonOther
-		if app.ErrorCode < numReasons && Reason(app.ErrorCode).travels() {
-			r = Reason(app.ErrorCode)
-		}
-		return &CloseError{Reason: r, Remote: app.Remote, Text: app.ErrorMessage}
+		return &CloseError{Reason: reasonOf(uint64(app.ErrorCode), ReasonOther), Remote: app.Remote, Text: app.ErrorMessage}
 	case errors.As(err, &reset):
 		return &CloseError{Reason: ReasonReset, Remote: true}
 	case errors.As(err, &idle):

@@ -27,7 +27,13 @@ func (c *conn) acceptLanes() {
 
 // readLane reads one lane until the connection ends. Any error on the lane closes this connection with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
-	err := c.serveLane(s)
+	if err := c.serveLane(s); !c.failFor(err) { // the end of a stream that must not end, or a reset
+		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
+	}
+}
+
+// failFor ends the connection if err is a refusal or a breach of the protocol. It reports whether the connection is ending.
+func (c *conn) failFor(err error) bool {
 	var refused *CloseError
 	switch {
 	case c.ctx.Err() != nil:
@@ -37,9 +43,10 @@ func (c *conn) readLane(s *quic.ReceiveStream) {
 		c.fail(ReasonBadFrame, err.Error())
 	case errors.Is(err, epoch.ErrImplausible):
 		c.fail(ReasonStaleEpoch, err.Error())
-	default: // the end of a stream that must not end, or a reset
-		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
+	default:
+		return false
 	}
+	return true
 }
 
 // serveLane returns why the lane could not be read any further, never nil.
@@ -176,6 +183,8 @@ func (l *laneReader) serve() error {
 			if err := l.c.t.adopt(l.c); err != nil {
 				return err
 			}
+			l.c.noteStart(0)
+			l.c.emit(EventConnected, nil)
 			close(l.c.ready)
 		}
 		l.c.heard()

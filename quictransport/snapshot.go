@@ -104,18 +104,10 @@ func (c *conn) acceptSnapshots() {
 // only resets the stream.
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
-	var refused *CloseError
-	switch err := c.greet(qs); {
-	case c.ctx.Err() != nil:
-		return
-	case errors.As(err, &refused):
-		c.fail(refused.Reason, refused.Text)
-		return
-	case errors.Is(err, framing.ErrBadFrame):
-		c.fail(ReasonBadFrame, err.Error())
-		return
-	case err != nil:
-		s.Reset(ReasonBadFrame)
+	if err := c.greet(qs); err != nil || c.ctx.Err() != nil {
+		if !c.failFor(err) {
+			s.Reset(ReasonBadFrame)
+		}
 		return
 	}
 	var ctx context.Context
@@ -256,11 +248,7 @@ func streamError(err error) error {
 	case err == nil, err == io.EOF:
 		return err
 	case errors.As(err, &reset):
-		r := ReasonNone
-		if reset.ErrorCode < numReasons && Reason(reset.ErrorCode).travels() {
-			r = Reason(reset.ErrorCode)
-		}
-		return &ResetError{Reason: r, Remote: reset.Remote}
+		return &ResetError{Reason: reasonOf(uint64(reset.ErrorCode), ReasonNone), Remote: reset.Remote}
 	case errors.Is(err, net.ErrClosed):
 		return closeErrorOf(err)
 	}

@@ -116,10 +116,6 @@ func (t *Transport) Stats() Stats {
 			s.SnapshotsOut++
 		}
 	}
-	for _, p := range t.peers {
-		if p.conn != nil {
-			s.Peers++
-		}
-	}
+	s.Peers = len(*t.routes.Load())
 	return s
 }

@@ -42,7 +42,7 @@ type Config struct {
 }
 
 // Event is one of the types below.
-type Event interface{ event() }
+type Event any
 
 // Passed says that a pass is done.
 type Passed struct {
@@ -72,12 +72,6 @@ type SnapshotDamaged struct {
 
 // PassFailed says that a pass came to an end early.
 type PassFailed struct{ Err error }
-
-func (Passed) event()          {}
-func (LogDamaged) event()      {}
-func (LogRenewed) event()      {}
-func (SnapshotDamaged) event() {}
-func (PassFailed) event()      {}
 
 // Stats counts since New.
 type Stats struct {

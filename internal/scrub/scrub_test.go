@@ -26,7 +26,7 @@ type specimen struct {
 func newSpecimen(t *testing.T) *specimen {
 	t.Helper()
 	s := &specimen{dir: t.TempDir()}
-	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), CacheBytes: 1, ReserveBytes: -1, RotateBytes: 64 << 10})
+	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), ReserveBytes: -1, RotateBytes: 64 << 10})
 	if err != nil {
 		t.Fatal(err)
 	}

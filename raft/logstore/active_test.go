@@ -26,7 +26,7 @@ func (f *hookedFiles) commit(tx *bolt.Tx) error { return f.hook(tx) }
 // hooked opens a store with group 1 and a journal of 32 blocks. Later transactions go through hook.
 func hooked(t *testing.T, hook func(*bolt.Tx) error) (*Store, *hookedFiles) {
 	files := &hookedFiles{hook: (*bolt.Tx).Commit}
-	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, CacheBytes: 1, files: files})
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, files: files})
 	commit(t, s, create(1))
 	files.hook = hook
 	return s, files

@@ -54,7 +54,7 @@ func BenchmarkTurn(b *testing.B) {
 // BenchmarkEntries: a follower that keeps up, one that is behind in the active file, one that is further behind.
 func BenchmarkEntries(b *testing.B) {
 	for name, o := range map[string]logstore.Options{
-		"memory": {}, "active file": {CacheBytes: 1}, "sealed file": {CacheBytes: 1, RotateBytes: 32 << 10},
+		"backlog": {}, "active file": {RotateBytes: 1 << 20}, "sealed file": {RotateBytes: 32 << 10},
 	} {
 		b.Run(name, func(b *testing.B) {
 			o.Dir = b.TempDir()

@@ -243,10 +243,8 @@ func (s *Store) apply(gen *generation) {
 	w := &s.writer
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	share := s.opts.CacheBytes / max(1, len(s.mu.groups))
-	share = max(minGroupCacheBytes, min(share, maxGroupCacheBytes))
 	for i := range w.recs {
-		s.applyRecord(&w.recs[i], gen, share)
+		s.applyRecord(&w.recs[i], gen)
 	}
 	gen.data += int64(len(w.buf))
 	s.stats.commits.Add(1)
@@ -256,7 +254,7 @@ func (s *Store) apply(gen *generation) {
 }
 
 // applyRecord makes one record part of the index. The caller holds mu.
-func (s *Store) applyRecord(rec *record, gen *generation, share int) {
+func (s *Store) applyRecord(rec *record, gen *generation) {
 	w := &s.writer
 	u := &rec.update
 	g := s.mu.groups[u.Group]
@@ -273,17 +271,4 @@ func (s *Store) applyRecord(rec *record, gen *generation, share int) {
 		s.mu.groups[u.Group] = g
 	}
 	g.apply(rec, gen.num, w.next, w.counts)
-	if len(u.Entries) != 0 && g.last >= g.first {
-		g.cache(u.Entries, share)
-	}
-}
-
-// cache adds newly appended entries to the tail, except those that the same update compacted.
-func (g *group) cache(entries []wire.Entry, share int) {
-	if skip := int(g.first) - int(entries[0].Index); skip > 0 {
-		entries = entries[min(skip, len(entries)):]
-	}
-	if len(entries) > 0 {
-		g.tail.append(entries, share)
-	}
 }

@@ -139,13 +139,12 @@ func boltCheck(t testing.TB, name string) {
 	}
 }
 
-// TestStoreConforms runs the suite with everything in memory, with nothing in memory, and with files so small
+// TestStoreConforms runs the suite with the defaults, and with files so small
 // that rotation, sealing, draining and unlinking happen all the time.
 func TestStoreConforms(t *testing.T) {
 	for name, o := range map[string]logstore.Options{
 		"default":    {},
-		"cold":       {CacheBytes: 1},
-		"tiny files": {CacheBytes: 1, RotateBytes: 32 << 10},
+		"tiny files": {RotateBytes: 32 << 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -240,7 +240,7 @@ func usedBytes(t *testing.T, name string) int64 {
 func TestCutWhileOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
-	s, err := logstore.Open(logstore.Options{Dir: dir, CacheBytes: 1})
+	s, err := logstore.Open(logstore.Options{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,10 +40,10 @@ func (rec *record) span(gen uint32, seq uint64) span {
 // spanCounts says how many spans point into each generation. One that has none is needed by nobody.
 type spanCounts map[uint32]int
 
-// group is the in-memory index of one group's log. It holds entry data only for the tail.
+// group is the in-memory index of one group's log. It holds no entry data.
 //
 // Invariants: I1 first >= 1 and last+1 >= first. I2 runs cover [first, last]. I3 spans cover [first, last] without gap
-// or overlap (but in replay, where holes are filled later). I4 tail ends at last.
+// or overlap (but in replay, where holes are filled later).
 type group struct {
 	id         wire.GroupID
 	hard       wire.HardState
@@ -53,7 +53,6 @@ type group struct {
 	prevTerm   wire.Term
 	runs       []termRun
 	spans      []span
-	tail       tail
 	// err is set if a start found the group damaged. The other fields are then meaningless.
 	err error
 	// damage is set by Scrub. The group then refuses reads and has dropped its spans, despite I3, but still accepts updates.
@@ -144,7 +143,6 @@ func (g *group) truncate(i wire.Index, counts spanCounts) {
 	if g.last = i - 1; g.last < g.first {
 		g.runs = nil
 	}
-	g.tail.truncate(i)
 }
 
 // compact removes the entries up to and including i; first <= i <= last.
@@ -154,7 +152,6 @@ func (g *group) compact(i wire.Index, counts spanCounts) {
 	g.cutSpans(g.first, i+1, counts)
 	g.first = i + 1
 	g.clipRuns()
-	g.tail.compact(g.first)
 }
 
 // reset empties the log, which begins after i from now on; the entry there was of term t.
@@ -234,7 +231,7 @@ func (g *group) drop(counts spanCounts) {
 	for i := range g.spans {
 		release(counts, g.spans[i].gen)
 	}
-	g.spans, g.runs, g.tail = nil, nil, tail{}
+	g.spans, g.runs = nil, nil
 }
 
 // hole returns the first index of [first, last] that no span covers, and whether there is one.

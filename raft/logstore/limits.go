@@ -20,13 +20,6 @@ const (
 	// lockPoll is how often a held lock is tried again; flock has no timeout of its own.
 	lockPoll = 20 * time.Millisecond
 
-	// defaultCacheBytes is shared by the tail caches of all groups: twice what a node has in flight.
-	defaultCacheBytes = 64 << 20
-	// minGroupCacheBytes keeps a few entries for each group however many groups there are.
-	minGroupCacheBytes = 4 << 10
-	// maxGroupCacheBytes is one full append window (8 MiB): a follower further behind reads from disk.
-	maxGroupCacheBytes = 8 << 20
-
 	// defaultReserveBytes is the free space below which entries are refused: several commits at their worst, so
 	// that a commit that was begun does not meet ENOSPC, which would fence the store.
 	defaultReserveBytes = 64 << 20

@@ -59,56 +59,23 @@ func (s *Store) readable(id wire.GroupID) (*group, error) {
 }
 
 // Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum of their
-// Size stays within maxBytes. Recent ones come from memory. Errors: wire.ErrCompacted below the log's start,
+// Size stays within maxBytes. Errors: wire.ErrCompacted below the log's start,
 // wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined; dst is
 // returned as it was.
 func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
-	s.mu.RLock()
-	g, err := s.readable(id)
-	switch {
-	case err != nil:
-	case lo < g.first:
-		err = wire.ErrCompacted
-	case hi > g.last+1:
-		err = wire.ErrUnavailable
-	case lo >= hi:
-	case len(g.tail.entries) != 0 && g.tail.first() <= lo:
-		dst = g.tail.read(dst, lo, hi, 0, maxBytes)
-	default:
-		return s.coldEntries(g, dst, lo, hi, maxBytes) // unlocks mu
+	plan, err := s.plan(id, lo, hi, maxBytes)
+	if err != nil {
+		return dst, err
 	}
-	s.mu.RUnlock()
-	return dst, err
-}
-
-// coldEntries is Entries for a range that begins on disk. The caller holds mu; coldEntries unlocks it before reading.
-func (s *Store) coldEntries(g *group, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
-	cached := hi
-	var rest []wire.Entry
-	if len(g.tail.entries) != 0 && g.tail.first() < hi {
-		cached = g.tail.first()
-		rest = g.tail.read(nil, cached, hi, 0, maxBytes)
-	}
-	plan := s.plan(g, lo, cached, maxBytes)
-	id := g.id
-	s.mu.RUnlock()
-
 	start, used, full := len(dst), 0, false
-	var err error
 	for i := range plan {
 		if err == nil && !full {
-			dst, used, full, err = plan[i].read(id, dst, lo, cached, used, maxBytes)
+			dst, used, full, err = plan[i].read(id, dst, lo, hi, used, maxBytes)
 		}
 		plan[i].gen.source.release()
 	}
 	if err != nil {
 		return dst[:start], s.readFault(id, lo, err)
-	}
-	for i := 0; i < len(rest) && !full; i++ {
-		if used += rest[i].Size(); used > maxBytes {
-			break
-		}
-		dst = append(dst, rest[i])
 	}
 	return dst, nil
 }
@@ -119,15 +86,28 @@ type located struct {
 	gen generation
 }
 
-// plan locates the spans of [lo, hi) and acquires their sources. The caller holds mu.
-func (s *Store) plan(g *group, lo, hi wire.Index, maxBytes int) []located {
+// plan locates the spans of [lo, hi) and acquires their sources.
+func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]located, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	g, err := s.readable(id)
+	switch {
+	case err != nil:
+		return nil, err
+	case lo < g.first:
+		return nil, wire.ErrCompacted
+	case hi > g.last+1:
+		return nil, wire.ErrUnavailable
+	case lo >= hi:
+		return nil, nil
+	}
 	spans := g.spansIn(nil, lo, hi, maxBytes)
 	plan := make([]located, len(spans))
 	for i, sp := range spans {
 		plan[i] = located{span: sp, gen: *s.mu.gens[sp.gen]}
 		plan[i].gen.source.acquire()
 	}
-	return plan
+	return plan, nil
 }
 
 // read appends the span's entries within [lo, hi) to dst. used is the size of the entries collected so far. It returns dst, the

@@ -236,7 +236,7 @@ func (s *Store) condemn(lost []loss) map[wire.GroupID]error {
 		for i := range g.spans { // they would keep files that nobody can use
 			release(s.writer.counts, g.spans[i].gen)
 		}
-		g.spans, g.tail = nil, tail{}
+		g.spans = nil
 	}
 	s.mu.Unlock()
 	for id, err := range out {

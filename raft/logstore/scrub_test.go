@@ -26,7 +26,7 @@ func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 // entries, and returns for each where its log begins and ends.
 func lived(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
 	t.Helper()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, CacheBytes: 1, ReserveBytes: -1})
+	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, ReserveBytes: -1})
 	bounds := map[wire.GroupID][2]wire.Index{}
 	for g := wire.GroupID(1); g <= scrubGroups; g++ {
 		do(t, s, made(g))
@@ -115,7 +115,7 @@ func TestScrub(t *testing.T) {
 			t.Errorf("%s: the next pass: %+v, %v", what, again, err)
 		}
 		s.Close()
-		s, err = logstore.Open(logstore.Options{Dir: dir, CacheBytes: 1})
+		s, err = logstore.Open(logstore.Options{Dir: dir})
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
 			continue

@@ -26,7 +26,7 @@ type Options struct {
 	RotateBytes int64
 	// LockTimeout is how long to wait for a predecessor to let go of Dir. Default 2 s.
 	LockTimeout time.Duration
-	// CacheBytes is shared by the tails of all groups. Default 64 MiB.
+	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
 	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Compactions and drops need only a
 	// quarter of it. Default 64 MiB; a negative value disables the check.
@@ -58,7 +58,6 @@ func (o *Options) Validate() error {
 func (o Options) populate() Options {
 	o.RotateBytes = cmp.Or(o.RotateBytes, defaultRotateBytes)
 	o.LockTimeout = cmp.Or(o.LockTimeout, defaultLockTimeout)
-	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
 	o.ReserveBytes = cmp.Or(o.ReserveBytes, defaultReserveBytes)
 	if o.FreeBytes == nil {
 		o.FreeBytes = diskspace.Cached(diskspace.Free, o.ReserveBytes)

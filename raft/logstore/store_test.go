@@ -55,7 +55,7 @@ func commit(t testing.TB, s *Store, batch ...wire.LogUpdate) {
 func TestFirstLight(t *testing.T) {
 	dir := t.TempDir()
 	for life := range 5 {
-		s := open(t, Options{Dir: dir, RotateBytes: 1 << 16, CacheBytes: 1})
+		s := open(t, Options{Dir: dir, RotateBytes: 1 << 16})
 		if life == 0 {
 			commit(t, s, create(7))
 		}

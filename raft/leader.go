@@ -227,6 +227,9 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 		return refuse(&m, ErrMalformed, "answers a read round that never was")
 	}
 	f.Heard()
+	if m.Context > f.Round() {
+		f.Late = m.Context <= c.agreed(m.Context, (*progress.Follower).Round)
+	}
 	f.AnsweredRound(m.Context)
 	f.Regards(m.Index)
 	c.confirmReads()

@@ -134,6 +134,16 @@ func (c *Core) confirmReads() {
 	c.reads.started = append(c.reads.started[:0], c.reads.started[n:]...)
 }
 
+// Spare reports whether m, a message of the last Ready, asks for a read round that will probably be confirmed without its receiver.
+// A host may delay it, and drop it for the next. If a quicker follower stalls, the delayed answer comes first, and the roles change.
+func (c *Core) Spare(m *wire.Message) bool {
+	if m.Type != wire.MsgHeartbeat {
+		return false
+	}
+	f := c.lead.follower(m.To)
+	return f != nil && f.Late && m.Context > f.Round()
+}
+
 // answer ends a read, here or at the follower that asked.
 func (c *Core) answer(req readRequest, i wire.Index, err *wire.Error) {
 	if req.from != c.self {

@@ -406,9 +406,9 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 	before.Check(t)
 }
 
-// TestCacheKeepsNoFrames: entries of followers alias the frame they came in, which many groups share. The cache must
+// TestStoreKeepsNoFrames: entries of followers alias the frame they came in, which many groups share. The store must
 // not keep the frame alive for the sake of a small entry.
-func TestCacheKeepsNoFrames(t *testing.T) {
+func TestStoreKeepsNoFrames(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: t.TempDir()})
 	do(t, s, made(1), made(2))
 	commit := func() weak.Pointer[byte] {
@@ -422,7 +422,7 @@ func TestCacheKeepsNoFrames(t *testing.T) {
 	do(t, s, grow(2, 1, 10)) // the buffers of a commit live until the next one
 	runtime.GC()
 	if frame.Value() != nil {
-		t.Error("a cached entry of 100 bytes keeps its frame of 1 MiB")
+		t.Error("an entry of 100 bytes keeps its frame of 1 MiB")
 	}
 }
 

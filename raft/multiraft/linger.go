@@ -8,26 +8,29 @@ import (
 
 // After a commit, a leader sends each follower an empty append with the new commit index, and the follower replies. In a busy group
 // these are half of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
+// The same goes for the heartbeats of read rounds that the quicker followers confirm alone (raft.Core.Spare).
 // To the cores that is a network that delays or loses a message.
 const (
-	// lingerTime is how much later a follower may learn of a commit.
+	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for a quick follower that stalls.
 	lingerTime = time.Millisecond
 	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
 	promptPerTick = 8
 )
 
-// lingering holds the empty appends for one peer, at most one per group.
+// lingering holds the waiting messages for one peer, at most one per group.
 type lingering struct {
 	msgs []wire.Message       // those that were taken out are zero
 	at   map[wire.GroupID]int // in msgs
 }
 
-// lingerClock decides when empty appends linger. With the zero value none does, as in an engine without goroutines.
+// lingerClock decides when messages linger. With the zero value none does, as in an engine without goroutines.
 type lingerClock struct {
 	timer      *time.Timer // sets due
 	armed, due bool
 	tick       int64 // Engine.ticks when seen was last reset
 	seen       int   // empty appends
+	spares     int   // spare heartbeats
+	reading    bool  // in the last tick, those came more often than once per lingerTime
 }
 
 // start allows lingering in w's outbox.
@@ -37,18 +40,22 @@ func (c *lingerClock) start(w *worker) {
 }
 
 // admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
-func (c *lingerClock) admit(m *wire.Message) bool {
-	if c.timer == nil || m.Type != wire.MsgAppend || len(m.Entries) > 0 || m.Group == wire.MetadataGroup {
-		return false
+func (c *lingerClock) admit(m *wire.Message, spare bool) bool {
+	lingers := false
+	switch {
+	case c.timer == nil || m.Group == wire.MetadataGroup:
+	case spare:
+		c.spares++
+		lingers = c.reading
+	case m.Type == wire.MsgAppend && len(m.Entries) == 0:
+		c.seen++
+		lingers = c.seen > promptPerTick
 	}
-	if c.seen++; c.seen <= promptPerTick {
-		return false
-	}
-	if !c.armed {
+	if lingers && !c.armed {
 		c.armed = true
 		c.timer.Reset(lingerTime)
 	}
-	return true
+	return lingers
 }
 
 func (l *lingering) add(m *wire.Message) {
@@ -59,7 +66,7 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// overtake ends the wait of the empty append of next's group, if there is one. It is dropped if next says all that it says.
+// overtake ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
 // Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
 func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
@@ -67,18 +74,24 @@ func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
 		return
 	}
 	m := &b.lingering.msgs[at]
-	if next.Type != wire.MsgAppend || next.Term != m.Term || next.Index != m.Index || next.Context != m.Context {
+	if !supersedes(next, m) {
 		o.queue(b, m)
 	}
 	*m = wire.Message{}
 	delete(b.lingering.at, next.Group)
 }
 
+// supersedes reports whether next says all that m says. The answer to a later heartbeat confirms the earlier read rounds too.
+func supersedes(next, m *wire.Message) bool {
+	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
+}
+
 // endLingering queues all that lingers if its time is up or the worker stops. A fenced worker is silent.
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {
-		c.tick, c.seen = now, 0
+		c.reading = c.spares > int(w.e.cfg.Heartbeat/lingerTime)
+		c.tick, c.seen, c.spares = now, 0, 0
 	}
 	if !c.due && !w.e.closing.Load() {
 		return

@@ -49,6 +49,45 @@ func TestEmptyAppendsLinger(t *testing.T) {
 	})
 }
 
+// Under many reads, a round asks only the quicker follower. If that one falls silent, the other takes its place.
+func TestSpareHeartbeatsLinger(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.net.delay = 0
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1).engine
+		read := func(n int) time.Duration {
+			began := time.Now()
+			for range n {
+				if _, err := leader.Query(within(time.Second), 1, nil); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+			}
+			return time.Since(began)
+		}
+		read(2 * int(leader.cfg.Heartbeat/lingerTime))
+		<-*leader.nextTick.Load()
+		synctest.Wait()
+		var heartbeats, quick atomic.Uint64
+		c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool {
+			if m.Type == wire.MsgHeartbeat {
+				heartbeats.Add(1)
+				quick.Store(uint64(to))
+			}
+			return false
+		})
+		if took := read(50); took != 0 || heartbeats.Load() != 50 {
+			t.Errorf("50 reads took %v and %d heartbeats, want no time and 50", took, heartbeats.Load())
+		}
+		c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return uint64(to) == quick.Load() })
+		if took := read(50); took > lingerTime {
+			t.Errorf("without the quicker follower, 50 reads took %v", took)
+		}
+	})
+}
+
 // Proposals that were held back leave in the turn that hears of the commit, because nothing else wakes the worker for them.
 func TestHeldProposalsFollowTheCommit(t *testing.T) {
 	c := newCluster(t, 3, 1)

@@ -20,18 +20,21 @@ type peerBuffer struct {
 	lingering lingering
 }
 
-// add queues m until flush. An empty append may wait longer (linger.go).
-func (o *outbox) add(m wire.Message) {
+// add queues m until flush.
+func (o *outbox) add(m wire.Message) { o.put(&m, false) }
+
+// put queues m. An empty append or a spare heartbeat may wait beyond the next flush (linger.go).
+func (o *outbox) put(m *wire.Message, spare bool) {
 	b := o.peers[m.To]
 	if b == nil {
 		b = &peerBuffer{id: m.To}
 		o.peers[m.To] = b
 	}
-	o.overtake(b, &m)
-	if o.clock.admit(&m) {
-		b.lingering.add(&m)
+	o.overtake(b, m)
+	if o.clock.admit(m, spare) {
+		b.lingering.add(m)
 	} else {
-		o.queue(b, &m)
+		o.queue(b, m)
 	}
 }
 

@@ -280,7 +280,7 @@ func (w *worker) collectGroup(g *group) {
 			if rd.Messages[i].Type == wire.MsgSleep {
 				w.stampSleep(&rd.Messages[i])
 			}
-			w.out.add(rd.Messages[i])
+			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
 			w.batch.add(g, rd)

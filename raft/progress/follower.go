@@ -25,6 +25,8 @@ type Follower struct {
 	node  wire.NodeID
 	kind  Kind
 	state State
+	// Late says that it answered its last read round after a majority had.
+	Late bool
 	// life is how often the node was removed from the group in this term.
 	life uint64
 

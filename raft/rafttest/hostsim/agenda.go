@@ -1,53 +1,43 @@
 package hostsim
 
-// taskKind says what a task does.
-type taskKind uint8
-
-const (
-	taskTick taskKind = iota + 1
-	taskTurn
-	taskSynced
-	taskApply
-	taskSave
-	taskWrite
-	taskArrive
-	taskConnect
-	taskRequest
-	taskAnswer
-	taskDeadline
-	taskThink
-	taskStart
-	taskDrained
-	taskResume
-	taskMend
-	taskSpace
-	taskDisturb
-	taskPhase
-	taskHeal
-	taskProbe
-	taskLeave
-	taskDo
-	taskLook  // a steward decides
-	taskJoin  // a node tries to join
-	taskOff   // a node that was removed is switched off
-	taskCare  // the current loss advances
-	taskHaunt // a lost data directory runs once more
-	taskExorcise
-	taskCall // like taskDo, on no host
-)
+import "time"
 
 // anyLife marks a task that survives restarts of its host.
 const anyLife = -1
 
-// task is one thing to do.
+// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when that life has ended.
 type task struct {
-	kind   taskKind
-	value  uint32
-	host   *host // nil if it belongs to no host
-	life   int
-	frame  *frame
-	try    *try
-	client *client
-	link   *link
-	do     func()
+	host *host
+	life int
+	do   func()
 }
+
+// after schedules do for d from now, on no host.
+func (s *Sim) after(d time.Duration, do func()) { s.agenda.Add(s.now+d, &task{do: do}) }
+
+// after schedules do for d from now, in the present life of h.
+func (h *host) after(d time.Duration, do func()) { h.s.agenda.Add(h.s.now+d, &task{h, h.life, do}) }
+
+// inAnyLife is like after, and survives restarts.
+func (h *host) inAnyLife(d time.Duration, do func()) {
+	h.s.agenda.Add(h.s.now+d, &task{h, anyLife, do})
+}
+
+// work is like after, for a task that calls the engine.
+func (h *host) work(d time.Duration, do func()) { h.after(d, func() { h.on(h.life, do) }) }
+
+// on runs do in the given life of h, and then pumps the engine. It defers do while h is paused, and drops it if h is down.
+func (h *host) on(life int, do func()) {
+	switch {
+	case !h.up || h.life != life:
+	case h.paused():
+		h.work(h.pausedTo-h.s.now, do)
+	default:
+		if do(); h.up { // else what was done has ended the process
+			h.s.pump(h)
+		}
+	}
+}
+
+// later runs do on h after the current task, unless the process ends first.
+func (s *Sim) later(h *host, do func()) { h.work(0, do) }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -94,7 +93,6 @@ type try struct {
 	caller  *int
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has gone on
-	sent    bool            // the host has it
 	done    bool            // the host has answered
 	result  multiraft.Result
 	err     error
@@ -129,7 +127,7 @@ func (s *Sim) move(c *client) {
 	if len(members) == 0 || (s.plan.ChangeEvery > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {
 		members = ids(s.hosts)
 	}
-	c.home = members[s.rng.IntN(len(members))]
+	c.home = pick(s.rng, members...)
 }
 
 // beginPhase begins a busy or a quiet time.
@@ -140,14 +138,14 @@ func (s *Sim) beginPhase() {
 		mean = s.plan.BusyMean
 		s.wake()
 	}
-	s.after(between(s.rng, mean/2, mean*3/2), &task{kind: taskPhase})
+	s.after(between(s.rng, mean/2, mean*3/2), s.beginPhase)
 }
 
 // wake starts the idle clients of data groups.
 func (s *Sim) wake() {
 	for _, c := range s.clients[1:] {
 		if c.op == nil && !s.heal.begun {
-			s.after(between(s.rng, 0, s.plan.ThinkBusy), &task{kind: taskThink, client: c})
+			s.after(between(s.rng, 0, s.plan.ThinkBusy), func() { s.think(c) })
 		}
 	}
 }
@@ -161,7 +159,7 @@ func (s *Sim) rest(c *client) {
 	if (s.busy || s.now < s.alertUntil) && c.group != wire.MetadataGroup {
 		mean = s.plan.ThinkBusy
 	}
-	s.after(between(s.rng, 0, 2*mean), &task{kind: taskThink, client: c})
+	s.after(between(s.rng, 0, 2*mean), func() { s.think(c) })
 }
 
 // rouse starts the clients of a new group.
@@ -265,8 +263,8 @@ func (s *Sim) send(c *client) {
 		t.floor = s.checks.registers[c.group].Asked(op.key)
 	}
 	s.note("%v to node %d", t, t.h.id)
-	s.after(s.clientDelay(), &task{kind: taskRequest, host: t.h, life: anyLife, try: t})
-	s.after(callTimeout+5*time.Millisecond, &task{kind: taskDeadline, try: t})
+	t.h.inAnyLife(s.clientDelay(), func() { s.request(t.h, t) })
+	s.after(callTimeout+5*time.Millisecond, func() { s.overdue(t) })
 }
 
 // value returns a value that identifies the operation and the try.
@@ -294,13 +292,11 @@ func attemptOf(v []byte) (check.Attempt, error) {
 // request hands a try to the engine of its host.
 func (s *Sim) request(h *host, t *try) {
 	if !h.up {
-		s.after(s.clientDelay(), &task{kind: taskAnswer, try: t}) // refused: nothing was sent
+		s.after(s.clientDelay(), func() { s.answer(t) }) // refused: nothing was sent
 		return
 	}
-	t.sent = true
 	t.caller = s.checks.callers.Asked(t.String)
 	h.tries = append(h.tries, t)
-	life := h.life
 	served := func(r multiraft.Result, err error) { s.served(h, t, r, err) }
 	query := func(value []byte, err error) { s.served(h, t, multiraft.Result{Value: value}, err) }
 	var call *multiraft.Call
@@ -332,7 +328,12 @@ func (s *Sim) request(h *host, t *try) {
 		if t.call == nil {
 			t.call = call
 		}
-		s.after(callTimeout, &task{kind: taskLeave, host: h, life: life, try: t})
+		h.after(callTimeout, func() {
+			if t.call != nil {
+				t.call.Leave(errDeadline)
+				s.pump(h)
+			}
+		})
 	}
 	s.pump(h)
 }
@@ -341,9 +342,7 @@ func (s *Sim) request(h *host, t *try) {
 func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.broken("callers", s.checks.callers.Answered(t.caller))
 	t.call, t.done, t.result, t.err = nil, true, r, err
-	if i := slices.Index(h.tries, t); i >= 0 {
-		h.tries = slices.Delete(h.tries, i, i+1)
-	}
+	h.tries = without(h.tries, t)
 	code := wire.CodeOf(err)
 	s.trace.words(uint64(t.op.id), uint64(t.number), uint64(code), uint64(r.Index), uint64(r.Term))
 	s.note("node %d answers %v: index %d, %v", h.id, t, r.Index, err)
@@ -357,7 +356,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	case code != wire.CodeUnknownOutcome && t.op.kind == opPut:
 		s.broken("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
 	}
-	s.after(s.clientDelay(), &task{kind: taskAnswer, try: t})
+	s.after(s.clientDelay(), func() { s.answer(t) })
 }
 
 // overdue times a try out at the client.
@@ -396,7 +395,11 @@ func (s *Sim) answer(t *try) {
 		return
 	}
 	s.move(c)
-	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), &task{kind: taskThink, client: c, value: thinkAgain})
+	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), func() {
+		if c.op != nil {
+			s.try(c)
+		}
+	})
 }
 
 // abandon gives up on an operation with an unknown outcome, and replaces its session, whose state is now unknown too.
@@ -429,7 +432,7 @@ func (s *Sim) succeed(t *try) {
 	}
 	registers := &s.checks.registers[c.group]
 	s.stats.Acknowledged++
-	op.session.open = slices.DeleteFunc(op.session.open, func(q kv.Sequence) bool { return q == op.seq })
+	op.session.open = without(op.session.open, op.seq)
 	switch {
 	case op.kind == opOpen:
 		if op.session.id == kv.NoSession { // else the other one was quicker

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"iter"
-	"slices"
 	"time"
 
 	"flotilla/epoch"
@@ -19,18 +18,11 @@ import (
 // resumes them, so the seed still determines the run. The streams are imitated (stream.go). Pacing and deadlines are off,
 // because they follow the real clock.
 
-// couriers holds the couriers of the running hosts.
-type couriers struct {
-	of        map[*host]*hostCourier
-	transfers int // numbers the transfers for the trace
-}
-
 // hostCourier is the courier of one life of a host.
 type hostCourier struct {
 	*courier.Courier
 	s        *Sim
 	h        *host
-	life     int
 	dead     bool // the process has ended; its routines unwind without effect
 	routines []*routine
 	current  *routine // the routine that is running, if any
@@ -47,26 +39,21 @@ type routine struct {
 
 // courierOf returns the courier of a running host, and creates it on first use.
 func (s *Sim) courierOf(h *host) *hostCourier {
-	if c := s.couriers.of[h]; c != nil {
-		return c
+	if h.courier == nil {
+		c := &hostCourier{s: s, h: h}
+		c.Courier = courier.New(courier.Config{
+			Store: h.depot.Store(), Fence: h.fence, Rate: -1,
+			Open: c.open, Offer: c.offer, Install: c.install, Events: c.event, Go: c.spawn,
+		})
+		h.courier = c
 	}
-	c := &hostCourier{s: s, h: h, life: h.life}
-	c.Courier = courier.New(courier.Config{
-		Store: h.depot.Store(), Fence: h.fence, Rate: -1,
-		Open: c.open, Offer: c.offer, Install: c.install, Events: c.event, Go: c.spawn,
-	})
-	if s.couriers.of == nil {
-		s.couriers.of = map[*host]*hostCourier{}
-	}
-	s.couriers.of[h] = c
-	return c
+	return h.courier
 }
 
-// forgetTransfers ends the courier of a process that has died. Its peers find out when their connections end.
-func (s *Sim) forgetTransfers(h *host) {
-	if c := s.couriers.of[h]; c != nil {
-		delete(s.couriers.of, h)
-		c.dead = true
+// stopCourier ends the courier of a process that has died. Its peers find out when their connections end.
+func (h *host) stopCourier() {
+	if c := h.courier; c != nil {
+		h.courier, c.dead = nil, true
 		for _, r := range c.routines {
 			c.current = r
 			r.stop()
@@ -74,16 +61,11 @@ func (s *Sim) forgetTransfers(h *host) {
 	}
 }
 
-// stopCouriers releases all coroutines at the end of a run.
-func (s *Sim) stopCouriers() {
-	for h := range s.couriers.of {
-		s.forgetTransfers(h)
-	}
-}
-
 // within runs do after a random time of at most d, if the process still lives then.
 func (c *hostCourier) within(d time.Duration, do func()) {
-	c.s.after(between(c.s.rng, 0, d), &task{kind: taskDo, host: c.h, life: c.life, do: do})
+	if delay := between(c.s.rng, 0, d); !c.dead {
+		c.h.work(delay, do)
+	}
 }
 
 // spawn schedules f as a new routine.
@@ -107,7 +89,7 @@ func (c *hostCourier) spawn(f func()) {
 func (c *hostCourier) resume(r *routine) {
 	c.current = r
 	if _, blocked := r.next(); !blocked {
-		c.routines = slices.DeleteFunc(c.routines, func(o *routine) bool { return o == r })
+		c.routines = without(c.routines, r)
 	}
 	c.current = nil
 }
@@ -220,10 +202,9 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 
 // inquire makes a request of the engine of h, checks that it is answered exactly once, and schedules then with the answer.
 func (s *Sim) inquire(h *host, what string, ask func(done func(error)), then func(error)) {
-	caller := s.checks.callers.Asked(func() string { return what })
-	h.orders = append(h.orders, caller)
+	answered := s.expect(h, what)
 	ask(func(err error) {
-		s.broken("callers", s.checks.callers.Answered(caller))
+		answered()
 		s.later(h, func() { then(err) })
 	})
 	s.pump(h)

@@ -1,87 +1,58 @@
 package hostsim
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"flotilla/kv"
-	"flotilla/raft"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
-// disturbance is a kind of fault that recurs.
-type disturbance uint32
-
-const (
-	disturbCrash disturbance = iota
-	disturbStop
-	disturbPause
-	disturbCut
-	disturbDisk
-	disturbTransfer
-	disturbChange
-	disturbJoin
-	disturbLeave
-	disturbLoss
-	disturbGroup
-	disturbPower
-	disturbRot
-	disturbMake
-	disturbImport
-)
-
-// Meanings of task.value.
-const (
-	thinkAgain    = 1 // taskThink: try the operation under way once more
-	restartFailed = 1 // taskStart: crash the failed process first
-)
-
-// disturbances are the mean intervals by kind.
-func (s *Sim) disturbances() []time.Duration {
+// beginFaults schedules each kind of fault that recurs.
+func (s *Sim) beginFaults() {
 	p := &s.plan
-	return []time.Duration{
-		p.CrashEvery, p.StopEvery, p.PauseEvery, p.CutEvery, p.DiskEvery, p.TransferEvery, p.ChangeEvery, p.JoinEvery, p.LeaveEvery, p.LossEvery, p.GroupEvery,
-		p.PowerEvery, p.RotEvery, p.MakeEvery, p.ImportEvery,
+	anywhere := func(hurt func(*host)) func() { return func() { hurt(s.someone()) } }
+	s.repeat(p.CrashEvery, s.crashSome)
+	s.repeat(p.StopEvery, anywhere(s.stop))
+	s.repeat(p.PauseEvery, anywhere(s.pause))
+	s.repeat(p.CutEvery, s.cut)
+	s.repeat(p.DiskEvery, anywhere(s.hurtDisk))
+	s.repeat(p.TransferEvery, anywhere(s.transfer))
+	if p.Managed {
+		s.repeat(p.ChangeEvery, s.wish)
+	} else {
+		s.repeat(p.ChangeEvery, anywhere(s.change))
+	}
+	s.repeat(p.JoinEvery, s.newcomer)
+	s.repeat(p.LeaveEvery, s.sendAway)
+	s.repeat(p.LossEvery, s.planLoss)
+	s.repeat(p.GroupEvery, s.makeOrDelete)
+	s.repeat(p.PowerEvery, anywhere(s.cutPower))
+	s.repeat(p.RotEvery, anywhere(s.dieRotting))
+	s.repeat(p.MakeEvery, anywhere(s.makeSnapshot))
+	s.repeat(p.ImportEvery, s.importGroup)
+}
+
+// repeat injects a fault at random intervals with the given mean, until the round ends.
+func (s *Sim) repeat(mean time.Duration, inject func()) {
+	if mean > 0 {
+		s.disturb(between(s.rng, 0, 2*mean), mean, inject)
 	}
 }
 
-// repeat schedules the next fault of a kind, after a random delay with the given mean.
-func (s *Sim) repeat(kind disturbance, mean time.Duration) {
-	if mean > 0 && !s.heal.begun {
-		s.after(between(s.rng, 0, 2*mean), &task{kind: taskDisturb, value: uint32(kind), life: s.round})
-	}
-}
-
-// doFault runs a task that begins or ends a fault.
-func (s *Sim) doFault(t *task) {
-	switch t.kind {
-	case taskDisturb:
-		if !s.heal.begun && t.life == s.round {
-			s.disturb(disturbance(t.value))
-			s.repeat(disturbance(t.value), s.disturbances()[t.value])
+// disturb injects a fault after d, and repeats it from then on.
+func (s *Sim) disturb(d, mean time.Duration, inject func()) {
+	round := s.round
+	s.after(d, func() {
+		if !s.heal.begun && s.round == round {
+			s.alert()
+			inject()
+			s.repeat(mean, inject)
 		}
-	case taskStart:
-		if t.value == restartFailed && t.host.up {
-			s.crash(t.host)
-		}
-		if !t.host.up && t.host.stage == stageMember {
-			s.start(t.host)
-		}
-	case taskOff:
-		s.switchOff(t.host)
-	case taskDrained:
-		s.stopped(t.host)
-	case taskResume:
-		s.tell("node %d goes on", t.host.id)
-		s.reviewLinks(t.host)
-	case taskMend:
-		s.mend()
-	case taskSpace:
-		s.tell("node %d has space again", t.host.id)
-		t.host.disk.full = false
-	}
+	})
 }
 
 // alert makes the clients busy after about every third fault. Without load, its effects would go unseen.
@@ -93,8 +64,8 @@ func (s *Sim) alert() {
 	s.alertUntil = max(s.alertUntil, s.now+window)
 	s.wake()
 	for range 2 + s.rng.IntN(6) {
-		h := s.hosts[s.rng.IntN(len(s.hosts))]
-		s.after(between(s.rng, 0, window), &task{kind: taskDo, host: h, life: h.life, do: func() { s.glance(h) }})
+		h := pick(s.rng, s.hosts...)
+		h.work(between(s.rng, 0, window), func() { s.glance(h) })
 	}
 }
 
@@ -102,7 +73,7 @@ func (s *Sim) alert() {
 func (s *Sim) glance(h *host) {
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
-		if st, here := h.engine().GroupStatus(led + 1); here && st.Role == raft.Leader && chance(s.rng, 700) {
+		if h.leads(led+1) && chance(s.rng, 700) {
 			g = led + 1
 		}
 	}
@@ -128,55 +99,17 @@ func (s *Sim) glance(h *host) {
 	})
 }
 
-func (s *Sim) disturb(kind disturbance) {
-	s.alert()
-	switch kind {
-	case disturbCrash:
-		s.crashSome()
-	case disturbStop:
-		s.stop(s.someone())
-	case disturbPause:
-		s.pause(s.someone())
-	case disturbCut:
-		s.cut()
-	case disturbDisk:
-		s.hurtDisk(s.someone())
-	case disturbTransfer:
-		s.transfer(s.someone())
-	case disturbChange:
-		if s.plan.Managed {
-			s.wish()
-		} else {
-			s.change(s.someone())
-		}
-	case disturbJoin:
-		s.newcomer()
-	case disturbLeave:
-		s.sendAway()
-	case disturbLoss:
-		s.planLoss()
-	case disturbGroup:
-		s.makeOrDelete()
-	case disturbImport:
-		s.importGroup()
-	default:
-		s.disturbSnapshots(kind)
-	}
-}
-
 // someone draws a host; every other time one that leads a group.
 func (s *Sim) someone() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
 		for _, h := range s.hosts {
-			if h.up {
-				if st, here := h.engine().GroupStatus(g); here && st.Role == raft.Leader {
-					return h
-				}
+			if h.leads(g) {
+				return h
 			}
 		}
 	}
-	return s.hosts[s.rng.IntN(len(s.hosts))]
+	return pick(s.rng, s.hosts...)
 }
 
 // crashSome crashes one node, now and then all of them at once.
@@ -200,9 +133,12 @@ func (s *Sim) pause(h *host) {
 	s.tell("node %d stands still for %v", h.id, d)
 	h.pausedTo = s.now + d
 	if chance(s.rng, 700) { // a read is the first thing it sees on waking
-		s.after(d, &task{kind: taskDo, host: h, life: h.life, do: func() { s.glance(h) }})
+		h.work(d, func() { s.glance(h) })
 	}
-	s.after(d, &task{kind: taskResume, host: h, life: h.life})
+	h.after(d, func() {
+		s.tell("node %d goes on", h.id)
+		s.reviewLinks(h)
+	})
 	s.reviewLinks(h)
 }
 
@@ -238,10 +174,10 @@ func (s *Sim) cut() {
 		s.sever([]*host{one}, rest, true, true)
 		length = between(s.rng, 10*time.Millisecond, s.plan.Election/2)
 		for range s.rng.IntN(8) {
-			s.after(between(s.rng, 0, 8*s.plan.Election), &task{kind: taskDisturb, value: uint32(disturbCut), life: s.round})
+			s.disturb(between(s.rng, 0, 8*s.plan.Election), s.plan.CutEvery, s.cut)
 		}
 	}
-	s.after(length, &task{kind: taskMend})
+	s.after(length, s.mend)
 }
 
 func (s *Sim) isCut() bool {
@@ -299,7 +235,10 @@ func (s *Sim) hurtDisk(h *host) {
 		h.disk.full, h.disk.tight = true, chance(s.rng, 300)
 		d := between(s.rng, time.Millisecond, 30*time.Second)
 		s.tell("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.tight)
-		s.after(d, &task{kind: taskSpace, host: h, life: h.life})
+		h.after(d, func() {
+			s.tell("node %d has space again", h.id)
+			h.disk.full = false
+		})
 	case 2:
 		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
 		s.tell("node %d: the next commit takes %v", h.id, h.hung)
@@ -327,22 +266,27 @@ func (s *Sim) transfer(h *host) {
 	if h.watchers[g] == nil {
 		return
 	}
-	members := s.memberships[g].Members()
-	to := members[s.rng.IntN(len(members))]
+	to := pick(s.rng, s.memberships[g].Members()...)
 	s.stats.Transfers++
 	s.tell("node %d is asked to have group %d led by node %d", h.id, g, to)
 	s.order(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
 }
 
+// expect records a request at h that comes from no client. Unless the process dies, answered must be called exactly once.
+func (s *Sim) expect(h *host, what string) (answered func()) {
+	caller := s.checks.callers.Asked(func() string { return fmt.Sprintf("%s on node %d", what, h.id) })
+	h.orders = append(h.orders, caller)
+	return func() { s.broken("callers", s.checks.callers.Answered(caller)) }
+}
+
 // order makes a request that comes from no client, with a timeout, and checks that it is answered once.
 func (s *Sim) order(h *host, what string, ask func(done func(error)) *multiraft.Call) {
-	caller := s.checks.callers.Asked(func() string { return what })
-	h.orders = append(h.orders, caller)
+	answered := s.expect(h, what)
 	call := ask(func(err error) {
-		s.broken("callers", s.checks.callers.Answered(caller))
+		answered()
 		s.note("node %d answers the %s: %v", h.id, what, err)
 	})
-	s.after(callTimeout, &task{kind: taskDo, host: h, life: h.life, do: func() { call.Leave(errDeadline) }})
+	h.work(callTimeout, func() { call.Leave(errDeadline) })
 	s.pump(h)
 }
 
@@ -361,11 +305,11 @@ func (s *Sim) change(h *host) {
 		ch := wire.Change{Node: s.hosts[at].id}
 		switch n := ch.Node; {
 		case m.IsVoter(n):
-			ch.Kind = wire.ChangeKind(pick(s.rng, int(wire.ChangeRemove), int(wire.ChangeDemote)))
+			ch.Kind = pick(s.rng, wire.ChangeRemove, wire.ChangeDemote)
 		case m.IsLearner(n):
-			ch.Kind = wire.ChangeKind(pick(s.rng, int(wire.ChangePromote), int(wire.ChangeRemove)))
+			ch.Kind = pick(s.rng, wire.ChangePromote, wire.ChangeRemove)
 		default:
-			ch.Kind = wire.ChangeKind(pick(s.rng, int(wire.ChangeAddLearner), int(wire.ChangePromote)))
+			ch.Kind = pick(s.rng, wire.ChangeAddLearner, wire.ChangePromote)
 		}
 		set.Changes = append(set.Changes, ch)
 	}

@@ -36,7 +36,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 
 // complete tells the caller, if it waits.
 func (f *forward) complete(reply []byte, err error) {
-	f.s.on(f.from, f.life, func() {
+	f.from.on(f.life, func() {
 		if done := f.done; done != nil {
 			f.done = nil
 			done(reply, err)
@@ -44,24 +44,11 @@ func (f *forward) complete(reply []byte, err error) {
 	})
 }
 
-// on runs do in the given life of h. It defers do while h is paused, and drops it if that process has ended.
-func (s *Sim) on(h *host, life int, do func()) {
-	switch {
-	case !h.up || h.life != life:
-	case h.paused():
-		s.agenda.Add(h.pausedTo, &task{kind: taskDo, host: h, life: life, do: do})
-	default:
-		if do(); h.up { // else what was done has ended the process
-			s.pump(h)
-		}
-	}
-}
-
 // lost ends a request whose connection has ended, on both sides.
 func (f *forward) lost() {
 	if call := f.serving; call != nil {
 		f.serving = nil
-		f.s.on(f.to, f.toLife, func() { call.Leave(errGone) })
+		f.to.on(f.toLife, func() { call.Leave(errGone) })
 	}
 	f.complete(nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended before the reply"})
 }
@@ -77,19 +64,17 @@ func (f *forward) cancel(l *link) {
 	}
 }
 
-func (l *link) forget(f *forward) {
-	if i := slices.Index(l.forwards, f); i >= 0 {
-		l.forwards = slices.Delete(l.forwards, i, i+1)
-	}
+func (l *link) forget(f *forward) { l.forwards = without(l.forwards, f) }
+
+// without removes x from list, in place.
+func without[T comparable](list []T, x T) []T {
+	return slices.DeleteFunc(list, func(o T) bool { return o == x })
 }
 
 // forgetForwards drops what a process that died had asked for or was serving.
 func (s *Sim) forgetForwards(h *host) {
-	for _, o := range s.hosts {
-		if o == h {
-			continue
-		}
-		for _, f := range s.link(h.id, o.id).forwards {
+	for _, l := range h.links {
+		for _, f := range l.forwards {
 			if f.from == h {
 				f.done = nil
 			} else {
@@ -107,11 +92,7 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 		s.serve(h, in)
 	case frameReply:
 		in.link.forget(f)
-		if in.err != nil {
-			f.complete(nil, in.err)
-		} else {
-			f.complete(in.body, nil)
-		}
+		f.complete(in.body, in.err)
 	case frameCancel:
 		if f.serving != nil && f.toLife == h.life {
 			f.serving.Leave(errGone)
@@ -131,7 +112,7 @@ func (s *Sim) serve(h *host, in *frame) {
 		out := s.newFrame(h, f.from.id, frameReply, laneForward)
 		out.forward, out.body = f, body
 		if err != nil {
-			out.err = travelled(err)
+			out.body, out.err = nil, travelled(err)
 		}
 		s.write(h, out)
 	}

@@ -39,7 +39,7 @@ const (
 
 // frame is one write from host to host. It gets its epoch stamp when it is written, not when it is queued.
 type frame struct {
-	from, to *hostRef
+	from, to *host
 	kind     frameKind
 	lane     int
 	link     *link
@@ -55,20 +55,11 @@ type frame struct {
 	forward *forward // of requests, replies and cancels
 	packet  *packet  // of a transfer
 	body    []byte
-	err     *wire.Error
+	err     error
 }
-
-// hostRef is a host that prints as its id.
-type hostRef host
-
-// String is the node's id.
-func (h *hostRef) String() string { return h.id.String() }
 
 // port is the transport of one process.
-type port struct {
-	h    *host
-	life int
-}
+type port struct{ h *host }
 
 // Why requests end early.
 var (
@@ -102,7 +93,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	if lane == wire.LaneAppend {
 		f.lane = laneAppend
 		if s.plan.QueueMax > 0 {
-			s.after(between(s.rng, 0, s.plan.QueueMax), &task{kind: taskWrite, host: p.h, life: p.h.life, frame: f})
+			p.h.after(between(s.rng, 0, s.plan.QueueMax), func() { s.write(p.h, f) })
 			return nil
 		}
 	}
@@ -112,30 +103,16 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 
 // newFrame returns an empty frame for the current connection.
 func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *frame {
-	var f *frame
-	if n := len(s.frames); n > 0 {
-		f, s.frames = s.frames[n-1], s.frames[:n-1]
-	} else {
-		f = &frame{}
-	}
 	l := s.link(from.id, to)
-	f.from, f.to, f.kind, f.lane, f.link, f.conn = (*hostRef)(from), (*hostRef)(l.other(from)), kind, lane, l, l.life
-	f.generation, f.registration = from.catalog.Identity.Generation, from.catalog.Registration(to)
-	f.start = from.ownStart()
-	return f
-}
-
-// free returns an unused frame to the pool.
-func (s *Sim) free(f *frame) {
-	clear(f.msgs)
-	*f = frame{msgs: f.msgs[:0]}
-	s.frames = append(s.frames, f)
+	return &frame{
+		from: from, to: l.other(from), kind: kind, lane: lane, link: l, conn: l.life,
+		generation: from.catalog.Identity.Generation, registration: from.catalog.Registration(to), start: from.ownStart(),
+	}
 }
 
 // write stamps a frame and sends it. The network may lose or duplicate it.
 func (s *Sim) write(h *host, f *frame) {
 	if f.conn != f.link.life { // its lane has ended
-		s.free(f)
 		return
 	}
 	f.stamp = h.fence.Stamp()
@@ -149,12 +126,9 @@ func (s *Sim) write(h *host, f *frame) {
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Loss)) {
 		s.stats.Lost++
 		s.note("lost %v", f)
-		s.free(f)
 		return
 	}
-	if s.trace.lines != nil {
-		s.note("send %v", f)
-	}
+	s.note("send %v", f)
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Duplicates)) {
 		g := s.newFrame(h, f.to.id, f.kind, f.lane)
 		g.stamp = f.stamp
@@ -172,38 +146,33 @@ func (s *Sim) carry(f *frame) {
 		at = s.now + between(s.rng, p.DelayMin, p.LateMax)
 	}
 	if p.Ordered || f.kind != frameMessages {
-		last := &f.link.arrived[f.link.side((*host)(f.from))][f.lane]
+		last := &f.link.arrived[f.link.side(f.from)][f.lane]
 		at = max(at, *last)
 		*last = at
 	}
-	s.agenda.Add(at, &task{kind: taskArrive, host: (*host)(f.to), life: anyLife, frame: f})
+	f.to.inAnyLife(at-s.now, func() { s.arrive(f.to, f) })
 }
 
 // arrive delivers a frame. The fence checks it before its content is used.
 func (s *Sim) arrive(h *host, f *frame) {
 	l := f.link
-	cut := l.cut[l.side((*host)(f.from))]
+	cut := l.cut[l.side(f.from)]
 	switch {
 	case !h.up || f.conn != l.life && (s.plan.Ordered || f.kind != frameMessages) || cut && f.kind == frameMessages:
 		s.stats.Lost++
 		s.note("lost %v", f)
-		s.free(f)
 		return
 	case cut: // a stream repeats what was lost for as long as its connection stands
-		s.after(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), &task{kind: taskArrive, host: h, life: anyLife, frame: f})
+		h.inAnyLife(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
 		return
 	case !h.knows(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
 		s.stats.Disowned++
 		s.note("%d disowns %v", h.id, f)
-		s.free(f)
 		return
 	}
-	if s.trace.lines != nil {
-		s.note("recv %v", f)
-	}
+	s.note("recv %v", f)
 	if f.kind == framePacket {
 		s.arrivePacket(h, f)
-		s.free(f)
 		s.pump(h)
 		return
 	}
@@ -220,13 +189,15 @@ func (s *Sim) arrive(h *host, f *frame) {
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
-		s.rewrite(h, f)
+		// The stamp has taught h the new epoch. Forwards are sent again; Raft repeats its own messages.
+		if f.refused.lane == laneForward {
+			s.write(h, f.refused)
+		}
 	case frameGoodbye:
 		s.disconnect(l, wire.PeerGoodbye)
 	default:
 		s.arriveForward(h, f)
 	}
-	s.free(f)
 	s.pump(h)
 }
 
@@ -241,26 +212,9 @@ func (s *Sim) refuse(h *host, f *frame, err error) {
 	s.trace.words(uint64(stale.Claimed), uint64(stale.Current))
 	s.note("%d refuses %v: %v", h.id, f, err)
 	if f.conn != f.link.life || f.kind == frameRefused || f.kind == frameGoodbye {
-		s.free(f)
 		return
 	}
 	n := s.newFrame(h, f.from.id, frameRefused, laneControl)
 	n.refused = f
 	s.write(h, n)
-}
-
-// rewrite handles a refusal, whose stamp has taught h the new epoch. Forwards are sent again; Raft repeats its own messages.
-func (s *Sim) rewrite(h *host, notice *frame) {
-	f := notice.refused
-	notice.refused = nil
-	if f.lane == laneForward {
-		s.write(h, f)
-		return
-	}
-	s.free(f)
-}
-
-// after schedules t for d from now.
-func (s *Sim) after(d time.Duration, t *task) {
-	s.agenda.Add(s.now+d, t)
 }

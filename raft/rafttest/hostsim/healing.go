@@ -59,10 +59,10 @@ func (s *Sim) beginHealing() {
 	}
 	for _, c := range s.clients {
 		if c.op == nil {
-			s.after(s.clientDelay(), &task{kind: taskThink, client: c})
+			s.after(s.clientDelay(), func() { s.think(c) })
 		}
 	}
-	s.after(probeEvery, &task{kind: taskProbe})
+	s.after(probeEvery, s.probe)
 }
 
 // beginRound starts a period of faults.
@@ -70,33 +70,28 @@ func (s *Sim) beginRound() {
 	s.round++
 	s.tell("round %d of faults", s.round)
 	s.heal = healing{}
-	for kind, every := range s.disturbances() {
-		s.repeat(disturbance(kind), every)
-	}
+	s.beginFaults()
 	for _, c := range s.clients {
 		if c.final = false; c.op == nil {
 			s.rest(c)
 		}
 	}
-	s.after(s.plan.Length, &task{kind: taskHeal})
+	s.after(s.plan.Length, s.beginHealing)
 }
 
 // probe looks whether the cluster has healed.
 func (s *Sim) probe() {
-	why := s.ailing()
-	switch {
+	switch why := s.ailing(); {
 	case why == "" && s.round < s.plan.Rounds:
 		s.beginRound()
-		return
 	case why == "":
 		s.end()
-		return
 	case s.now > s.heal.limit:
 		s.broken("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
-		return
+	default:
+		s.note("probe: %s", why)
+		s.after(probeEvery, s.probe)
 	}
-	s.note("probe: %s", why)
-	s.after(probeEvery, &task{kind: taskProbe})
 }
 
 // ailing returns what is still wrong, "" when nothing is.
@@ -131,14 +126,10 @@ func (s *Sim) ailing() string {
 			return fmt.Sprintf("client %d has not succeeded", c.id)
 		}
 	}
-	if why := s.misplaced(); why != "" {
-		return why
-	}
-	if why := s.keyspaceAiling(); why != "" {
-		return why
-	}
-	if why := s.differing(); why != "" {
-		return why
+	for _, ailing := range []func() string{s.misplaced, s.keyspaceAiling, s.differing} {
+		if why := ailing(); why != "" {
+			return why
+		}
 	}
 	if s.heal.calmSince == 0 || s.heal.calm != calm.String() {
 		s.heal.calmSince, s.heal.calm = s.now, calm.String()
@@ -188,7 +179,7 @@ func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 		if !s.hosts[n-1].up {
 			return all, fmt.Sprintf("group %d has node %d, which is gone", g, n)
 		}
-		st, _ := s.hosts[n-1].engine().GroupStatus(g)
+		st := s.hosts[n-1].status(g)
 		if st.Role == raft.Leader {
 			leaders++
 		}
@@ -212,7 +203,7 @@ func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 // differing compares the machines; it is called when all have applied the same.
 func (s *Sim) differing() string {
 	first := s.living()[0]
-	meta, _ := first.engine().GroupStatus(wire.MetadataGroup)
+	meta := first.status(wire.MetadataGroup)
 	for _, h := range s.living() {
 		switch {
 		case h.catalog.Digest() != first.catalog.Digest():

@@ -26,25 +26,30 @@ type host struct {
 	id   wire.NodeID
 	tick time.Duration // of its clock
 
-	// The data directory.
-	disk    *disk
-	depot   *depot.Depot
-	catalog catalog.View
+	links []*link // to each other host
+
+	directory
 	// known is the epoch of the catalog as of its last transaction with a known outcome.
 	known epoch.Epoch
-	kept  []keptState // by group
-	// metaCount is the number of metadata commands in the catalog.
-	metaCount int
-	stage     stage
+	stage stage
 	// ghost is a lost data directory. While haunted is set, the node runs from the lost one and ghost holds the new one.
 	ghost   *directory
 	haunted bool
 	// reverted says that the directory is an older image of itself.
 	reverted bool
 
-	// The process. life counts starts; tasks of an earlier life are stale.
-	up       bool
+	// life counts starts; tasks of an earlier life are stale.
 	life     int
+	pausedTo time.Duration
+	// broken is the data group whose snapshots on this disk were all damaged, or 0.
+	broken wire.GroupID
+	process
+}
+
+// process is the part of a host that begins anew with each start.
+type process struct {
+	up       bool
+	courier  *hostCourier // nil before its first use
 	stepper  *multiraft.Stepper
 	fence    *epoch.Holder
 	starts   starts.Record
@@ -54,15 +59,12 @@ type host struct {
 	tries    []*try // pending client requests
 	// orders are the pending requests that do not come from a client.
 	orders   []*int
-	pausedTo time.Duration
 	turning  bool // a turn is on the agenda
 	applying bool
 	saving   bool // a snapshot is being written
 	starting bool // groups are being opened
 	dying    bool // the power is cut, and the crash is on the agenda
 	rots     bool // the next crash damages a snapshot
-	// broken is the data group whose snapshots on this disk were all damaged, or 0.
-	broken   wire.GroupID
 	ready    bool
 	stopping bool
 	failed   bool // its log is fenced, or a group quarantined
@@ -84,6 +86,15 @@ const (
 
 func (h *host) engine() *multiraft.Engine { return h.stepper.Engine() }
 
+// leads reports whether h believes that it leads group g.
+func (h *host) leads(g wire.GroupID) bool { return h.up && h.status(g).Role == raft.Leader }
+
+// status returns the status of h's replica of g, or the zero status if there is none.
+func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
+	st, _ := h.engine().GroupStatus(g)
+	return st
+}
+
 func (h *host) paused() bool { return h.pausedTo > h.s.now }
 
 // lying reports whether the disk acknowledges writes that are not durable.
@@ -104,14 +115,12 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 			birth = append(birth, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
 		}
 	}
-	if err := m.Commit(birth); err != nil {
-		s.broken("disk", err)
-	}
+	s.broken("disk", m.Commit(birth))
 	h.disk = newDisk(h, m)
 	if h.lying() {
 		m.HoldSyncs()
 	}
-	h.depot, h.catalog, h.kept = newDepot(), s.birth(id), make([]keptState, s.plan.groups())
+	h.depot, h.catalog, h.kept = depot.New(), s.birth(id), make([]keptState, s.plan.groups())
 	return h
 }
 
@@ -139,9 +148,7 @@ func (s *Sim) birth(id wire.NodeID) catalog.View {
 // start opens the node as flotilla.Open does: the fence from the catalog, another incarnation, every group that the log holds.
 func (s *Sim) start(h *host) {
 	h.life++
-	h.up, h.pausedTo, h.turning, h.applying, h.ready, h.stopping, h.failed = true, 0, false, false, false, false, false
-	h.saving, h.dying, h.starting = false, false, true
-	h.tries, h.catalogFate = nil, fateWell
+	h.process, h.pausedTo = process{up: true, starting: true}, 0
 	h.steward = stewardState{schedule: steward.NewSchedule(), imports: map[uint64]bool{}}
 	if !s.openDepot(h) {
 		s.crashQuietly(h)
@@ -151,7 +158,7 @@ func (s *Sim) start(h *host) {
 	s.openStarts(h)
 	h.known = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
-	port := &port{h: h, life: h.life}
+	port := &port{h}
 	cfg := multiraft.Config{
 		Self: h.id, Workers: s.plan.Workers, ApplyWorkers: 1, Heartbeat: s.plan.Heartbeat, ElectionTimeout: s.plan.Election,
 		Seed: uint64(h.catalog.Incarnation)*0x9e3779b97f4a7c15 ^ s.plan.Seed ^ uint64(h.id)<<40,
@@ -162,8 +169,7 @@ func (s *Sim) start(h *host) {
 	h.sleep = sleepWatch{forsaken: make([]int, s.plan.groups())}
 	s.configure(h, &cfg, port)
 	stepper, err := multiraft.NewStepper(cfg, port.forward)
-	if err != nil {
-		s.broken("engine", err)
+	if s.broken("engine", err) {
 		return
 	}
 	h.stepper = stepper
@@ -179,15 +185,12 @@ func (s *Sim) start(h *host) {
 	h.starting = false
 	s.stats.Restarts++
 	s.tell("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
-	s.after(between(s.rng, 0, h.tick), &task{kind: taskTick, host: h, life: h.life})
+	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
-		s.after(between(s.rng, 0, steward.LookEvery), &task{kind: taskLook, host: h, life: h.life})
+		h.after(between(s.rng, 0, steward.LookEvery), func() { s.look(h) })
 	}
-	for _, o := range s.hosts {
-		if o == h {
-			continue
-		}
-		if l := s.link(h.id, o.id); l.up {
+	for _, l := range h.links {
+		if l.up {
 			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
 		} else {
 			s.review(l)
@@ -199,13 +202,13 @@ func (s *Sim) start(h *host) {
 // groupConfig is what an engine is told of a group.
 func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	g, _ := h.catalog.FindGroup(id)
-	cfg := multiraft.GroupConfig{ID: id, Machine: metadataKeeper{&metadata{h}}, Applied: h.catalog.Applied, Vet: catalog.VetChange}
+	cfg := multiraft.GroupConfig{ID: id, Machine: &metadata{h}, Applied: h.catalog.Applied, Vet: catalog.VetChange}
 	if h.s.plan.Managed { // else the catalog knows of no member but the first ones
 		cfg.Since = g.ReplicaSince(h.id)
 	}
 	if id != wire.MetadataGroup {
 		h.machines[id] = h.newMachine(id)
-		cfg.Machine, cfg.Applied = keeper{h.machines[id]}, h.machines[id].at
+		cfg.Machine, cfg.Applied = h.machines[id], h.machines[id].at
 		vet := kv.Vet
 		if h.s.isKeyspace(id) {
 			vet = mvcc.Vet
@@ -250,7 +253,7 @@ func (s *Sim) die(h *host) {
 	}
 	s.stats.Crashes++
 	s.crash(h)
-	s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
+	s.restart(h, s.plan.DownMax)
 }
 
 // bury discards the state of a process that has ended.
@@ -259,7 +262,7 @@ func (s *Sim) bury(h *host) {
 	for _, t := range h.tries {
 		t.call = nil
 		s.checks.callers.Died(t.caller)
-		s.after(s.clientDelay(), &task{kind: taskAnswer, try: t}) // the client sees the connection end
+		s.after(s.clientDelay(), func() { s.answer(t) }) // the client sees the connection end
 	}
 	for _, caller := range h.orders {
 		s.checks.callers.Died(caller)
@@ -268,9 +271,8 @@ func (s *Sim) bury(h *host) {
 	s.abandonStore(h)
 	h.up, h.stepper, h.machines, h.watchers, h.tries, h.orders = false, nil, nil, nil, nil, nil
 	h.life++
-	h.hung = 0
 	s.endDepot(h)
-	s.forgetTransfers(h)
+	h.stopCourier()
 	h.disk = h.disk.crash()
 	if h.lying() {
 		h.disk.HoldSyncs()
@@ -289,7 +291,7 @@ func (s *Sim) stop(h *host) {
 	s.stats.Stops++
 	s.tell("node %d is stopped", h.id)
 	h.stepper.Drain()
-	s.after(2*s.plan.Election, &task{kind: taskDrained, host: h, life: h.life})
+	h.after(2*s.plan.Election, func() { s.stopped(h) })
 	s.pump(h)
 }
 
@@ -307,7 +309,7 @@ func (s *Sim) stopped(h *host) {
 // crashQuietly ends a process without completing a commit in progress, and schedules a restart.
 func (s *Sim) crashQuietly(h *host) {
 	s.bury(h)
-	s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
+	s.restart(h, s.plan.DownMax)
 }
 
 // pump schedules the work that is due in the engine of h.
@@ -315,38 +317,35 @@ func (s *Sim) pump(h *host) {
 	due := h.stepper.Due()
 	if due&multiraft.TurnDue != 0 && !h.turning {
 		h.turning = true
-		s.after(s.turnDelay(), &task{kind: taskTurn, host: h, life: h.life})
+		h.after(s.delay(s.plan.TurnMax, s.plan.Hiccup, s.plan.HiccupMax), func() { s.turned(h) })
 	}
 	if due&multiraft.CommitDue != 0 && h.stepper.BeginCommit() {
 		if s.plan.sabotage == earlyAck {
 			h.stepper.EndCommit()
 		}
-		s.after(s.syncTime(h), &task{kind: taskSynced, host: h, life: h.life})
+		h.after(s.syncTime(h), func() { s.synced(h) })
 	}
 	if due&multiraft.ApplyDue != 0 && !h.applying {
 		h.applying = true
-		s.after(s.applyTime(), &task{kind: taskApply, host: h, life: h.life})
+		h.after(s.delay(s.plan.ApplyMax, s.plan.Slow, s.plan.SlowMax), func() { s.appliedSome(h) })
 	}
 	if due&multiraft.SaveDue != 0 && !h.saving {
 		h.saving = true
-		s.after(between(s.rng, 0, s.plan.WriteMax), &task{kind: taskSave, host: h, life: h.life})
+		h.after(between(s.rng, 0, s.plan.WriteMax), func() {
+			h.saving = false
+			h.stepper.Save()
+			s.pump(h)
+		})
 	}
 	s.powerless(h)
 }
 
-// applyTime draws how long a machine takes.
-func (s *Sim) applyTime() time.Duration {
-	if chance(s.rng, s.rate(s.plan.Slow)) {
-		return between(s.rng, 0, s.plan.SlowMax)
+// delay draws a time of up to usual, or at the given rate of up to slow.
+func (s *Sim) delay(usual time.Duration, perMille int, slow time.Duration) time.Duration {
+	if chance(s.rng, s.rate(perMille)) {
+		return between(s.rng, 0, slow)
 	}
-	return between(s.rng, 0, s.plan.ApplyMax)
-}
-
-func (s *Sim) turnDelay() time.Duration {
-	if chance(s.rng, s.rate(s.plan.Hiccup)) {
-		return between(s.rng, 0, s.plan.HiccupMax)
-	}
-	return between(s.rng, 0, s.plan.TurnMax)
+	return between(s.rng, 0, usual)
 }
 
 // syncTime draws how long a disk commit takes.
@@ -361,6 +360,15 @@ func (s *Sim) syncTime(h *host) time.Duration {
 	return d
 }
 
+// tick runs one tick of h's clock and schedules the next.
+func (s *Sim) tick(h *host) {
+	h.after(h.tick, func() { s.tick(h) })
+	h.stepper.Tick()
+	s.turned(h)
+	s.watchSleepers(h)
+	s.tickKeyspace(h)
+}
+
 // turned, synced and appliedSome run the tasks that pump scheduled.
 func (s *Sim) turned(h *host) {
 	h.turning = false
@@ -373,9 +381,7 @@ func (s *Sim) synced(h *host) {
 	if s.plan.sabotage == earlyAck {
 		h.disk.Sync()
 		h.disk.HoldSyncs()
-		for _, st := range h.disk.Groups() {
-			s.checks.durability.Synced(h.id, st.Group, st.HardState, st.Last)
-		}
+		s.inspect(h)
 	}
 	h.stepper.EndCommit()
 	s.pump(h)
@@ -426,16 +432,23 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		}
 		s.fail(h, 5*time.Second)
 	default:
-		if !s.snapshotEvent(h, e) {
-			s.tell("node %d: %T %+v", h.id, e, e)
-		}
+		s.snapshotEvent(h, e)
 	}
 }
 
 // fail schedules the restart of a failed process.
 func (s *Sim) fail(h *host, within time.Duration) {
 	h.failed = true
-	s.after(between(s.rng, time.Millisecond, within), &task{kind: taskStart, host: h, life: h.life, value: restartFailed})
+	s.restart(h, within)
+}
+
+// restart schedules the next start of h. If its process still runs then, it crashes first.
+func (s *Sim) restart(h *host, within time.Duration) {
+	h.after(between(s.rng, time.Millisecond, within), func() {
+		if s.crash(h); h.stage == stageMember {
+			s.start(h)
+		}
+	})
 }
 
 func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {

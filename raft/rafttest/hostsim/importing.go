@@ -2,6 +2,7 @@ package hostsim
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -18,15 +19,15 @@ import (
 // importing is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next process
 // does not know the token, so its steward cancels the import.
 type importing struct {
-	s      *Sim
-	h      *host
-	life   int
-	token  uint64 // its place in Sim.imports, from 1
-	export *export
-	staged *snapshotstream.Staged
-	caller *int
-	id     wire.GroupID // 0 before this process knows it
-	at     wire.Snapshot
+	s        *Sim
+	h        *host
+	life     int
+	token    uint64 // its place in Sim.imports, from 1
+	export   *export
+	staged   *snapshotstream.Staged
+	answered func()
+	id       wire.GroupID // 0 before this process knows it
+	at       wire.Snapshot
 	// over: the caller has an answer or has left.
 	over bool
 	// announced: EndImport was proposed, and may be applied even after a restart.
@@ -44,7 +45,7 @@ func (s *Sim) importGroup() {
 		return
 	}
 	x := s.newExport()
-	staged, err := h.depot.Stage(bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
+	staged, err := h.depot.Stage(context.Background(), bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
 	switch {
 	case h.depot.Cut():
 		s.powerless(h)
@@ -58,8 +59,7 @@ func (s *Sim) importGroup() {
 		return
 	}
 	im := &importing{s: s, h: h, life: h.life, token: uint64(len(s.imports) + 1), export: x, staged: staged}
-	im.caller = s.checks.callers.Asked(func() string { return fmt.Sprintf("an import by node %d", h.id) })
-	h.orders = append(h.orders, im.caller)
+	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
 	s.tell("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
@@ -67,17 +67,17 @@ func (s *Sim) importGroup() {
 	if chance(s.rng, 300) {
 		patience = between(s.rng, 0, s.plan.PatienceMax)
 	}
-	s.after(patience, im.task(func() { im.answer(errDeadline) }))
+	im.after(patience, func() { im.answer(errDeadline) })
 	im.next(im.reserve)
 }
 
-// task wraps do so that it is skipped once the process or the import has ended.
-func (im *importing) task(do func()) *task {
-	return &task{kind: taskDo, host: im.h, life: im.life, do: func() {
+// after schedules do, which is skipped once the process or the import has ended.
+func (im *importing) after(d time.Duration, do func()) {
+	im.h.work(d, func() {
 		if !im.over {
 			do()
 		}
-	}}
+	})
 }
 
 // next schedules a step. Sometimes the caller leaves instead.
@@ -86,7 +86,7 @@ func (im *importing) next(step func()) {
 	if chance(s.rng, s.rate(s.plan.Leave)) {
 		step = func() { im.answer(errDeadline) }
 	}
-	s.after(between(s.rng, 0, s.plan.StepMax), im.task(step))
+	im.after(between(s.rng, 0, s.plan.StepMax), step)
 }
 
 // again repeats do while steward.ImportRetries allows it, and passes the last error to then.
@@ -97,7 +97,7 @@ func (im *importing) again(do func(then func(error)), then func(error)) {
 		case !steward.ImportRetries(err) || im.h.stopping:
 			then(err)
 		default:
-			im.s.after(steward.ImportPause, im.task(func() { im.again(do, then) }))
+			im.after(steward.ImportPause, func() { im.again(do, then) })
 		}
 	})
 }
@@ -117,7 +117,7 @@ func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) 
 func (im *importing) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
-	s.broken("callers", s.checks.callers.Answered(im.caller))
+	im.answered()
 	s.tell("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
 	switch {
 	case err == nil:
@@ -168,7 +168,7 @@ func (im *importing) lay() {
 func (im *importing) create() {
 	s, h := im.s, im.h
 	s.inquire(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
-		if made, _ := h.engine().GroupStatus(im.id); err == nil {
+		if made := h.status(im.id); err == nil {
 			err = made.Err
 		}
 		im.goOn(im.lead)(err)

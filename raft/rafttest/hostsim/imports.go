@@ -41,14 +41,6 @@ func (p *Plan) drawImports() {
 	p.Unfit, p.Leave = pick(r, 0, 200), pick(r, 0, 50)
 }
 
-// String returns a one-line summary.
-func (i *Imports) String() string {
-	if i.Imported == 0 {
-		return "no imports"
-	}
-	return fmt.Sprintf("%d imports, one every %v, step %v, patience %v, unfit %d, leave %d", i.Imported, i.ImportEvery, i.StepMax, i.PatienceMax, i.Unfit, i.Leave)
-}
-
 // lasting is a key that no client writes, so its imported value must stay.
 var lasting = []byte("lasting")
 
@@ -79,7 +71,7 @@ func (s *Sim) newExport() *export {
 	f, err := m.Freeze()
 	s.broken("imports", err)
 	var state, out bytes.Buffer
-	_, err = s.freeze(0, f, f.Close).WriteTo(&state) // no command of this cluster has led to it
+	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state) // no command of this cluster has led to it
 	s.broken("imports", errors.Join(err, f.Close()))
 	x.state = state.Bytes()
 	from := snapshotstream.State{Group: 7, Index: x.at.Index, Term: x.at.Term, Membership: x.at.Membership}

@@ -1,14 +1,17 @@
 package hostsim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/steward"
 	"flotilla/raft/logstore/logstoretest"
+	"flotilla/raft/rafttest/hostsim/depot"
 	"flotilla/raft/wire"
 )
 
@@ -39,10 +42,7 @@ func (s *Sim) newcomer() {
 		return
 	}
 	h := &host{s: s, id: wire.NodeID(len(s.hosts) + 1), tick: s.plan.Heartbeat}
-	for _, o := range s.hosts {
-		s.links[int(o.id)*maxNodes+int(h.id)] = &link{a: o, b: h}
-	}
-	s.hosts = append(s.hosts, h)
+	s.add(h)
 	s.stats.Joined++
 	s.empty(h, between(s.rng, 0, 5*time.Second))
 }
@@ -50,7 +50,7 @@ func (s *Sim) newcomer() {
 // empty gives a node a new and empty data directory, with which it begins to join.
 func (s *Sim) empty(h *host, after time.Duration) {
 	s.generations++
-	h.disk, h.depot, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), newDepot(), 0, 0
+	h.disk, h.depot, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), depot.New(), 0, 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: h.id, Generation: wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
@@ -58,7 +58,7 @@ func (s *Sim) empty(h *host, after time.Duration) {
 	h.life++
 	s.inspect(h)
 	s.tell("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
-	s.after(after, &task{kind: taskJoin, host: h, life: anyLife})
+	h.inAnyLife(after, func() { s.join(h) })
 }
 
 // knows reports whether h accepts node n with the generation came, as quictransport does.
@@ -83,29 +83,18 @@ func (s *Sim) speaks(h *host, m *wire.Message) error {
 }
 
 // living returns the members that were not removed.
-func (s *Sim) living() (in []*host) {
-	for _, h := range s.hosts {
-		if h.stage == stageMember {
-			in = append(in, h)
-		}
-	}
-	return in
+func (s *Sim) living() []*host {
+	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.stage != stageMember })
 }
 
 // newest returns the most advanced catalog, even if its node is down.
 func (s *Sim) newest() *catalog.View {
-	best := s.hosts[0]
-	for _, h := range s.hosts {
-		if h.catalog.Applied > best.catalog.Applied {
-			best = h
-		}
-	}
-	return &best.catalog
+	return &slices.MaxFunc(s.hosts, func(a, b *host) int { return cmp.Compare(a.catalog.Applied, b.catalog.Applied) }).catalog
 }
 
 // member picks a random node. It returns nil if that node cannot act for the cluster.
 func (s *Sim) member() *host {
-	m := s.hosts[s.rng.IntN(len(s.hosts))]
+	m := pick(s.rng, s.hosts...)
 	if !m.up || m.paused() || m.stopping || !m.ready || m.fence.Administrable() != nil {
 		return nil
 	}
@@ -117,7 +106,7 @@ func (s *Sim) join(h *host) {
 	if h.stage != stageOutside {
 		return
 	}
-	s.after(between(s.rng, 20*time.Millisecond, time.Second), &task{kind: taskJoin, host: h, life: anyLife})
+	h.inAnyLife(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
 	m := s.member()
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
@@ -147,7 +136,7 @@ func (s *Sim) join(h *host) {
 
 // base implements steward.Config.Base.
 func (h *host) base(view *catalog.View) (steward.Base, error) {
-	st, _ := h.engine().GroupStatus(wire.MetadataGroup)
+	st := h.status(wire.MetadataGroup)
 	if st.Members.Index > view.Applied || st.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")
 	}
@@ -175,7 +164,7 @@ func (s *Sim) welcome(h, m *host) {
 	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.ghost != nil {
-		s.after(between(s.rng, 0, 20*time.Second), &task{kind: taskHaunt, host: h, life: anyLife})
+		h.inAnyLife(between(s.rng, 0, 20*time.Second), func() { s.haunt(h) })
 	}
 }
 
@@ -211,7 +200,7 @@ func (s *Sim) decided(data []byte, result []byte) {
 		if c.State == catalog.NodeRemoved {
 			s.stats.Left++
 			s.endImports(c.ID)
-			s.after(between(s.rng, 0, 30*time.Second), &task{kind: taskOff, host: s.hosts[c.ID-1], life: anyLife})
+			s.hosts[c.ID-1].inAnyLife(between(s.rng, 0, 30*time.Second), func() { s.switchOff(s.hosts[c.ID-1]) })
 		}
 	case catalog.CreateGroup:
 		g := wire.GroupID(r.Value)

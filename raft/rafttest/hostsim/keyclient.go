@@ -31,31 +31,18 @@ func (s *Sim) visitKeyspace(c *client) {
 		finish(errDeadline)
 		return
 	}
-	s.after(callTimeout, &task{kind: taskCall, do: func() { finish(errDeadline) }})
+	s.after(callTimeout, func() { finish(errDeadline) })
 	if !op.final && chance(s.rng, 200) {
 		s.readKeyspace(h, finish)
 		return
 	}
-	s.command(h, s.drawCommand(op), func(r multiraft.Result, err error) {
+	s.submit(h, "keyspace's command", keyspaceGroup, s.drawCommand(op), func(r multiraft.Result, err error) {
 		if err == nil {
 			answer, _ := mvccwire.ReadAnswer(r.Value)
 			k.acknowledged = max(k.acknowledged, answer.Revision)
 		}
 		finish(err)
 	})
-}
-
-// command proposes to the keyspace at h.
-func (s *Sim) command(h *host, command []byte, then func(multiraft.Result, error)) {
-	var result multiraft.Result
-	s.ask(h, "keyspace's command", func(done func(error)) *multiraft.Call {
-		return h.stepper.Propose(keyspaceGroup, command, func(r multiraft.Result, err error) {
-			if result = r; err == nil {
-				s.broken("machines", s.checks.machines.Acknowledged(keyspaceGroup, r.Index, check.Sum(command)))
-			}
-			done(err)
-		})
-	}, func(err error) { then(result, err) })
 }
 
 // request encodes a request whose fields are all integers.

@@ -170,7 +170,7 @@ func (s *Sim) expireLeases(h *host) {
 		}
 		n.unread = false
 	}
-	st, _ := h.engine().GroupStatus(keyspaceGroup)
+	st := h.status(keyspaceGroup)
 	if st.Leader != h.id || st.Err != nil {
 		st.Term = 0
 	}
@@ -179,9 +179,9 @@ func (s *Sim) expireLeases(h *host) {
 	open, appliedIn := len(b.Leases), b.Term
 	for _, l := range b.Leases {
 		if chance(s.rng, s.rate(50)) { // a keep-alive in the last moment
-			s.command(h, request(mvccwire.OpLeaseRenew, l.ID), func(multiraft.Result, error) {})
+			s.submit(h, "keyspace's command", keyspaceGroup, request(mvccwire.OpLeaseRenew, l.ID), func(multiraft.Result, error) {})
 		}
-		s.command(h, b.Command(l), func(r multiraft.Result, err error) {
+		s.submit(h, "keyspace's command", keyspaceGroup, b.Command(l), func(r multiraft.Result, err error) {
 			if err != nil || r.Term != b.Term {
 				appliedIn = 0
 			}

@@ -21,7 +21,7 @@ type keyWatcher struct {
 // serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
-	if peer := s.hosts[s.rng.IntN(len(s.hosts))]; peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up {
+	if peer := pick(s.rng, s.hosts...); peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up {
 		source = peer.replica()
 	}
 	if source == nil {

@@ -47,20 +47,23 @@ func (l *link) whole(halfOpen bool) bool {
 	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
 }
 
-// link returns the link between two hosts.
-func (s *Sim) link(a, b wire.NodeID) *link {
-	if a > b {
-		a, b = b, a
+// add adds a host, with a link to each earlier one.
+func (s *Sim) add(h *host) {
+	for _, o := range s.hosts {
+		l := &link{a: o, b: h}
+		s.links[int(o.id)*maxNodes+int(h.id)] = l
+		o.links, h.links = append(o.links, l), append(h.links, l)
 	}
-	return s.links[int(a)*maxNodes+int(b)]
+	s.hosts = append(s.hosts, h)
 }
+
+// link returns the link between two hosts.
+func (s *Sim) link(a, b wire.NodeID) *link { return s.links[min(a, b)*maxNodes+max(a, b)] }
 
 // reviewLinks is called when something has happened to h.
 func (s *Sim) reviewLinks(h *host) {
-	for _, o := range s.hosts {
-		if o != h {
-			s.review(s.link(h.id, o.id))
-		}
+	for _, l := range h.links {
+		s.review(l)
 	}
 }
 
@@ -74,7 +77,12 @@ func (s *Sim) review(l *link) {
 			return // nobody noticed
 		}
 	}
-	s.after(d, &task{kind: taskConnect, link: l, value: l.review})
+	review := l.review
+	s.after(d, func() {
+		if l.review == review {
+			s.connect(l)
+		}
+	})
 }
 
 // connect opens or closes the connection to match the state of the link.
@@ -113,17 +121,15 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 // peer delivers a peer event to both ends of a link.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
-		s.on(h, h.life, func() { h.engine().HandlePeer(l.other(h).id, what) })
+		h.on(h.life, func() { h.engine().HandlePeer(l.other(h).id, what) })
 	}
 }
 
 // sayGoodbye tells the peers of a host that it stops on purpose.
 func (s *Sim) sayGoodbye(h *host) {
-	for _, o := range s.hosts {
-		if o == h || !s.link(h.id, o.id).up {
-			continue
+	for _, l := range h.links {
+		if l.up {
+			s.write(h, s.newFrame(h, l.other(h).id, frameGoodbye, laneControl))
 		}
-		f := s.newFrame(h, o.id, frameGoodbye, laneControl)
-		s.write(h, f)
 	}
 }

@@ -34,15 +34,15 @@ type directory struct {
 	disk      *disk
 	depot     *depot.Depot
 	catalog   catalog.View
-	kept      []keptState
-	metaCount int
+	kept      []keptState // by group
+	metaCount int         // commands in the catalog
 }
 
 // planLoss begins to wait for a time when a disk may be lost.
 func (s *Sim) planLoss() {
 	if !s.care.active {
 		s.care.active, s.care.until = true, s.now+careFor
-		s.after(time.Second, &task{kind: taskCare})
+		s.after(time.Second, s.tendCare)
 	}
 }
 
@@ -61,7 +61,7 @@ func (s *Sim) tendCare() {
 	case v != nil && c.forced:
 		s.removeByForce(v)
 	}
-	s.after(time.Second, &task{kind: taskCare})
+	s.after(time.Second, s.tendCare)
 }
 
 // bearable reports whether every group would survive the loss of any one disk until it is repaired.
@@ -70,10 +70,8 @@ func (s *Sim) bearable() bool {
 	if s.clients[0].op != nil || s.now < s.care.intent+afterIntent || !s.settled(v) {
 		return false
 	}
-	for _, n := range v.Topology.Nodes {
-		if n.State != catalog.NodeActive && n.State != catalog.NodeRemoved {
-			return false
-		}
+	if len(nodesIn(v, catalog.NodeActive, catalog.NodeRemoved)) < len(v.Topology.Nodes) {
+		return false
 	}
 	for g := range v.Live() {
 		if len(g.Members.Voters) < 3 {
@@ -86,14 +84,10 @@ func (s *Sim) bearable() bool {
 // settled reports whether every group has its wanted members, in the catalog and in its log. It also checks for removed members,
 // as the planner may not have reacted to a removal yet.
 func (s *Sim) settled(v *catalog.View) bool {
+	removed := nodesIn(v, catalog.NodeRemoved)
 	for g := range v.Live() {
-		if !g.Settled() || s.memberships[g.ID].Index != g.Members.Index {
+		if !g.Settled() || s.memberships[g.ID].Index != g.Members.Index || slices.ContainsFunc(removed, g.Members.Contains) {
 			return false
-		}
-		for _, n := range g.Members.Members() {
-			if node, _ := v.Topology.Find(n); node.State == catalog.NodeRemoved {
-				return false
-			}
 		}
 	}
 	return true
@@ -101,12 +95,7 @@ func (s *Sim) settled(v *catalog.View) bool {
 
 // lose takes a disk, or a whole node.
 func (s *Sim) lose() {
-	active := 0
-	for _, n := range s.newest().Topology.Nodes {
-		if n.State == catalog.NodeActive {
-			active++
-		}
-	}
+	active := len(nodesIn(s.newest(), catalog.NodeActive))
 	h := s.someone()
 	if h.stage != stageMember || s.announcing(h) {
 		return
@@ -137,7 +126,7 @@ func (s *Sim) lose() {
 		s.checks.rebirths.Lost(h.id, g)
 	}
 	if h.ghost = nil; chance(s.rng, s.plan.Ghosts) {
-		h.ghost = &directory{h.disk, h.depot, h.catalog, h.kept, h.metaCount}
+		h.ghost = new(h.directory)
 	}
 	s.empty(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }
@@ -183,7 +172,7 @@ func (s *Sim) haunt(h *host) {
 	s.tell("node %d runs with its lost data directory", h.id)
 	h.haunted = true
 	s.exchange(h)
-	s.after(between(s.rng, time.Second, 20*time.Second), &task{kind: taskExorcise, host: h, life: anyLife})
+	h.inAnyLife(between(s.rng, time.Second, 20*time.Second), func() { s.exorcise(h) })
 }
 
 // exorcise returns a haunted node to its new directory.
@@ -200,13 +189,13 @@ func (s *Sim) exorcise(h *host) {
 func (s *Sim) exchange(h *host) {
 	s.crash(h)
 	other := h.ghost
-	h.ghost = &directory{h.disk, h.depot, h.catalog, h.kept, h.metaCount}
+	h.ghost = new(h.directory)
 	s.startFrom(h, other)
 }
 
 // startFrom starts a stopped node from another directory.
 func (s *Sim) startFrom(h *host, other *directory) {
-	h.disk, h.depot, h.catalog, h.kept, h.metaCount = other.disk, other.depot, other.catalog, other.kept, other.metaCount
+	h.directory = *other
 	h.life++
 	s.inspect(h)
 	if h.stage == stageMember {

@@ -76,7 +76,7 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
 	a := check.Applied{Index: c.Index, Term: c.Term, Command: check.Sum(c.Data), Result: check.Sum(result)}
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(n), uint64(a.Index), a.Command, a.Result)
-	st, _ := h.engine().GroupStatus(g)
+	st := h.status(g)
 	fresh, err := s.checks.machines.Apply(h.id, g, n, a, max(st.Term, c.Term))
 	s.broken("machines", err)
 	if fresh {
@@ -92,13 +92,11 @@ func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 		return
 	}
 	cmd, err := kv.DecodeCommand(c.Data)
-	if err != nil {
-		s.broken("machines", err)
+	if s.broken("machines", err) {
 		return
 	}
 	r, err := kv.DecodeResult(result)
-	if err != nil {
-		s.broken("machines", err)
+	if s.broken("machines", err) {
 		return
 	}
 	effect, err := s.checks.sessions[g].Applied(&cmd, r)
@@ -163,20 +161,31 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 			}
 			h.metaCount++
 		}
-		moved := h.catalog.Topology.Version != next.Topology.Version
-		if h.catalog = next; moved {
-			s.learnTopology(h)
-		}
+		m.advance(next)
 		all = append(all, results...)
-		s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
 		i = n
 	}
-	if h.catalogFate == fateKept {
-		return nil, errMachine
+	return all, m.commit()
+}
+
+// advance makes next the host's catalog.
+func (m *metadata) advance(next catalog.View) {
+	h, s := m.h, m.h.s
+	moved := h.catalog.Topology.Version != next.Topology.Version
+	if h.catalog = next; moved {
+		s.learnTopology(h)
 	}
-	h.known = h.catalog.Epoch
-	h.fence.Apply(h.catalog.Epoch)
-	return all, nil
+	s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
+}
+
+// commit ends the catalog's transaction. Only a known success raises the fence.
+func (m *metadata) commit() error {
+	if m.h.catalogFate == fateKept {
+		return errMachine
+	}
+	m.h.known = m.h.catalog.Epoch
+	m.h.fence.Apply(m.h.known)
+	return nil
 }
 
 // Query implements multiraft.StateMachine.

@@ -1,7 +1,6 @@
 package hostsim
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -41,15 +40,6 @@ func (p *Plan) drawMembership() {
 	}
 	p.Ghosts = pick(r, 0, 300, 700)
 	p.Reverts = pick(r, 0, 300, 700)
-}
-
-// String returns a one-line summary.
-func (m *Membership) String() string {
-	if !m.Managed {
-		return "unmanaged"
-	}
-	return fmt.Sprintf("managed; every: join %v leave %v loss %v (ghosts %d, reverts %d) group %v (%d spare)",
-		m.JoinEvery, m.LeaveEvery, m.LossEvery, m.Ghosts, m.Reverts, m.GroupEvery, m.Spare)
 }
 
 // groups is one more than the highest id of a group in this run.

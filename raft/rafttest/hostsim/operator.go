@@ -12,22 +12,14 @@ import (
 // administerManaged draws a command that drains or reactivates a node. During a loss or healing it only reactivates.
 func (s *Sim) administerManaged() []byte {
 	v := s.newest()
-	var on, off []wire.NodeID
-	for _, n := range v.Topology.Nodes {
-		switch n.State {
-		case catalog.NodeActive:
-			on = append(on, n.ID)
-		case catalog.NodeDraining, catalog.NodeLeaving:
-			off = append(off, n.ID)
-		}
-	}
+	on, off := nodesIn(v, catalog.NodeActive), nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
 	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: v.Topology.Version}
 	switch {
 	case len(on) > 1 && !s.care.active && !s.heal.begun && chance(s.rng, 300):
-		c.ID, c.State = on[s.rng.IntN(len(on))], catalog.NodeDraining
+		c.ID, c.State = pick(s.rng, on...), catalog.NodeDraining
 		s.care.intent = s.now
 	case len(off) > 0:
-		c.ID = off[s.rng.IntN(len(off))]
+		c.ID = pick(s.rng, off...)
 	}
 	return c.Append(nil)
 }
@@ -39,16 +31,11 @@ func (s *Sim) sendAway() {
 		return
 	}
 	v := m.catalog
-	var active []wire.NodeID
-	for _, n := range v.Topology.Nodes {
-		if n.State == catalog.NodeActive {
-			active = append(active, n.ID)
-		}
-	}
+	active := nodesIn(&v, catalog.NodeActive)
 	if len(active) < 3 || len(active) == 3 && chance(s.rng, 700) {
 		return
 	}
-	n := active[s.rng.IntN(len(active))]
+	n := pick(s.rng, active...)
 	alive := func(n wire.NodeID) bool { return n == m.id || s.link(m.id, n).up }
 	if placement.CanRemove(&v, n, alive) != nil {
 		return
@@ -66,7 +53,7 @@ func (s *Sim) makeOrDelete() {
 	}
 	g := wire.GroupID(s.plan.Groups + 1 + s.rng.IntN(s.plan.Spare+s.plan.Imported))
 	if under := m.catalog.Imports; len(under) > 0 && chance(s.rng, 300) {
-		g = under[s.rng.IntN(len(under))].ID
+		g = pick(s.rng, under...).ID
 	}
 	known, found := m.catalog.FindGroup(g)
 	_, importing := m.catalog.FindImport(g)
@@ -114,4 +101,14 @@ func (s *Sim) wish() {
 	s.care.intent = s.now
 	s.tell("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
 	s.propose(m, c, func(catalog.Result, error) {})
+}
+
+// nodesIn returns the nodes that are in one of the states.
+func nodesIn(v *catalog.View, states ...catalog.NodeState) (in []wire.NodeID) {
+	for _, n := range v.Topology.Nodes {
+		if slices.Contains(states, n.State) {
+			in = append(in, n.ID)
+		}
+	}
+	return in
 }

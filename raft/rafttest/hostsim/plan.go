@@ -1,9 +1,7 @@
 package hostsim
 
 import (
-	"fmt"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"flotilla/raft/wire"
@@ -217,7 +215,7 @@ func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)))
 }
 
-func pick(r *rand.Rand, from ...int) int { return from[r.IntN(len(from))] }
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
 // fault draws the mean interval of a fault. In 45 % of the runs it is 0, for never.
 func fault(r *rand.Rand, lo, hi time.Duration) time.Duration {
@@ -226,18 +224,4 @@ func fault(r *rand.Rand, lo, hi time.Duration) time.Duration {
 		return 0
 	}
 	return d
-}
-
-// String formats the plan in a few lines.
-func (p *Plan) String() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %d nodes, %d groups of %d, %d workers, heartbeat %v election %v, %d times %v, peaceful %t\n", p.Seed, p.Nodes, p.Groups, p.Replicas,
-		p.Workers, p.Heartbeat, p.Election, p.Rounds, p.Length, p.Peaceful)
-	fmt.Fprintf(&b, "  clocks +-%d%%; turns %v, hiccup %d/%v; delay %v to %v, loss %d duplicates %d late %d/%v, ordered %t half-open %t, queue %v full %d, room %d\n",
-		p.Skew, p.TurnMax, p.Hiccup, p.HiccupMax, p.DelayMin, p.DelayMax, p.Loss, p.Duplicates, p.Late, p.LateMax, p.Ordered, p.HalfOpen, p.QueueMax, p.Full, p.GroupBytes)
-	fmt.Fprintf(&b, "  sync %v slow %d/%v; apply %v; %d clients, %d keys, busy %v quiet %v think %v idle %v; sleepless %d; keyspace %t\n",
-		p.SyncMax, p.SlowSync, p.SlowSyncMax, p.ApplyMax, p.Clients, p.Keys, p.BusyMean, p.QuietMean, p.ThinkBusy, p.ThinkIdle, p.Sleepless, p.Keyspace)
-	fmt.Fprintf(&b, "  every: crash %v (down %v) stop %v pause %v (%v) cut %v (%v) disk %v transfer %v change %v; %s\n  %s\n  %s", p.CrashEvery, p.DownMax, p.StopEvery,
-		p.PauseEvery, p.PauseMax, p.CutEvery, p.CutMax, p.DiskEvery, p.TransferEvery, p.ChangeEvery, p.Membership.String(), p.Snapshots.String(), p.Imports.String())
-	return b.String()
 }

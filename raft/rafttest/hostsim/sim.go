@@ -19,7 +19,6 @@ type Sim struct {
 	agenda replay.Agenda[time.Duration, task]
 	hosts  []*host
 	links  []*link // by two ids
-	frames []*frame
 	trace  trace
 	stats  Stats
 	checks checks
@@ -27,7 +26,7 @@ type Sim struct {
 
 	clients    []*client
 	operations int
-	couriers   couriers
+	transfers  int // numbers the transfers of snapshots for the trace
 	busy       bool
 	alertUntil time.Duration // until when clients are busy because of a fault
 	round      int           // of faults and healing
@@ -106,7 +105,9 @@ func Run(p Plan, lines func(at time.Duration, line string)) Result {
 		s.open()
 		s.loop()
 	})
-	s.stopCouriers()
+	for _, h := range s.hosts {
+		h.stopCourier()
+	}
 	s.closeKeyspace()
 	s.stats.Simulated = s.now
 	s.stats.Epochs = int(s.checks.epochs.Allocated())
@@ -135,12 +136,7 @@ func (s *Sim) open() {
 	}
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
-		s.hosts = append(s.hosts, s.newHost(n+1))
-	}
-	for i, a := range s.hosts {
-		for _, b := range s.hosts[i+1:] {
-			s.links[int(a.id)*maxNodes+int(b.id)] = &link{a: a, b: b}
-		}
+		s.add(s.newHost(n + 1))
 	}
 	for _, h := range s.hosts {
 		s.start(h)
@@ -182,83 +178,14 @@ func (s *Sim) loop() {
 			if t.life != anyLife && t.life != h.life {
 				continue // its process has ended
 			}
-			if h.pausedTo > s.now && t.kind != taskResume { // put off, as SIGSTOP does
+			if h.paused() { // put off, as SIGSTOP does
 				s.agenda.Add(h.pausedTo, &t)
 				continue
 			}
-			s.trace.words(uint64(t.kind)<<56|uint64(s.now), uint64(h.id))
-		} else {
-			s.trace.Word(uint64(t.kind)<<56 | uint64(s.now))
+			s.trace.Word(uint64(h.id))
 		}
+		s.trace.Word(uint64(s.now))
 		s.stats.Events++
-		s.do(&t)
-	}
-}
-
-// do runs a task.
-func (s *Sim) do(t *task) {
-	switch t.kind {
-	case taskTick:
-		s.after(t.host.tick, &task{kind: taskTick, host: t.host, life: t.life})
-		t.host.stepper.Tick()
-		s.turned(t.host)
-		s.watchSleepers(t.host)
-		s.tickKeyspace(t.host)
-	case taskTurn:
-		s.turned(t.host)
-	case taskSynced:
-		s.synced(t.host)
-	case taskApply:
-		s.appliedSome(t.host)
-	case taskSave:
-		s.saved(t.host)
-	case taskWrite:
-		s.write(t.host, t.frame)
-	case taskArrive:
-		s.arrive(t.host, t.frame)
-	case taskConnect:
-		if t.value == t.link.review {
-			s.connect(t.link)
-		}
-	case taskDo:
-		s.on(t.host, t.life, t.do)
-	case taskCall:
 		t.do()
-	case taskRequest:
-		s.request(t.host, t.try)
-	case taskLeave:
-		if t.try.call != nil {
-			t.try.call.Leave(errDeadline)
-			s.pump(t.host)
-		}
-	case taskAnswer:
-		s.answer(t.try)
-	case taskDeadline:
-		s.overdue(t.try)
-	case taskThink:
-		switch {
-		case t.value != thinkAgain:
-			s.think(t.client)
-		case t.client.op != nil:
-			s.try(t.client)
-		}
-	case taskPhase:
-		s.beginPhase()
-	case taskHeal:
-		s.beginHealing()
-	case taskProbe:
-		s.probe()
-	case taskLook:
-		s.look(t.host)
-	case taskJoin:
-		s.join(t.host)
-	case taskCare:
-		s.tendCare()
-	case taskHaunt:
-		s.haunt(t.host)
-	case taskExorcise:
-		s.exorcise(t.host)
-	default:
-		s.doFault(t)
 	}
 }

@@ -59,7 +59,7 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 		if n == wire.NoNode || !s.hosts[n-1].up || n != h.id && !s.link(h.id, n).up {
 			return false
 		}
-		other, _ := s.hosts[n-1].engine().GroupStatus(st.ID)
+		other := s.hosts[n-1].status(st.ID)
 		return other.Term == st.Term && other.Leader == st.Leader
 	}
 	if st.Role != raft.Leader {
@@ -79,7 +79,7 @@ func (h *host) votesAsleep(m *wire.Message) error {
 	if m.Reject || m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply {
 		return nil
 	}
-	if st, _ := h.engine().GroupStatus(m.Group); st.Asleep {
+	if st := h.status(m.Group); st.Asleep {
 		return fmt.Errorf("node %d sleeps in group %d and votes for node %d", h.id, m.Group, m.To)
 	}
 	return nil
@@ -93,7 +93,7 @@ func (s *Sim) restless() string {
 			continue
 		}
 		for _, n := range members {
-			if st, _ := s.hosts[n-1].engine().GroupStatus(g); !st.Asleep {
+			if st := s.hosts[n-1].status(g); !st.Asleep {
 				return fmt.Sprintf("group %d does not sleep on node %d", g, n)
 			}
 		}
@@ -104,7 +104,7 @@ func (s *Sim) restless() string {
 // hasStranger reports whether a removed voter of g has not heard of its removal. Its pre-votes keep waking the group.
 func (s *Sim) hasStranger(g wire.GroupID) bool {
 	return slices.ContainsFunc(s.living(), func(h *host) bool {
-		st, _ := h.engine().GroupStatus(g)
+		st := h.status(g)
 		return st.Members.IsVoter(h.id) && !s.memberships[g].Contains(h.id)
 	})
 }

@@ -8,7 +8,6 @@ import (
 
 	"flotilla/raft/multiraft"
 	"flotilla/raft/rafttest/hostsim/check"
-	"flotilla/raft/rafttest/hostsim/depot"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/snapshottest"
 )
@@ -65,15 +64,6 @@ func (p *Plan) drawSnapshots() {
 	s.MakeEvery = fault(r, 5*time.Second, 2*time.Minute)
 }
 
-// String returns a one-line summary.
-func (s *Snapshots) String() string {
-	if s.SnapshotBytes == 0 {
-		return "no snapshots"
-	}
-	return fmt.Sprintf("a snapshot each %d bytes, tail %d, ballast %d, durable %t, %d sends, chunk %v write %v, slow %d/%v; flips %d die holding %d no space %d; every: power cut %v rot %v made %v",
-		s.SnapshotBytes, s.TailBytes, s.Ballast, s.Durable, s.Sends, s.ChunkMax, s.WriteMax, s.Slow, s.SlowMax, s.Flips, s.DieHolding, s.NoSpace, s.PowerEvery, s.RotEvery, s.MakeEvery)
-}
-
 // openDepot opens a host's snapshot store. It returns false if the power was cut meanwhile.
 func (s *Sim) openDepot(h *host) bool {
 	if s.plan.PowerEvery > 0 && chance(s.rng, s.rate(50)) { // amid the start
@@ -106,9 +96,6 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	cfg.Snapshots, cfg.Courier = h.depot, (*courierPort)(p)
 	cfg.SnapshotBytes, cfg.TailBytes, cfg.SnapshotSends = s.plan.SnapshotBytes, s.plan.TailBytes, s.plan.Sends
 }
-
-// newDepot returns an empty directory of snapshots.
-func newDepot() *depot.Depot { return depot.New() }
 
 // endDepot crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.
 func (s *Sim) endDepot(h *host) {
@@ -186,15 +173,8 @@ func (s *Sim) powerless(h *host) {
 		s.stats.Powerless++
 		s.tell("node %d loses its power", h.id)
 		s.crash(h)
-		s.after(between(s.rng, time.Millisecond, s.plan.DownMax), &task{kind: taskStart, host: h, life: h.life})
+		s.restart(h, s.plan.DownMax)
 	})
-}
-
-// saved finishes the writing of a snapshot.
-func (s *Sim) saved(h *host) {
-	h.saving = false
-	h.stepper.Save()
-	s.pump(h)
 }
 
 // makeSnapshot asks a host for a snapshot of a group.
@@ -208,10 +188,9 @@ func (s *Sim) makeSnapshot(h *host) {
 	}
 	applied := h.watchers[g].Applied()
 	s.tell("node %d is asked for a snapshot of group %d", h.id, g)
-	caller := s.checks.callers.Asked(func() string { return fmt.Sprintf("a snapshot of group %d on node %d", g, h.id) })
-	h.orders = append(h.orders, caller)
+	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
 	h.stepper.MakeSnapshot(g, func(made wire.Snapshot, err error) {
-		s.broken("callers", s.checks.callers.Answered(caller))
+		answered()
 		s.note("node %d answers with a snapshot of group %d at %d: %v", h.id, g, made.Index, err)
 		if err == nil {
 			s.stats.Asked++
@@ -223,8 +202,8 @@ func (s *Sim) makeSnapshot(h *host) {
 	s.pump(h)
 }
 
-// snapshotEvent handles e if it is about snapshots, and reports whether it was.
-func (s *Sim) snapshotEvent(h *host, e multiraft.Event) bool {
+// snapshotEvent handles e if it is about snapshots, and else only traces it.
+func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
 		s.stats.SnapshotsMade++
@@ -245,9 +224,8 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) bool {
 			s.stats.Spaceless++
 		}
 	default:
-		return false
+		s.tell("node %d: %T %+v", h.id, e, e)
 	}
-	return true
 }
 
 // appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot knows it.
@@ -301,19 +279,15 @@ func (s *Sim) effect(g wire.GroupID, m *wire.Membership) {
 	s.checks.snapshots.Effect(g, m)
 }
 
-// disturbSnapshots cuts the power, damages a snapshot or requests one.
-func (s *Sim) disturbSnapshots(kind disturbance) {
-	switch h := s.someone(); kind {
-	case disturbPower:
-		if h.up {
-			h.depot.CutAfter(s.rng.IntN(30))
-		}
-	case disturbRot:
-		if h.up {
-			h.rots = true
-			s.die(h)
-		}
-	case disturbMake:
-		s.makeSnapshot(h)
+// cutPower cuts the power of h during one of the next writes of its snapshot store.
+func (s *Sim) cutPower(h *host) {
+	if h.up {
+		h.depot.CutAfter(s.rng.IntN(30))
 	}
+}
+
+// dieRotting is a crash that damages a snapshot.
+func (s *Sim) dieRotting(h *host) {
+	h.rots = h.up
+	s.die(h)
 }

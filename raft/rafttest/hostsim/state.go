@@ -32,11 +32,11 @@ func openState(b []byte) (commands int, body []byte, err error) {
 // frozen is a frozen state with its header and padding.
 type frozen struct {
 	lead []byte
-	body io.WriterTo
+	body func(io.Writer) (int64, error)
 	end  func() error
 }
 
-func (s *Sim) freeze(commands int, body io.WriterTo, end func() error) *frozen {
+func (s *Sim) freeze(commands int, body func(io.Writer) (int64, error), end func() error) *frozen {
 	lead := binary.BigEndian.AppendUint64(nil, uint64(commands))
 	lead = binary.BigEndian.AppendUint64(lead, uint64(s.plan.Ballast))
 	for i := range s.plan.Ballast {
@@ -51,18 +51,15 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	if err != nil {
 		return int64(lead), err
 	}
-	n, err := f.body.WriteTo(w)
+	n, err := f.body(w)
 	return n + int64(lead), err
 }
 
 // Close implements multiraft.Frozen.
 func (f *frozen) Close() error { return f.end() }
 
-// keeper adds multiraft.Snapshotter to a machine.
-type keeper struct{ *machine }
-
 // Freeze implements multiraft.Snapshotter.
-func (m keeper) Freeze() (multiraft.Frozen, error) {
+func (m *machine) Freeze() (multiraft.Frozen, error) {
 	f, err := m.state.Freeze()
 	if err != nil {
 		return nil, err
@@ -71,7 +68,7 @@ func (m keeper) Freeze() (multiraft.Frozen, error) {
 		m.h.keyspace.frozen = f
 	}
 	m.keep(1000)
-	return m.h.s.freeze(m.count, f, f.Close), nil
+	return m.h.s.freeze(m.count, f.WriteTo, f.Close), nil
 }
 
 // hash digests the machine's state.
@@ -126,7 +123,7 @@ func (h *host) newMachine(g wire.GroupID) *machine {
 }
 
 // Restore implements multiraft.Snapshotter.
-func (m keeper) Restore(at wire.Index, state io.Reader) error {
+func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	s, h := m.h.s, m.h
 	raw, err := io.ReadAll(state)
 	switch {
@@ -152,7 +149,7 @@ func (m keeper) Restore(at wire.Index, state io.Reader) error {
 }
 
 // Close implements io.Closer: the replica was ended.
-func (m keeper) Close() error {
+func (m *machine) Close() error {
 	m.h.kept[m.group] = keptState{}
 	if files, ok := m.state.(io.Closer); ok {
 		return files.Close()
@@ -171,26 +168,18 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 	s.broken("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	s.checks.imports.Restored(h.id, g, at)
 	if s.stats.Restored++; chance(s.rng, s.rate(s.plan.DieHolding)) { // before the log has moved, or after
-		s.after(between(s.rng, 0, s.plan.SyncMax*2), &task{kind: taskDo, host: h, life: h.life, do: func() { s.die(h) }})
+		h.work(between(s.rng, 0, s.plan.SyncMax*2), func() { s.die(h) })
 	}
 }
 
-// metadataKeeper adds multiraft.Snapshotter to group 0's machine.
-type metadataKeeper struct{ *metadata }
-
 // Freeze implements multiraft.Snapshotter.
-func (m metadataKeeper) Freeze() (multiraft.Frozen, error) {
+func (m *metadata) Freeze() (multiraft.Frozen, error) {
 	view := m.h.catalog
-	return m.h.s.freeze(m.h.metaCount, writerTo(view.WriteState), func() error { return nil }), nil
+	return m.h.s.freeze(m.h.metaCount, view.WriteState, func() error { return nil }), nil
 }
 
-type writerTo func(io.Writer) (int64, error)
-
-// WriteTo implements io.WriterTo.
-func (w writerTo) WriteTo(to io.Writer) (int64, error) { return w(to) }
-
 // Restore implements multiraft.Snapshotter: the state and its index become durable atomically.
-func (m metadataKeeper) Restore(at wire.Index, state io.Reader) error {
+func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	h, s := m.h, m.h.s
 	raw, err := io.ReadAll(state)
 	switch {
@@ -206,21 +195,12 @@ func (m metadataKeeper) Restore(at wire.Index, state io.Reader) error {
 	if err != nil {
 		return err
 	}
-	was := h.catalog
-	next, err := was.Restored(at, bytes.NewReader(body))
+	next, err := h.catalog.Restored(at, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
 	s.restored(h, wire.MetadataGroup, h.catalog.Applied, at, raw)
-	h.catalog, h.metaCount = next, n
-	s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
-	if was.Topology.Version != next.Topology.Version {
-		s.learnTopology(h)
-	}
-	if h.catalogFate == fateKept {
-		return errMachine
-	}
-	h.known = next.Epoch
-	h.fence.Apply(next.Epoch)
-	return nil
+	h.metaCount = n
+	m.advance(next)
+	return m.commit()
 }

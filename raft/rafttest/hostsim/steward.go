@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 
@@ -29,7 +30,7 @@ type stewardState struct {
 
 // look calls lookNow periodically.
 func (s *Sim) look(h *host) {
-	s.after(steward.LookEvery, &task{kind: taskLook, host: h, life: h.life})
+	h.after(steward.LookEvery, func() { s.look(h) })
 	if h.steward.agenda != nil {
 		h.steward.agenda.Tick()
 	}
@@ -160,11 +161,6 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	answered(catalog.Result{}, nil)
 }
 
-// later runs do on h after the current task, unless the process ends first.
-func (s *Sim) later(h *host, do func()) {
-	s.after(0, &task{kind: taskDo, host: h, life: h.life, do: do})
-}
-
 // ask is like order, and passes the answer to then in a task of its own.
 func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.order(h, what, func(done func(error)) *multiraft.Call {
@@ -175,17 +171,24 @@ func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Ca
 	})
 }
 
-// propose proposes c to group 0 and calls then once h has applied it.
-func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error)) {
+// submit proposes a command to group g at h, and checks that it was applied if it is acknowledged.
+func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
-	command, err := catalog.Encode(c)
-	s.broken("catalog", err)
-	s.ask(h, "proposal", func(done func(error)) *multiraft.Call {
-		return h.stepper.Propose(wire.MetadataGroup, command, func(r multiraft.Result, err error) {
-			result = r
+	s.ask(h, what, func(done func(error)) *multiraft.Call {
+		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
+			if result = r; err == nil {
+				s.broken("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
+			}
 			done(err)
 		})
-	}, func(err error) {
+	}, func(err error) { then(result, err) })
+}
+
+// propose proposes c to group 0 and calls then once h has applied it.
+func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error)) {
+	command, err := catalog.Encode(c)
+	s.broken("catalog", err)
+	s.submit(h, "proposal", wire.MetadataGroup, command, func(result multiraft.Result, err error) {
 		if err != nil {
 			then(catalog.Result{}, err)
 			return

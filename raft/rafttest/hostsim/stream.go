@@ -62,8 +62,8 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 	if !l.up {
 		return nil, errStream
 	}
-	c.s.couriers.transfers++
-	t := &transfer{id: c.s.couriers.transfers, link: l, conn: l.life}
+	c.s.transfers++
+	t := &transfer{id: c.s.transfers, link: l, conn: l.life}
 	t.sender, t.receiver = streamEnd{t: t, peer: &t.receiver, c: c}, streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
 	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
@@ -176,7 +176,7 @@ func (e *streamEnd) Close() error {
 	e.send(&packet{to: e.peer})
 	e.err = errStream
 	if l := e.t.link; e.peer.err != nil {
-		l.transfers = slices.DeleteFunc(l.transfers, func(t *transfer) bool { return t == e.t })
+		l.transfers = without(l.transfers, e.t)
 	}
 	return nil
 }

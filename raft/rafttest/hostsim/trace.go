@@ -53,7 +53,7 @@ func (s *Sim) tell(format string, args ...any) {
 // String renders a frame for a line.
 func (f *frame) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v->%v epoch %d/%d", f.from, f.to, f.stamp.Observed, f.stamp.Applied)
+	fmt.Fprintf(&b, "%v->%v epoch %d/%d", f.from.id, f.to.id, f.stamp.Observed, f.stamp.Applied)
 	switch f.kind {
 	case frameMessages:
 		for i := range f.msgs {

@@ -71,7 +71,7 @@ func (o *options) replay(out *bufio.Writer) bool {
 		return r.Err == nil
 	}
 	plan := hostsim.Draw(o.seed)
-	fmt.Fprintln(out, plan.String())
+	fmt.Fprintf(out, "%+v\n", plan)
 	var lines func(at time.Duration, line string)
 	if o.verbose {
 		lines = func(at time.Duration, line string) { fmt.Fprintf(out, "%14v  %s\n", at, line) }

@@ -16,17 +16,15 @@ import (
 
 // found is what a search has come to.
 type found struct {
-	ran       uint64
-	simulated time.Duration
-	sum       hostsim.Stats
-	hashes    map[uint64]uint64 // by seed
-	all       uint64            // sum of all hashes: whatever the order, the same seeds have the same
-	failed    *hostsim.Result   // the first failure, nil for none
+	ran    uint64
+	sum    hostsim.Stats
+	hashes map[uint64]uint64 // by seed
+	all    uint64            // sum of all hashes: whatever the order, the same seeds have the same
+	failed *hostsim.Result   // the first failure, nil for none
 }
 
 func (f *found) add(r *hostsim.Result) {
 	f.ran++
-	f.simulated += r.Stats.Simulated
 	f.sum = f.sum.Plus(r.Stats)
 	f.hashes[r.Seed] = r.Hash
 	f.all += r.Hash
@@ -87,8 +85,8 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 // progress prints how far a search is, and how fast.
 func (o *options) progress(out *bufio.Writer, f *found, began time.Time) {
 	real := time.Since(began)
-	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n", f.ran, o.seeds, f.simulated.Hours(),
-		real.Round(time.Second), f.simulated.Hours()/real.Minutes(), f.simulated.Seconds()/real.Seconds(), f.all)
+	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n", f.ran, o.seeds, f.sum.Simulated.Hours(),
+		real.Round(time.Second), f.sum.Simulated.Hours()/real.Minutes(), f.sum.Simulated.Seconds()/real.Seconds(), f.all)
 	_ = out.Flush()
 }
 

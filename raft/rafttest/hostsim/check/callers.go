@@ -9,11 +9,8 @@ type Callers struct {
 
 // Asked records a request and returns its key.
 func (c *Callers) Asked(what func() string) *int {
-	if c.waiting == nil {
-		c.waiting = map[*int]func() string{}
-	}
 	key := new(int)
-	c.waiting[key] = what
+	set(&c.waiting, key, what)
 	return key
 }
 

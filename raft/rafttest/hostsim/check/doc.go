@@ -27,17 +27,18 @@ func Sum(b []byte) uint64 {
 	return h ^ h>>31
 }
 
-// grow returns s with at least n elements.
-func grow[T any](s []T, n int) []T {
-	for len(s) < n {
-		var zero T
-		s = append(s, zero)
+// at returns element i of *s, which grows if need be. Groups, nodes and entries of a simulation have small numbers.
+func at[T any, I wire.GroupID | wire.NodeID | wire.Index](s *[]T, i I) *T {
+	if more := int(i) + 1 - len(*s); more > 0 {
+		*s = append(*s, make([]T, more)...)
 	}
-	return s
+	return &(*s)[i]
 }
 
-// at returns the element of group g, made if need be. Groups of a simulation have small numbers.
-func at[T any](s *[]T, g wire.GroupID) *T {
-	*s = grow(*s, int(g)+1)
-	return &(*s)[g]
+// set stores v in *m, which is made if need be.
+func set[K comparable, V any](m *map[K]V, k K, v V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[k] = v
 }

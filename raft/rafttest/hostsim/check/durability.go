@@ -17,8 +17,7 @@ type onDisk struct {
 }
 
 func (c *Durability) of(node wire.NodeID, g wire.GroupID) *onDisk {
-	c.nodes = grow(c.nodes, int(node)+1)
-	return at(&c.nodes[node], g)
+	return at(at(&c.nodes, node), g)
 }
 
 // Synced records what is durable of group g on node's disk.

@@ -14,13 +14,10 @@ type Elections struct {
 // Led records that some node sees leader as the leader of group g in term.
 func (c *Elections) Led(g wire.GroupID, term wire.Term, leader wire.NodeID) error {
 	terms := at(&c.groups, g)
-	if *terms == nil {
-		*terms = map[wire.Term]wire.NodeID{}
-	}
 	if was, known := (*terms)[term]; known && was != leader {
 		return fmt.Errorf("node %d leads group %d in term %d, which node %d has led", leader, g, term, was)
 	}
-	(*terms)[term] = leader
+	set(terms, term, leader)
 	return nil
 }
 

@@ -26,10 +26,7 @@ func (l *Leases) Count() int { return len(l.live) }
 
 // Granted notes a grant when the first node applies it.
 func (l *Leases) Granted(id int64, ttl, now time.Duration) {
-	if l.live == nil {
-		l.live = map[int64]lease{}
-	}
-	l.live[id] = lease{ttl, now}
+	set(&l.live, id, lease{ttl, now})
 }
 
 // Renewed checks a keep-alive when the first node applies it. ttl is the answer, 0 for a dead lease.

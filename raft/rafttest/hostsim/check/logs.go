@@ -22,12 +22,11 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 	marks := at(&c.groups, g)
 	for i := range entries {
 		e := &entries[i]
-		*marks = grow(*marks, int(e.Index)+1)
 		m := mark{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
 		if e.Term < before {
 			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d", node, g, e.Index, e.Term, before)
 		}
-		if err := m.join(&(*marks)[e.Index]); err != nil {
+		if err := m.join(at(marks, e.Index)); err != nil {
 			return fmt.Errorf("node %d, group %d, entry %d of term %d: %w", node, g, e.Index, e.Term, err)
 		}
 		before = e.Term

@@ -13,11 +13,10 @@ type Readiness struct {
 
 // Flipped records that node became ready in term. applied is the term of group 0's last applied entry there.
 func (c *Readiness) Flipped(node wire.NodeID, life int, term, applied wire.Term) error {
-	c.lives = grow(c.lives, int(node)+1)
-	if c.lives[node] == life {
+	if *at(&c.lives, node) == life {
 		return fmt.Errorf("node %d is ready twice in life %d", node, life)
 	}
-	c.lives[node] = life
+	*at(&c.lives, node) = life
 	if applied != term {
 		return fmt.Errorf("node %d is ready in term %d and has applied an entry of term %d", node, term, applied)
 	}
@@ -36,8 +35,7 @@ type seen struct {
 
 // Saw checks a watcher's index. next is the index of the machine's next command, or 0 if unknown.
 func (c *Watchers) Saw(node wire.NodeID, life int, g wire.GroupID, applied, next wire.Index) error {
-	c.nodes = grow(c.nodes, int(node)+1)
-	s := at(&c.nodes[node], g)
+	s := at(at(&c.nodes, node), g)
 	if s.life == life && applied < s.applied {
 		return fmt.Errorf("node %d's watcher of group %d falls from %d to %d", node, g, s.applied, applied)
 	}
@@ -50,6 +48,5 @@ func (c *Watchers) Saw(node wire.NodeID, life int, g wire.GroupID, applied, next
 
 // Ended records that node's replica of g was removed. A new one starts from zero.
 func (c *Watchers) Ended(node wire.NodeID, g wire.GroupID) {
-	c.nodes = grow(c.nodes, int(node)+1)
-	*at(&c.nodes[node], g) = seen{}
+	*at(at(&c.nodes, node), g) = seen{}
 }

@@ -15,10 +15,7 @@ type Outcomes struct {
 
 // Refused records that an attempt was answered with a code that says "not applied".
 func (c *Outcomes) Refused(a Attempt, code fmt.Stringer) error {
-	if c.refused == nil {
-		c.refused = map[Attempt]bool{}
-	}
-	c.refused[a] = true
+	set(&c.refused, a, true)
 	if c.applied[a] {
 		return fmt.Errorf("try %d of operation %d was applied and is answered %q", a.Number, a.Op, code)
 	}
@@ -27,10 +24,7 @@ func (c *Outcomes) Refused(a Attempt, code fmt.Stringer) error {
 
 // Applied records that a machine was given an attempt's command.
 func (c *Outcomes) Applied(a Attempt) error {
-	if c.applied == nil {
-		c.applied = map[Attempt]bool{}
-	}
-	c.applied[a] = true
+	set(&c.applied, a, true)
 	if c.refused[a] {
 		return fmt.Errorf("try %d of operation %d was answered as not applied, and is applied", a.Number, a.Op)
 	}

@@ -30,11 +30,8 @@ type version struct {
 func (c *Registers) key(key []byte) *register {
 	r := c.keys[string(key)]
 	if r == nil {
-		if c.keys == nil {
-			c.keys = map[string]*register{}
-		}
 		r = &register{versions: []version{{absent: true}}}
-		c.keys[string(key)] = r
+		set(&c.keys, string(key), r)
 	}
 	return r
 }

@@ -25,9 +25,6 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 	if cmd.Op != kv.OpPut && cmd.Op != kv.OpDelete {
 		return false, nil
 	}
-	if c.done == nil {
-		c.done = map[sequence]kv.Result{}
-	}
 	effect = r.Status == kv.StatusOK && r.Revision > c.revision
 	if effect && r.Revision != c.revision+1 {
 		return effect, fmt.Errorf("revision %d follows %d", r.Revision, c.revision)
@@ -46,7 +43,7 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 		c.revision = r.Revision
 	}
 	if !again {
-		c.done[s] = r
+		set(&c.done, s, r)
 	}
 	return effect, nil
 }

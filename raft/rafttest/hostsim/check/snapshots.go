@@ -54,16 +54,13 @@ func (c *Snapshots) Held(node wire.NodeID, g wire.GroupID, change, first wire.In
 // the log has up to its index.
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
 	k := at(&c.groups, g)
-	if k.made == nil {
-		k.made = map[wire.Index]*made{}
-	}
 	if commands != known {
 		return fmt.Errorf("node %d's snapshot of group %d at %d holds %d commands, the log has %d up to there", node, g, s.Index, commands, known)
 	}
 	was := k.made[s.Index]
 	switch {
 	case was == nil:
-		k.made[s.Index] = &made{node: node, s: *s, sum: sum}
+		set(&k.made, s.Index, &made{node: node, s: *s, sum: sum})
 	case was.s.Term != s.Term || was.sum != sum:
 		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d", node, g, s.Index, s.Term, was.node, was.s.Term)
 	}

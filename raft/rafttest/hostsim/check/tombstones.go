@@ -13,14 +13,12 @@ type Tombstones struct {
 
 // Ended records that node, whose catalog has g as deleted, has no replica of it.
 func (c *Tombstones) Ended(node wire.NodeID, g wire.GroupID) {
-	c.nodes = grow(c.nodes, int(node)+1)
-	*at(&c.nodes[node], g) = true
+	*at(at(&c.nodes, node), g) = true
 }
 
 // Served records that node sends a message of g, applies a command or creates a replica. Relaying an answer does not count.
 func (c *Tombstones) Served(node wire.NodeID, g wire.GroupID) error {
-	c.nodes = grow(c.nodes, int(node)+1)
-	if *at(&c.nodes[node], g) {
+	if *at(at(&c.nodes, node), g) {
 		return fmt.Errorf("node %d serves group %d, which was deleted and had ended there", node, g)
 	}
 	return nil

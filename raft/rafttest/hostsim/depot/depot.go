@@ -9,7 +9,6 @@ package depot
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -25,9 +24,10 @@ import (
 // Depot is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
 // may find that state, even if Save fails.
 type Depot struct {
+	*snapshotstream.Shelf // nil unless the depot is open
+
 	disk    *snapshottest.Disk
 	store   *snapshotstream.Store
-	shelf   *snapshotstream.Shelf
 	Written func(g wire.GroupID, s wire.Snapshot, state []byte)
 }
 
@@ -46,14 +46,14 @@ func (d *Depot) Open(full func() bool) (err error) {
 		},
 	})
 	if err == nil {
-		d.shelf = snapshotstream.NewShelf(d.store, snapshotstream.ShelfConfig{})
+		d.Shelf = snapshotstream.NewShelf(d.store, snapshotstream.ShelfConfig{})
 	}
 	return err
 }
 
 // Crash ends the process. survives decides which unsynced changes remain.
 func (d *Depot) Crash(survives snapshottest.Survival) {
-	d.disk, d.store, d.shelf = d.disk.Restart(survives), nil, nil
+	d.disk, d.store, d.Shelf = d.disk.Restart(survives), nil, nil
 }
 
 // Image returns a copy of a depot that is not open.
@@ -115,13 +115,10 @@ func (d *Depot) Held(g wire.GroupID) (list []wire.Index) {
 	return list
 }
 
-// Newest implements multiraft.SnapshotStore, as do those below.
-func (d *Depot) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) { return d.shelf.Newest(g) }
-
 // Save makes a snapshot.
 func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error {
 	var state bytes.Buffer
-	err := d.shelf.Save(g, s, func(w io.Writer) error {
+	err := d.Shelf.Save(g, s, func(w io.Writer) error {
 		err := write(io.MultiWriter(w, &state))
 		if err == nil && d.Written != nil {
 			d.Written(g, s, state.Bytes())
@@ -132,19 +129,6 @@ func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) erro
 		return fmt.Errorf("save snapshot %d of group %d: %w", s.Index, g, err)
 	}
 	return nil
-}
-
-// Load reads a snapshot.
-func (d *Depot) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
-	return d.shelf.Load(g, i, read)
-}
-
-// Drop removes the snapshots of a group.
-func (d *Depot) Drop(g wire.GroupID) error { return d.shelf.Drop(g) }
-
-// Stage keeps the state of an export, which belongs to no group yet.
-func (d *Depot) Stage(export io.Reader, members wire.Membership) (*snapshotstream.Staged, error) {
-	return d.shelf.Stage(context.Background(), export, members)
 }
 
 // Staged are the files of what was staged and neither adopted nor discarded.

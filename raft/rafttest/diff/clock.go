@@ -2,7 +2,6 @@ package main
 
 import (
 	"reflect"
-	"unsafe"
 
 	etcd "go.etcd.io/raft/v3"
 
@@ -11,50 +10,34 @@ import (
 
 // Election timeouts are drawn at random: ours from the seed, the reference's from the system's entropy, with no way to
 // give it another. So that a schedule replays and both sides campaign at the same tick, the reference's timeout is set to
-// ours, and our clock is read, through these offsets. Nothing is ever written into our core.
-type clockOffsets struct {
-	ourElapsed, ourTimeout              uintptr
-	node, theirElapsed, theirRandomised uintptr
-	log, committed                      uintptr
-}
+// ours, and our clock is read, through these fields. Nothing is ever written into our core.
+var (
+	ourElapsed   = fieldOf[raft.Core, int]("elapsed")
+	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
+	theirElapsed = fieldOf[etcd.RawNode, int]("raft", "electionElapsed")
+	theirTimeout = fieldOf[etcd.RawNode, int]("raft", "randomizedElectionTimeout")
+	// No message of the reference tells it the commit index as our election messages do.
+	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
+)
 
-// findClocks looks the fields up by name and panics when a new version of either side has renamed one.
-func findClocks() clockOffsets {
-	field := func(t reflect.Type, name string) reflect.StructField {
-		f, ok := t.FieldByName(name)
+// field is the path from an S to an unexported field of type T.
+type field[S, T any] []int
+
+// fieldOf looks a field up by names. It panics when a new version of either side has renamed one.
+func fieldOf[S, T any](names ...string) (path field[S, T]) {
+	t := reflect.TypeFor[*S]()
+	for _, name := range names {
+		f, ok := t.Elem().FieldByName(name)
 		if !ok {
 			panic("no field " + name + " in " + t.String())
 		}
-		return f
+		path, t = append(path, f.Index...), f.Type
 	}
-	core := reflect.TypeFor[raft.Core]()
-	node := field(reflect.TypeFor[etcd.RawNode](), "raft")
-	inner := node.Type.Elem()
-	log := field(inner, "raftLog")
-	return clockOffsets{
-		log: log.Offset, committed: field(log.Type.Elem(), "committed").Offset,
-		ourElapsed: field(core, "elapsed").Offset, ourTimeout: field(core, "electionTimeout").Offset,
-		node: node.Offset, theirElapsed: field(inner, "electionElapsed").Offset,
-		theirRandomised: field(inner, "randomizedElectionTimeout").Offset,
-	}
+	return path
 }
 
-func (o *clockOffsets) ours(c *raft.Core) (elapsed, timeout int) {
-	base := unsafe.Pointer(c)
-	return *(*int)(unsafe.Add(base, o.ourElapsed)), *(*int)(unsafe.Add(base, o.ourTimeout))
-}
-
-// theirs returns pointers to the reference's clock.
-func (o *clockOffsets) theirs(n *etcd.RawNode) (elapsed, timeout *int) {
-	base := *(*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(n), o.node))
-	return (*int)(unsafe.Add(base, o.theirElapsed)), (*int)(unsafe.Add(base, o.theirRandomised))
-}
-
-// commit returns a pointer to the reference's commit index: no message of its own tells it what our election messages do.
-func (o *clockOffsets) commit(n *etcd.RawNode) *uint64 {
-	base := *(*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(n), o.node))
-	log := *(*unsafe.Pointer)(unsafe.Add(base, o.log))
-	return (*uint64)(unsafe.Add(log, o.committed))
+func (f field[S, T]) in(s *S) *T {
+	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
 
 // alignClock makes both halves of p campaign at the same tick. Where our clock stands differently, other than after one
@@ -63,20 +46,19 @@ func (w *world) alignClock(p *pair, c *cause) {
 	if !p.alive {
 		return
 	}
-	elapsed, timeout := w.clocks.ours(p.ours.core)
-	theirElapsed, theirTimeout := w.clocks.theirs(p.theirs.node)
-	*theirTimeout = timeout
-	if p.now.role == raft.Leader || *theirElapsed == elapsed {
+	elapsed, theirs := *ourElapsed.in(p.ours.core), theirElapsed.in(p.theirs.node)
+	*theirTimeout.in(p.theirs.node) = *ourTimeout.in(p.ours.core)
+	if p.now.role == raft.Leader || *theirs == elapsed {
 		return
 	}
 	before := &p.before
 	switch {
 	case c.kind == doRestart:
 		w.note(depSoleVoterClock)
-	case c.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirElapsed == 0 && c.kind == doTick:
+	case c.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirs == 0 && c.kind == doTick:
 		w.note(depElectionClock)
 	default:
-		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirElapsed)
+		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)
 	}
-	*theirElapsed = elapsed
+	*theirs = elapsed
 }

@@ -45,7 +45,7 @@ func (w *world) compareLogs(p *pair) {
 		return
 	}
 	for i := low - 1; int(i) < len(a); i++ {
-		if !sameEntry(&a[i], &b[i]) {
+		if !sameEntry(a[i], b[i]) {
 			w.failf(p, "logs differ at %d: %s, %s", i+1, entriesString(a[i:i+1]), entriesString(b[i:i+1]))
 			return
 		}
@@ -87,11 +87,7 @@ func (w *world) compareReads(p *pair, c *cause) {
 	}
 	for _, a := range p.out[sideTheirs].answers {
 		r := p.asked[a.read]
-		switch {
-		case r == nil: // asked in an earlier life
-			w.note(depReadTwice)
-			continue
-		case r.theirsDone:
+		if r == nil || r.theirsDone { // nil: asked in an earlier life
 			w.note(depReadTwice)
 			continue
 		}

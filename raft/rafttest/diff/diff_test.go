@@ -7,7 +7,7 @@ import (
 
 // A smoke of the differential proof. `go run . -schedules 100000` is the proof.
 func TestSchedules(t *testing.T) {
-	var sum total
+	sum := total{counts: tally{}}
 	for seed := range uint64(1500) {
 		if err := sum.one(seed+1, nil); err != nil {
 			t.Fatal(err)
@@ -19,8 +19,8 @@ func TestSchedules(t *testing.T) {
 	if sum.joints < 100 || sum.installs < 100 {
 		t.Errorf("%d joint configurations, %d snapshots installed in %d steps", sum.joints, sum.installs, sum.steps)
 	}
-	if sum.counts.kinds() < 25 {
-		t.Errorf("%d kinds of departures in %d steps: schedules do not reach what they should", sum.counts.kinds(), sum.steps)
+	if len(sum.counts) < 25 {
+		t.Errorf("%d kinds of departures in %d steps: schedules do not reach what they should", len(sum.counts), sum.steps)
 	}
 }
 
@@ -29,7 +29,7 @@ func TestReplay(t *testing.T) {
 	for _, seed := range []uint64{3, 17, 450, 885} {
 		var first, second strings.Builder
 		for _, out := range []*strings.Builder{&first, &second} {
-			var sum total
+			sum := total{counts: tally{}}
 			if err := sum.one(seed, out); err != nil {
 				t.Fatal(err)
 			}

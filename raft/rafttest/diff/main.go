@@ -25,7 +25,7 @@ func main() {
 
 // play plays schedules one after the other and stops at the first difference.
 func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
-	var total total
+	total := total{counts: tally{}}
 	began := time.Now()
 	shown := began
 	for i := range schedules {
@@ -34,7 +34,7 @@ func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 			shown = now
 			seconds := now.Sub(began).Seconds()
 			fmt.Fprintf(out, "%d schedules, %d compared steps, %.0f steps/s, %d joint configurations, %d snapshots installed, %d departures of %d kinds\n",
-				i+1, total.steps, float64(total.steps)/seconds, total.joints, total.installs, total.counts.sum(), total.counts.kinds())
+				i+1, total.steps, float64(total.steps)/seconds, total.joints, total.installs, total.counts.sum(), len(total.counts))
 		}
 		if err != nil {
 			return err
@@ -46,7 +46,8 @@ func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 
 // total adds schedules up.
 type total struct {
-	steps  int
+	steps int
+	// joints counts joint configurations that a leader has entered.
 	joints int
 	// installs counts snapshots that took a log's place.
 	installs int
@@ -54,17 +55,8 @@ type total struct {
 }
 
 func (t *total) one(seed uint64, trace io.Writer) error {
-	w, err := newWorld(seed, trace)
-	if err != nil {
-		return err
-	}
+	w := newWorld(seed, t, trace)
 	w.run()
 	t.steps += w.steps
-	t.joints += w.joints
-	t.installs += w.installs
-	t.counts.add(&w.counts)
-	if w.failure != nil {
-		return w.failure
-	}
-	return nil
+	return w.failure
 }

@@ -112,7 +112,7 @@ func (w *world) explain(p *pair, c *cause, side int, m *promise) (departure, boo
 	case wire.MsgHeartbeatReply:
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
-		return depEqualTermPreVote, w.takeOther(p, side, func(o *promise) bool {
+		return depEqualTermPreVote, p.takeOther(side, func(o promise) bool {
 			return o.typ == m.typ && o.to == m.to && o.stamp == m.stamp && o.reject != m.reject && o.term == m.term && m.term == p.now.term
 		})
 	case wire.MsgAppendReply:
@@ -151,15 +151,12 @@ func (w *world) explainReadReply(p *pair, side int, m *message) (departure, bool
 }
 
 // takeOther removes one of the other side's unmatched messages.
-func (w *world) takeOther(p *pair, side int, match func(*promise) bool) bool {
-	other := &p.owed[1-side]
-	for i := range *other {
-		if match(&(*other)[i]) {
-			*other = slices.Delete(*other, i, i+1)
-			return true
-		}
+func (p *pair) takeOther(side int, match func(promise) bool) bool {
+	i := slices.IndexFunc(p.owed[1-side], match)
+	if i >= 0 {
+		p.owed[1-side] = slices.Delete(p.owed[1-side], i, i+1)
 	}
-	return false
+	return i >= 0
 }
 
 // explainAppend allows appends to be sent at other times, if what they say is right: it is the leader's log and
@@ -167,14 +164,11 @@ func (w *world) takeOther(p *pair, side int, match func(*promise) bool) bool {
 func (w *world) explainAppend(p *pair, c *cause, side int, m *message) (departure, bool) {
 	log := p.ours.log
 	right := m.term == p.now.term && m.commit <= p.now.commit && (m.index == 0 || termAt(log, m.index) == m.logTerm) &&
-		int(m.index)+len(m.entries) <= len(log)
-	for i := range m.entries {
-		right = right && sameEntry(&m.entries[i], &log[int(m.index)+i])
-	}
+		int(m.index)+len(m.entries) <= len(log) && slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
 	switch {
 	case !right:
 		return 0, false
-	case w.takeOther(p, side, func(o *promise) bool {
+	case p.takeOther(side, func(o promise) bool {
 		alike := o.message
 		alike.commit = m.commit
 		return alike.same(m)
@@ -209,12 +203,10 @@ func explainHeartbeatReply(p *pair, side int, m *promise) (departure, bool) {
 	case m.reject:
 		return depTransferDeclined, true
 	case m.round == 0:
-		other := &p.owed[sideTheirs]
-		for i := range *other {
-			if o := &(*other)[i]; o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term {
-				*other = slices.Delete(*other, i, i+1)
-				return depNoticeShape, true
-			}
+		if p.takeOther(side, func(o promise) bool {
+			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
+		}) {
+			return depNoticeShape, true
 		}
 		return depNoticeToCandidate, p.takeNotice(m.to, m.term)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -42,7 +43,7 @@ const orderContext = "CampaignTransfer"
 func (a *message) same(b *message) bool {
 	if a.typ != b.typ || a.from != b.from || a.to != b.to || a.index != b.index || a.logTerm != b.logTerm ||
 		a.commit != b.commit || a.hint != b.hint || a.hintTerm != b.hintTerm || a.reject != b.reject ||
-		a.order != b.order || a.read != b.read || len(a.entries) != len(b.entries) {
+		a.order != b.order || a.read != b.read {
 		return false
 	}
 	if a.typ == wire.MsgSnapshot && !a.snap.Membership.Equal(&b.snap.Membership) {
@@ -51,15 +52,10 @@ func (a *message) same(b *message) bool {
 	if a.term != b.term && a.typ != wire.MsgReadIndex { // the reference's carry none
 		return false
 	}
-	for i := range a.entries {
-		if !sameEntry(&a.entries[i], &b.entries[i]) {
-			return false
-		}
-	}
-	return true
+	return slices.EqualFunc(a.entries, b.entries, sameEntry)
 }
 
-func sameEntry(a, b *wire.Entry) bool {
+func sameEntry(a, b wire.Entry) bool {
 	return a.Term == b.Term && a.Index == b.Index && a.Kind == b.Kind && bytes.Equal(a.Data, b.Data)
 }
 
@@ -165,14 +161,6 @@ func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	return m
 }
 
-var fromTheirTypes = map[pb.MessageType]wire.MessageType{
-	pb.MsgPreVote: wire.MsgPreVote, pb.MsgPreVoteResp: wire.MsgPreVoteReply, pb.MsgVote: wire.MsgVote, pb.MsgVoteResp: wire.MsgVoteReply,
-	pb.MsgApp: wire.MsgAppend, pb.MsgAppResp: wire.MsgAppendReply, pb.MsgHeartbeat: wire.MsgHeartbeat,
-	pb.MsgHeartbeatResp: wire.MsgHeartbeatReply, pb.MsgReadIndex: wire.MsgReadIndex,
-	pb.MsgReadIndexResp: wire.MsgReadIndexReply, pb.MsgTimeoutNow: wire.MsgTimeoutNow,
-	pb.MsgSnap: wire.MsgSnapshot,
-}
-
 var toTheirTypes = [...]pb.MessageType{
 	wire.MsgPreVote: pb.MsgPreVote, wire.MsgPreVoteReply: pb.MsgPreVoteResp, wire.MsgVote: pb.MsgVote, wire.MsgVoteReply: pb.MsgVoteResp,
 	wire.MsgAppend: pb.MsgApp, wire.MsgAppendReply: pb.MsgAppResp, wire.MsgHeartbeat: pb.MsgHeartbeat,
@@ -181,10 +169,10 @@ var toTheirTypes = [...]pb.MessageType{
 }
 
 // fromTheirs translates what the reference says.
-func fromTheirs(m *pb.Message) (message, error) {
-	typ, ok := fromTheirTypes[m.GetType()]
-	if !ok {
-		return message{}, fmt.Errorf("the reference says %s, for which there is no translation", m)
+func fromTheirs(m *pb.Message) message {
+	typ := wire.MessageType(max(slices.Index(toTheirTypes[:], m.GetType()), 0))
+	if typ == 0 {
+		panic(fmt.Sprintf("the reference says %s, for which there is no translation", m))
 	}
 	c := message{
 		typ: typ, from: wire.NodeID(m.GetFrom()), to: wire.NodeID(m.GetTo()), term: wire.Term(m.GetTerm()),
@@ -196,10 +184,7 @@ func fromTheirs(m *pb.Message) (message, error) {
 		c.order = string(m.GetContext()) == orderContext
 	case wire.MsgAppend:
 		c.logTerm = wire.Term(m.GetLogTerm())
-		var err error
-		if c.entries, err = entriesFromTheirs(m.GetEntries()); err != nil {
-			return c, err
-		}
+		c.entries = entriesFromTheirs(m.GetEntries())
 	case wire.MsgSnapshot:
 		c.snap = snapshotFromTheirs(m.GetSnapshot())
 		c.index, c.logTerm = c.snap.Index, c.snap.Term
@@ -214,7 +199,7 @@ func fromTheirs(m *pb.Message) (message, error) {
 	case wire.MsgReadIndex, wire.MsgReadIndexReply:
 		c.read = binary.LittleEndian.Uint64(m.GetEntries()[0].GetData())
 	}
-	return c, nil
+	return c
 }
 
 // toTheirs is what the reference is given for a message.
@@ -254,19 +239,13 @@ func (a *message) toTheirs() *pb.Message {
 
 func readContext(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
 
-func entriesFromTheirs(list []*pb.Entry) ([]wire.Entry, error) {
-	if len(list) == 0 {
-		return nil, nil
-	}
+func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 	out := make([]wire.Entry, len(list))
 	for i, e := range list {
 		w := wire.Entry{Term: wire.Term(e.GetTerm()), Index: wire.Index(e.GetIndex()), Kind: wire.EntryData, Data: e.GetData()}
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
-			cc, err := readTheirChange(e)
-			if err != nil {
-				return nil, err
-			}
+			cc := readTheirChange(e)
 			if w.Kind, w.Data = wire.EntryChange, cc.GetContext(); len(cc.GetChanges()) == 0 {
 				w.Data = wire.AppendChangeSet(nil, &wire.ChangeSet{})
 			}
@@ -275,13 +254,10 @@ func entriesFromTheirs(list []*pb.Entry) ([]wire.Entry, error) {
 		}
 		out[i] = w
 	}
-	return out, nil
+	return out
 }
 
 func entriesToTheirs(list []wire.Entry) []*pb.Entry {
-	if len(list) == 0 {
-		return nil
-	}
 	array := make([]pb.Entry, len(list))
 	out := make([]*pb.Entry, len(list))
 	for i := range list {
@@ -315,18 +291,16 @@ func changeToTheirs(data []byte) *pb.ConfChangeV2 {
 	return cc
 }
 
-func readTheirChange(e *pb.Entry) (*pb.ConfChangeV2, error) {
+func readTheirChange(e *pb.Entry) *pb.ConfChangeV2 {
 	cc := &pb.ConfChangeV2{}
-	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		return nil, fmt.Errorf("configuration change of the reference: %w", err)
-	}
-	return cc, nil
+	must(proto.Unmarshal(e.GetData(), cc))
+	return cc
 }
 
 func snapshotToTheirs(s *wire.Snapshot) *pb.Snapshot {
 	m := &s.Membership
 	conf := &pb.ConfState{
-		Voters: idsToTheirs(m.Voters), Learners: idsToTheirs(m.Learners), VotersOutgoing: idsToTheirs(m.Outgoing), LearnersNext: idsToTheirs(m.Demoted),
+		Voters: ids[uint64](m.Voters), Learners: ids[uint64](m.Learners), VotersOutgoing: ids[uint64](m.Outgoing), LearnersNext: ids[uint64](m.Demoted),
 		AutoLeave: new(m.Joint()),
 	}
 	return &pb.Snapshot{
@@ -343,22 +317,16 @@ func snapshotFromTheirs(s *pb.Snapshot) wire.Snapshot {
 		Index: wire.Index(meta.GetIndex()), Term: wire.Term(meta.GetTerm()),
 		Membership: wire.Membership{
 			Index:  wire.Index(binary.LittleEndian.Uint64(s.GetData())),
-			Voters: idsFromTheirs(conf.GetVoters()), Learners: idsFromTheirs(conf.GetLearners()),
-			Outgoing: idsFromTheirs(conf.GetVotersOutgoing()), Demoted: idsFromTheirs(conf.GetLearnersNext()),
+			Voters: ids[wire.NodeID](conf.GetVoters()), Learners: ids[wire.NodeID](conf.GetLearners()),
+			Outgoing: ids[wire.NodeID](conf.GetVotersOutgoing()), Demoted: ids[wire.NodeID](conf.GetLearnersNext()),
 		},
 	}
 }
 
-func idsToTheirs(list []wire.NodeID) (out []uint64) {
+// ids converts node ids to the other side's type.
+func ids[To, From wire.NodeID | uint64](list []From) (out []To) {
 	for _, n := range list {
-		out = append(out, uint64(n))
-	}
-	return out
-}
-
-func idsFromTheirs(list []uint64) (out []wire.NodeID) {
-	for _, n := range list {
-		out = append(out, wire.NodeID(n))
+		out = append(out, To(n))
 	}
 	return out
 }

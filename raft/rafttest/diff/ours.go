@@ -19,7 +19,6 @@ type ours struct {
 	pending    []ourWrite
 	ready      raft.Ready
 	installed  wire.Snapshot // the last one
-	err        error         // the harness, or what the core must not have answered
 }
 
 // maxTurns bounds how often in a row a core may have something ready without being called: beyond it, it spins.
@@ -33,20 +32,15 @@ type ourWrite struct {
 	snap   wire.Snapshot // to which the update moves the log
 }
 
-func newOurs(id wire.NodeID, birth wire.Membership, seed uint64, past func(wire.Index) []wire.Entry) (*ours, error) {
-	o := &ours{ledger: newLedger(past), id: id, seed: seed, membership: birth}
-	return o, o.start()
-}
-
 // start makes a core from what is durable.
-func (o *ours) start() error {
+func (o *ours) start() {
 	o.seed++
 	core, err := raft.New(raft.Config{
 		Group: group, Self: o.id, ElectionTicks: electionTicks, HeartbeatTicks: 1, Seed: o.seed,
 		Log: o, HardState: o.hard, Membership: o.membership, Applied: o.applied,
 	})
+	must(err)
 	o.core = core
-	return err
 }
 
 // crash loses what is not durable.
@@ -80,18 +74,11 @@ func (o *ours) Entries(dst []wire.Entry, lo, hi wire.Index, _ int) ([]wire.Entry
 	return append(dst, o.durable[lo-1:hi-1]...), nil
 }
 
-func (o *ours) step(m wire.Message) {
-	if err := o.core.Step(m); err != nil && o.err == nil {
-		o.err = err
-	}
-}
-
 // drain takes all that the core has ready. Entries are applied at once; writes wait for sync.
 func (o *ours) drain(stamp int, out *output) {
-	for turns := 0; o.core.HasReady() && o.err == nil; turns++ {
+	for turns := 0; o.core.HasReady(); turns++ {
 		if turns == maxTurns {
-			o.err = fmt.Errorf("still something ready after %d turns", turns)
-			return
+			panic(fmt.Sprintf("ours still has something ready after %d turns", turns))
 		}
 		o.core.Ready(&o.ready)
 		rd := &o.ready
@@ -114,22 +101,17 @@ func (o *ours) drain(stamp int, out *output) {
 				o.ledger.move(&o.installed, o.applied)
 				o.applied = max(o.applied, rd.Update.ResetTo)
 			}
-			o.err = o.ledger.write(rd.Update.Entries)
+			o.ledger.write(rd.Update.Entries)
 		}
 		o.apply(rd.Committed)
 	}
-	if o.err == nil {
-		o.err = o.core.Err()
-	}
+	must(o.core.Err())
 }
 
 // send sends the newest snapshot to a follower.
 func (o *ours) send(n wire.NodeID, out *output) {
 	m, err := o.core.SendSnapshot(n, o.snap)
-	if err != nil {
-		o.err = err
-		return
-	}
+	must(err)
 	c := fromOurs(&m)
 	c.snap = o.snap
 	out.messages = append(out.messages, c)
@@ -140,10 +122,7 @@ func (o *ours) install(s wire.Snapshot) bool {
 	if !o.core.WantsSnapshot(s.Index) {
 		return false
 	}
-	if err := o.core.BeginInstall(s); err != nil {
-		o.err = err
-		return false
-	}
+	must(o.core.BeginInstall(s))
 	o.installed = s
 	o.core.Installed()
 	return true
@@ -153,9 +132,8 @@ func (o *ours) apply(entries []wire.Entry) {
 	for i := range entries {
 		e := &entries[i]
 		if e.Kind == wire.EntryChange {
-			if _, err := o.core.ApplyChange(*e); err != nil && o.err == nil {
-				o.err = err
-			}
+			_, err := o.core.ApplyChange(*e)
+			must(err)
 		}
 		o.applied = e.Index
 		o.core.Applied(e.Index)

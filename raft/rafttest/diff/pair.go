@@ -74,27 +74,20 @@ const (
 
 var sideNames = [...]string{"ours", "reference"}
 
-func newPair(id wire.NodeID, birth wire.Membership, seed uint64, safety *[2]*safety) (*pair, error) {
-	o, err := newOurs(id, birth, seed, safety[sideOurs].past)
-	if err != nil {
-		return nil, err
-	}
-	t, err := newTheirs(id, birth, safety[sideTheirs].past)
-	if err != nil {
-		return nil, err
-	}
+func (w *world) newPair(id wire.NodeID, birth wire.Membership, seed uint64) *pair {
 	p := &pair{
-		id: id, ours: o, theirs: t, alive: true,
+		id: id, alive: true,
+		ours:   &ours{ledger: newLedger(w.safety[sideOurs].past), id: id, seed: seed, membership: birth},
+		theirs: newTheirs(id, birth, w.safety[sideTheirs].past, w.note),
 		rounds: map[wire.Term][]mark{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a life
 	}
 	p.forget()
-	p.now = o.state()
-	return p, nil
+	return p
 }
 
 // forget resets the state that a restart loses.
 func (p *pair) forget() {
-	p.owed = [2][]promise{}
+	p.owed, p.out = [2][]promise{}, [2]output{}
 	p.asked, p.early = map[uint64]*read{}, map[uint64]departure{}
 	p.waiting = 0
 	p.verified = 0

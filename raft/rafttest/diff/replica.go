@@ -43,7 +43,7 @@ func (s *state) sameVoters(o *state) bool { return s.voters == o.voters && s.out
 // nodeSet has bit n for node n.
 type nodeSet uint8
 
-func setOf(list []wire.NodeID) (s nodeSet) {
+func setOf[ID wire.NodeID | uint64](list []ID) (s nodeSet) {
 	for _, n := range list {
 		s |= 1 << n
 	}
@@ -125,19 +125,18 @@ func put(list, entries []wire.Entry) []wire.Entry {
 	return append(list[:entries[0].Index-1], entries...)
 }
 
-func (l *ledger) write(entries []wire.Entry) error {
+func (l *ledger) write(entries []wire.Entry) {
 	if len(entries) == 0 {
-		return nil
+		return
 	}
 	first := entries[0].Index
 	if first == 0 || int(first) > len(l.log)+1 {
-		return fmt.Errorf("entries from %d are written to a log that ends at %d", first, len(l.log))
+		panic(fmt.Sprintf("entries from %d are written to a log that ends at %d", first, len(l.log)))
 	}
 	l.log = put(l.log, entries)
 	if l.low == 0 || first < l.low {
 		l.low = first
 	}
-	return nil
 }
 
 // crash returns what the machine is known to have applied of what it had.

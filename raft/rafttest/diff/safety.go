@@ -16,7 +16,7 @@ type safety struct {
 	committed []wire.Entry // entry i at [i-1]
 	by        []wire.Term  // in which term a leader had it committed, or the lowest term seen
 	votes     map[ballot]wire.NodeID
-	seen      [maxNodes + 1]replicaSeen
+	seen      [maxNodes + 1]state
 }
 
 type (
@@ -38,13 +38,6 @@ type history struct {
 	data   []byte
 }
 
-type replicaSeen struct {
-	term    wire.Term
-	commit  wire.Index
-	applied wire.Index
-	role    raft.Role
-}
-
 func newSafety() *safety {
 	return &safety{leaders: map[wire.Term]lifeOf{}, entries: map[entryID]history{}, votes: map[ballot]wire.NodeID{}}
 }
@@ -58,14 +51,14 @@ func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Ind
 	if v := f.votes[ballot{id, hard.Term}]; v != 0 && v != hard.Vote {
 		return fmt.Errorf("vote durability: node %d gave %d its vote of term %d and restarts with a vote for %d", id, v, hard.Term, hard.Vote)
 	}
-	*s = replicaSeen{term: hard.Term, applied: applied}
+	*s = state{term: hard.Term, applied: applied}
 	return nil
 }
 
 // observe checks one replica. life counts its restarts.
 func (f *safety) observe(id wire.NodeID, life int, s *state, l *ledger) error {
 	was := &f.seen[id]
-	defer func() { *was = replicaSeen{term: s.term, commit: s.commit, applied: s.applied, role: s.role} }()
+	defer func() { *was = *s }()
 	switch {
 	case s.term < was.term:
 		return fmt.Errorf("term of node %d falls from %d to %d", id, was.term, s.term)
@@ -122,7 +115,7 @@ func (f *safety) commits(id wire.NodeID, s *state, l *ledger, from wire.Index) e
 			f.by = append(f.by, s.term)
 			continue
 		}
-		if !sameEntry(&f.committed[i-1], &e) {
+		if !sameEntry(f.committed[i-1], e) {
 			return fmt.Errorf("state machine safety: node %d commits entry %d of term %d, where term %d was committed",
 				id, i, e.Term, f.committed[i-1].Term)
 		}
@@ -139,7 +132,7 @@ func (f *safety) elected(id wire.NodeID, life int, s *state, l *ledger) error {
 	}
 	f.leaders[s.term] = now
 	for i := range f.committed {
-		if f.by[i] < s.term && (i >= len(l.log) || !sameEntry(&f.committed[i], &l.log[i])) {
+		if f.by[i] < s.term && (i >= len(l.log) || !sameEntry(f.committed[i], l.log[i])) {
 			return fmt.Errorf("leader completeness: node %d leads term %d without entry %d, committed in term %d", id, s.term, i+1, f.by[i])
 		}
 	}
@@ -149,15 +142,10 @@ func (f *safety) elected(id wire.NodeID, life int, s *state, l *ledger) error {
 // said checks that what a message promises is durable, and that a vote is given once.
 func (f *safety) said(m *message, l *ledger) error {
 	switch {
-	case m.typ == wire.MsgVote && (l.hard.Term < m.term || l.hard.Term == m.term && l.hard.Vote != m.from):
-		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, l.hard.Term, l.hard.Vote)
 	case m.typ == wire.MsgVote:
-		return f.voted(m, m.from)
+		return f.voted(m, l.hard, m.from)
 	case m.typ == wire.MsgVoteReply && !m.reject:
-		if l.hard.Term < m.term || l.hard.Term == m.term && l.hard.Vote != m.to {
-			return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, l.hard.Term, l.hard.Vote)
-		}
-		return f.voted(m, m.to)
+		return f.voted(m, l.hard, m.to)
 	case m.typ == wire.MsgAppendReply && !m.reject && m.index > 0:
 		if int(m.index) > len(l.durable) || l.hard.Term < m.term {
 			return fmt.Errorf("acknowledgement of what is not durable: %s, durable up to %d, term %d", m, len(l.durable), l.hard.Term)
@@ -166,7 +154,10 @@ func (f *safety) said(m *message, l *ledger) error {
 	return nil
 }
 
-func (f *safety) voted(m *message, whom wire.NodeID) error {
+func (f *safety) voted(m *message, hard wire.HardState, whom wire.NodeID) error {
+	if hard.Term < m.term || hard.Term == m.term && hard.Vote != whom {
+		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, hard.Term, hard.Vote)
+	}
 	b := ballot{m.from, m.term}
 	if old := f.votes[b]; old != 0 && old != whom {
 		return fmt.Errorf("one vote a term: %s, after a vote for %d", m, old)

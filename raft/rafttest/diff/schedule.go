@@ -24,35 +24,35 @@ type plan struct {
 // syncAlways is a world in which disks are immediate.
 func (p *plan) syncAlways() bool { return p.sync >= 1 }
 
-// kind is one kind of choice of a schedule.
+// kind is one kind of choice of a schedule, and of the step that follows from it.
 type kind int
 
 const (
-	chooseDeliver kind = iota
-	chooseTick
-	chooseTickAll
-	chooseSilence
-	choosePropose
-	chooseCampaign
-	chooseCrash
-	chooseRestart
-	chooseCut
-	chooseHeal
-	chooseChange
-	chooseTransfer
-	chooseRead
-	chooseUnreachable
-	chooseSync
-	chooseCompact
-	chooseLag
+	doDeliver kind = iota
+	doTick
+	doTickAll
+	doSilence
+	doPropose
+	doCampaign
+	doCrash
+	doRestart
+	doCut
+	doHeal
+	doChange
+	doTransfer
+	doRead
+	doUnreachable
+	doSync
+	doCompact
+	doLag
 	kinds
 )
 
 // base is the weight of each kind in a world where nothing is special.
 var base = [kinds]int{
-	chooseDeliver: 300, chooseTick: 20, chooseTickAll: 12, chooseSilence: 2, choosePropose: 50, chooseCampaign: 8, chooseCrash: 5,
-	chooseRestart: 12, chooseCut: 5, chooseHeal: 8, chooseChange: 24, chooseTransfer: 8, chooseRead: 20, chooseUnreachable: 3, chooseSync: 30,
-	chooseCompact: 6, chooseLag: 5,
+	doDeliver: 300, doTick: 20, doTickAll: 12, doSilence: 2, doPropose: 50, doCampaign: 8, doCrash: 5,
+	doRestart: 12, doCut: 5, doHeal: 8, doChange: 24, doTransfer: 8, doRead: 20, doUnreachable: 3, doSync: 30,
+	doCompact: 6, doLag: 5,
 }
 
 // draw makes a plan. Rates differ widely between seeds, so that each fault has schedules in which it is rare, frequent, or
@@ -76,7 +76,7 @@ func draw(rng *rand.Rand) plan {
 		case 0:
 			p.weights[k] *= 4
 		case 1:
-			if kind(k) != chooseDeliver && kind(k) != chooseSync && kind(k) != chooseRestart {
+			if kind(k) != doDeliver && kind(k) != doSync && kind(k) != doRestart {
 				p.weights[k] = 0
 			}
 		}
@@ -116,57 +116,57 @@ func (w *world) choose() {
 func (w *world) play(k kind) {
 	p := w.anyPair()
 	switch k {
-	case chooseDeliver:
+	case doDeliver:
 		w.transmit()
-	case chooseTick:
+	case doTick:
 		w.tick(p)
-	case chooseTickAll:
+	case doTickAll:
 		w.tickAll()
-	case chooseSilence:
+	case doSilence:
 		for range electionTicks + w.rng.IntN(electionTicks) {
 			w.tickAll()
 		}
-	case choosePropose:
+	case doPropose:
 		w.propose(w.likelyLeader())
-	case chooseCampaign:
+	case doCampaign:
 		if p.alive {
 			w.campaign(p)
 		}
-	case chooseCrash:
+	case doCrash:
 		if p.alive {
 			w.crash(p)
 		}
-	case chooseRestart:
+	case doRestart:
 		if !p.alive {
 			w.restart(p)
 		}
-	case chooseCut:
+	case doCut:
 		w.cut(p)
-	case chooseHeal:
+	case doHeal:
 		w.blocked = [maxNodes + 1]nodeSet{}
-	case chooseChange:
+	case doChange:
 		leader := w.likelyLeader()
 		w.change(leader, w.drawChanges(leader, p.id))
-	case chooseTransfer:
+	case doTransfer:
 		w.transfer(w.likelyLeader(), p.id)
-	case chooseRead:
+	case doRead:
 		if w.rng.IntN(2) == 0 {
 			p = w.likelyLeader()
 		}
 		if p.alive {
 			w.readIndex(p)
 		}
-	case chooseUnreachable:
+	case doUnreachable:
 		if leader := w.likelyLeader(); leader.id != p.id {
 			w.unreachable(leader, p.id)
 		}
-	case chooseCompact:
+	case doCompact:
 		if p.alive {
 			w.compact(p)
 		}
-	case chooseLag:
+	case doLag:
 		w.lag(p)
-	case chooseSync:
+	case doSync:
 		if p.alive && p.pending() {
 			w.scripted = "sync"
 			w.sync(p, 1+w.rng.IntN(3))

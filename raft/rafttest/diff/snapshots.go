@@ -9,9 +9,7 @@ import (
 
 // snapshot lets both halves of p store the same snapshot, if both have applied the same.
 func (w *world) snapshot(p *pair) {
-	if p.alive && (p.ours.applied != p.theirs.applied || p.ours.moving > 0 || p.theirs.moving > 0) {
-		w.sync(p, all)
-	}
+	w.levelApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
 		return
 	}

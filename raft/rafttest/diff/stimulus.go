@@ -38,9 +38,9 @@ func (w *world) deliver(f flight) {
 		if p.now.role == raft.Leader && m.term == p.now.term && (m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
 			p.heard[m.from] = 0
 		}
-		p.ours.step(m.toOurs(w.context(m), f.commit))
+		must(p.ours.core.Step(m.toOurs(w.context(m), f.commit)))
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
-			w.installs++
+			w.total.installs++
 		}
 		if !w.advise(p, m) {
 			w.deliverTheirs(p, m)
@@ -125,11 +125,7 @@ func (w *world) tick(p *pair) {
 	if !p.pending() {
 		p.waiting = 0
 	}
-	w.scripted = "tick"
-	if w.trace != nil {
-		w.scripted = fmt.Sprintf("tick %d", p.id)
-		w.tracef("%5d %s\n", w.steps, w.scripted)
-	}
+	w.say("tick %d", p.id)
 	w.levelApplied(p)
 	for n := range p.heard {
 		p.heard[n]++
@@ -236,7 +232,7 @@ func (w *world) advise(p *pair, m *message) bool {
 		return false
 	}
 	s := p.ours.core.Status()
-	theirs := w.clocks.commit(p.theirs.node)
+	theirs := theirCommit.in(p.theirs.node)
 	if wire.Index(*theirs) == s.Commit {
 		return false
 	}

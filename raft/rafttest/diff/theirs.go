@@ -26,9 +26,7 @@ type theirs struct {
 	// confBefore goes with ledger.before.
 	confBefore *pb.ConfState
 	pending    []theirWrite
-	votes      int // requests for votes held in the present step
-	simple     int // sets of changes applied one by one in the present step
-	err        error
+	note       func(departure)
 }
 
 // theirWrite is one MsgStorageAppend on its way to the disk.
@@ -40,16 +38,12 @@ type theirWrite struct {
 	held []*pb.Message
 }
 
-func newTheirs(id wire.NodeID, birth wire.Membership, past func(wire.Index) []wire.Entry) (*theirs, error) {
-	t := &theirs{ledger: newLedger(past), id: id, conf: &pb.ConfState{}}
-	for _, n := range birth.Voters {
-		t.conf.Voters = append(t.conf.Voters, uint64(n))
-	}
-	return t, t.start(0)
+func newTheirs(id wire.NodeID, birth wire.Membership, past func(wire.Index) []wire.Entry, note func(departure)) *theirs {
+	return &theirs{ledger: newLedger(past), id: id, conf: &pb.ConfState{Voters: ids[uint64](birth.Voters)}, note: note}
 }
 
 // start makes a RawNode from what is durable, with a commit index that is durable on both sides.
-func (t *theirs) start(commit wire.Index) error {
+func (t *theirs) start(commit wire.Index) {
 	t.hard.Commit = max(commit, t.applied)
 	node, err := etcd.NewRawNode(&etcd.Config{
 		ID: uint64(t.id), ElectionTick: electionTicks, HeartbeatTick: 1, Storage: t, Applied: uint64(t.applied),
@@ -57,8 +51,8 @@ func (t *theirs) start(commit wire.Index) error {
 		MaxInflightMsgs: raft.DefaultMaxInflightMessages, CheckQuorum: true, PreVote: true, StepDownOnRemoval: true,
 		DisableProposalForwarding: true, Logger: quiet{},
 	})
+	must(err)
 	t.node = node
-	return err
 }
 
 func (t *theirs) crash() {
@@ -113,7 +107,7 @@ func (t *theirs) Snapshot() (*pb.Snapshot, error) {
 
 // drain takes all that the node has ready.
 func (t *theirs) drain(stamp int, out *output) {
-	for t.err == nil && t.node.HasReady() {
+	for t.node.HasReady() {
 		rd := t.node.Ready()
 		for _, r := range rd.ReadStates {
 			out.answers = append(out.answers, answer{read: binary.LittleEndian.Uint64(r.RequestCtx), index: wire.Index(r.Index)})
@@ -135,21 +129,22 @@ func (t *theirs) drain(stamp int, out *output) {
 	}
 }
 
-// say hands out a message.
+// say hands out a message. One to the node itself is delivered at once.
 func (t *theirs) say(m *pb.Message, out *output) {
-	c, err := fromTheirs(m)
-	if err != nil {
-		t.err = err
+	if m.GetTo() == uint64(t.id) {
+		t.step(m)
 		return
 	}
-	out.messages = append(out.messages, c)
+	out.messages = append(out.messages, fromTheirs(m))
 }
 
 // hold keeps requests for votes until everything handed out is durable.
 func (t *theirs) hold(votes []*pb.Message, out *output) {
 	if n := len(t.pending); n > 0 {
 		t.pending[n-1].held = append(t.pending[n-1].held, votes...)
-		t.votes += len(votes)
+		for range votes {
+			t.note(depVoteRequestHeld)
+		}
 		return
 	}
 	for _, m := range votes {
@@ -168,23 +163,14 @@ func (t *theirs) write(stamp int, m *pb.Message, out *output) {
 		t.ledger.move(&snap, t.applied)
 		t.applied, t.conf = snap.Index, s.GetMetadata().GetConfState()
 	}
-	entries, err := entriesFromTheirs(m.GetEntries())
-	if err == nil {
-		err = t.ledger.write(entries)
-	}
-	if err != nil {
-		t.err = err
-		return
-	}
+	entries := entriesFromTheirs(m.GetEntries())
+	t.ledger.write(entries)
 	kept := m.Responses[:0:0]
 	for _, r := range m.GetResponses() {
-		switch {
-		case r.GetType() != pb.MsgPreVoteResp:
-			kept = append(kept, r)
-		case r.GetTo() == uint64(t.id):
-			t.step(r)
-		default:
+		if r.GetType() == pb.MsgPreVoteResp {
 			t.say(r, out)
+		} else {
+			kept = append(kept, r)
 		}
 	}
 	m.Responses = kept
@@ -194,12 +180,7 @@ func (t *theirs) write(stamp int, m *pb.Message, out *output) {
 func (t *theirs) apply(m *pb.Message) {
 	for _, e := range m.GetEntries() {
 		if e.GetType() == pb.EntryConfChangeV2 {
-			cc, err := readTheirChange(e)
-			if err != nil {
-				t.err = err
-				return
-			}
-			t.applyChange(cc)
+			t.applyChange(readTheirChange(e))
 		}
 		t.applied = wire.Index(e.GetIndex())
 	}
@@ -222,7 +203,7 @@ func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 		t.conf = t.node.ApplyConfChange(cc)
 		return
 	}
-	t.simple++
+	t.note(depSimpleSet)
 	for i := range changes {
 		t.conf = t.node.ApplyConfChange(&pb.ConfChangeV2{Changes: changes[i : i+1]})
 	}
@@ -251,23 +232,16 @@ func (t *theirs) sync(stamp int, out *output) {
 			}
 			t.disk = append(t.disk, w.message.GetEntries()...)
 		}
-		for _, m := range w.held {
+		for _, m := range append(w.held, w.message.GetResponses()...) {
 			t.say(m, out)
-		}
-		for _, r := range w.message.GetResponses() {
-			if r.GetTo() == uint64(t.id) {
-				t.step(r)
-			} else {
-				t.say(r, out)
-			}
 		}
 	}
 }
 
 // step gives the node a message. Answers of nodes that it does not know are refused, as ours are ignored.
 func (t *theirs) step(m *pb.Message) {
-	if err := t.node.Step(m); err != nil && err != etcd.ErrStepPeerNotFound && t.err == nil {
-		t.err = fmt.Errorf("the reference refuses %s: %w", m, err)
+	if err := t.node.Step(m); err != nil && err != etcd.ErrStepPeerNotFound {
+		panic(fmt.Errorf("the reference refuses %s: %w", m, err))
 	}
 }
 
@@ -282,8 +256,8 @@ func (t *theirs) state() state {
 		role: ourRoles[b.RaftState], term: wire.Term(b.GetTerm()), vote: wire.NodeID(b.GetVote()), lead: wire.NodeID(b.Lead),
 		commit: wire.Index(b.GetCommit()), applied: t.applied, transferee: wire.NodeID(b.LeadTransferee),
 	}
-	s.voters, s.learners = theirSet(t.conf.GetVoters()), theirSet(t.conf.GetLearners())
-	s.outgoing, s.demoted = theirSet(t.conf.GetVotersOutgoing()), theirSet(t.conf.GetLearnersNext())
+	s.voters, s.learners = setOf(t.conf.GetVoters()), setOf(t.conf.GetLearners())
+	s.outgoing, s.demoted = setOf(t.conf.GetVotersOutgoing()), setOf(t.conf.GetLearnersNext())
 	if s.role == raft.Leader {
 		t.node.WithProgress(func(id uint64, _ etcd.ProgressType, pr tracker.Progress) {
 			if id == uint64(t.id) {
@@ -294,13 +268,6 @@ func (t *theirs) state() state {
 				s.next[id] = wire.Index(pr.Next)
 			}
 		})
-	}
-	return s
-}
-
-func theirSet(list []uint64) (s nodeSet) {
-	for _, n := range list {
-		s |= 1 << n
 	}
 	return s
 }

@@ -13,10 +13,9 @@ import (
 
 // world is one schedule being played to a cluster of pairs.
 type world struct {
-	seed   uint64
-	plan   plan
-	rng    *rand.Rand
-	clocks clockOffsets
+	seed uint64
+	plan plan
+	rng  *rand.Rand
 
 	nodes   [maxNodes + 1]*pair // 1..plan.nodes
 	network []flight
@@ -24,14 +23,12 @@ type world struct {
 	safety  [2]*safety
 
 	steps    int // compared so far
-	joints   int // joint configurations that a leader has entered
-	installs int // snapshots that took a log's place
+	total    *total
 	reads    uint64
 	data     uint64
 	top      wire.Index // highest commit index anywhere
-	counts   tally
-	trace    io.Writer // nil for none
-	failure  *difference
+	trace    io.Writer  // nil for none
+	failure  error
 	scripted string // the present action, for traces
 }
 
@@ -41,49 +38,16 @@ type flight struct {
 	commit wire.Index // the sender's commit index, which our heartbeat replies tell
 }
 
-// difference is what ends a run.
-type difference struct {
-	seed  uint64
-	step  int
-	what  string
-	node  wire.NodeID
-	ours  string
-	their string
-}
-
-// Error says everything that is needed to look into it.
-func (d *difference) Error() string {
-	return fmt.Sprintf("seed %d, step %d, node %d: %s\n  ours      %s\n  reference %s\n  replay: go run . -seed %d -v",
-		d.seed, d.step, d.node, d.what, d.ours, d.their, d.seed)
-}
-
-// action is one kind of step of a schedule.
-type action uint8
-
-const (
-	doDeliver action = iota
-	doTick
-	doPropose
-	doCampaign
-	doSync
-	doRestart
-	doChange
-	doTransfer
-	doRead
-	doUnreachable
-	doCompact
-)
-
 // cause is the stimulus of one step: what both halves of a node were given.
 type cause struct {
-	kind action
+	kind kind
 	m    *message // doDeliver
 	read uint64   // doRead
 }
 
-func newWorld(seed uint64, trace io.Writer) (*world, error) {
+func newWorld(seed uint64, total *total, trace io.Writer) *world {
 	rng := rand.New(rand.NewPCG(seed, 0x6469666665726e63))
-	w := &world{seed: seed, rng: rng, plan: draw(rng), clocks: findClocks(), trace: trace}
+	w := &world{seed: seed, rng: rng, plan: draw(rng), total: total, trace: trace}
 	w.safety = [2]*safety{newSafety(), newSafety()}
 	birth := wire.Membership{}
 	for n := range w.plan.voters {
@@ -91,24 +55,19 @@ func newWorld(seed uint64, trace io.Writer) (*world, error) {
 	}
 	for n := range w.plan.nodes {
 		id := wire.NodeID(n + 1)
-		p, err := newPair(id, birth, seed*1000+uint64(id)*100, &w.safety)
-		if err != nil {
-			return nil, err
-		}
+		p := w.newPair(id, birth, seed*1000+uint64(id)*100)
 		w.nodes[id] = p
-		w.settle(p, &cause{kind: doRestart})
+		w.start(p)
 	}
-	return w, nil
+	return w
 }
 
 // pairs are the nodes of the schedule.
 func (w *world) pairs() []*pair { return w.nodes[1 : w.plan.nodes+1] }
 
 func (w *world) note(d departure) {
-	w.counts[d]++
-	if w.trace != nil {
-		fmt.Fprintf(w.trace, "        (%s)\n", table[d].id)
-	}
+	w.total.counts[d]++
+	w.tracef("        (%s)\n", table[d].id)
 }
 
 func (w *world) tracef(format string, args ...any) {
@@ -122,13 +81,16 @@ func (w *world) failf(p *pair, format string, args ...any) {
 	if w.failure != nil {
 		return
 	}
-	w.failure = &difference{seed: w.seed, step: w.steps, what: w.scripted + ": " + fmt.Sprintf(format, args...), node: p.id}
-	func() {
-		defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
-		o, t := p.ours.state(), p.theirs.state()
-		w.failure.ours = o.String() + "\n            log " + tail(p.ours.log) + owedString(p.owed[sideOurs])
-		w.failure.their = t.String() + "\n            log " + tail(p.theirs.log) + owedString(p.owed[sideTheirs])
-	}()
+	what := fmt.Sprintf(format, args...)
+	w.failure = fmt.Errorf("seed %d, step %d, node %d: %s: %s\n%s  replay: go run . -seed %d -v", w.seed, w.steps, p.id, w.scripted, what, p.report(), w.seed)
+}
+
+// report shows both halves of p.
+func (p *pair) report() string {
+	defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
+	const half = "  %-9s %s\n            log %s%s\n"
+	return fmt.Sprintf(half, "ours", new(p.ours.state()), tail(p.ours.log), owedString(p.owed[sideOurs])) +
+		fmt.Sprintf(half, "reference", new(p.theirs.state()), tail(p.theirs.log), owedString(p.owed[sideTheirs]))
 }
 
 func owedString(list []promise) string {
@@ -156,17 +118,7 @@ func (w *world) settle(p *pair, c *cause) {
 	w.alignState(p, c)
 	w.alignLeave(p)
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
-		w.joints++
-	}
-	for ; p.theirs.simple > 0; p.theirs.simple-- {
-		w.note(depSimpleSet)
-	}
-	if p.ours.err != nil || p.theirs.err != nil {
-		w.failf(p, "ours: %v, reference: %v", p.ours.err, p.theirs.err)
-		return
-	}
-	for ; p.theirs.votes > 0; p.theirs.votes-- {
-		w.note(depVoteRequestHeld)
+		w.total.joints++
 	}
 	w.number(p, c)
 	p.markRounds()
@@ -299,6 +251,13 @@ func (w *world) guard(p *pair, f func()) {
 	f()
 }
 
+// must ends the step if either side reports an error. guard makes a difference of it.
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
 // act gives both halves of p one stimulus.
 func (w *world) act(p *pair, c *cause, f func()) {
 	if w.failure != nil || !p.alive {
@@ -326,24 +285,21 @@ func (w *world) crash(p *pair) {
 	p.theirs.crash()
 }
 
-// restart begins a new life of p. Both halves know the same commit index then: that which ours has on disk.
+// restart begins a new life of p.
 func (w *world) restart(p *pair) {
 	p.alive = true
 	p.life++
 	p.forget()
-	p.scrap()
-	w.scripted = fmt.Sprintf("restart %d", p.id)
-	w.tracef("%5d %s\n", w.steps, w.scripted)
+	w.say("restart %d", p.id)
+	w.start(p)
+}
+
+// start makes both halves of p from their disks. They know the same commit index then: that which ours has on disk.
+func (w *world) start(p *pair) {
 	w.guard(p, func() {
-		err := p.ours.start()
-		if err == nil {
-			p.now = p.ours.state()
-			err = p.theirs.start(p.now.commit)
-		}
-		if err != nil {
-			w.failf(p, "restart: %v", err)
-			return
-		}
+		p.ours.start()
+		p.now = p.ours.state()
+		p.theirs.start(p.now.commit)
 		for side, hard := range [2]wire.HardState{p.ours.hard, p.theirs.hard} {
 			if err := w.safety[side].restarted(p.id, hard, [2]wire.Index{p.ours.applied, p.theirs.applied}[side]); err != nil {
 				w.failf(p, "%s: %v", sideNames[side], err)
@@ -351,12 +307,6 @@ func (w *world) restart(p *pair) {
 		}
 		w.settle(p, &cause{kind: doRestart})
 	})
-}
-
-// scrap throws away what the last life had handed out.
-func (p *pair) scrap() {
-	p.out[sideOurs].reset()
-	p.out[sideTheirs].reset()
 }
 
 // leader returns the living leader of the highest term, nil if there is none.

@@ -26,14 +26,12 @@ const (
 type Memory struct {
 	mu struct {
 		sync.RWMutex
-		seen    logs // what readers see
-		disk    logs // what survives a crash
-		pending [][]wire.LogUpdate
-		lying   bool
-		fenced  error
-		closed  bool
-		failure *failure
-		commits int
+		seen     logs // what readers see
+		disk     logs // what survives a crash, or nil if that is seen
+		unsynced int
+		fenced   error
+		closed   bool
+		failure  *failure
 	}
 }
 
@@ -53,7 +51,7 @@ type memLog struct {
 // NewMemory returns an empty store.
 func NewMemory() *Memory {
 	m := &Memory{}
-	m.mu.seen, m.mu.disk = logs{}, logs{}
+	m.mu.seen = logs{}
 	return m
 }
 
@@ -75,12 +73,9 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 		return m.fail(f, batch)
 	}
 	m.mu.seen.apply(batch)
-	m.mu.commits++
-	if m.mu.lying {
-		m.mu.pending = append(m.mu.pending, slices.Clone(batch))
-		return nil
+	if m.mu.disk != nil {
+		m.mu.unsynced++
 	}
-	m.mu.disk.copyGroups(m.mu.seen, batch)
 	return nil
 }
 
@@ -120,18 +115,6 @@ func (l logs) apply(batch []wire.LogUpdate) {
 			continue
 		}
 		l[u.Group] = l[u.Group].with(u)
-	}
-}
-
-// copyGroups copies from src the groups that batch touches.
-func (l logs) copyGroups(src logs, batch []wire.LogUpdate) {
-	for i := range batch {
-		id := batch[i].Group
-		if log := src[id]; log != nil {
-			l[id] = log
-		} else {
-			delete(l, id)
-		}
 	}
 }
 
@@ -257,13 +240,6 @@ func (m *Memory) Close() error {
 	return nil
 }
 
-// Commits returns how many commits succeeded.
-func (m *Memory) Commits() int {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return m.mu.commits
-}
-
 // FailNext makes the next commit fail with err and fences the store; fate says what a restart will find of it.
 func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
@@ -275,22 +251,23 @@ func (m *Memory) FailNext(err error, fate Fate) {
 func (m *Memory) HoldSyncs() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.lying = true
+	if m.mu.disk == nil {
+		m.mu.disk = maps.Clone(m.mu.seen)
+	}
 }
 
 // Sync makes all commits durable and ends HoldSyncs.
 func (m *Memory) Sync() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.lying, m.mu.pending = false, nil
-	m.mu.disk = maps.Clone(m.mu.seen)
+	m.mu.disk, m.mu.unsynced = nil, 0
 }
 
 // Unsynced returns how many acknowledged commits a crash would lose now.
 func (m *Memory) Unsynced() int {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return len(m.mu.pending)
+	return m.mu.unsynced
 }
 
 // Crash returns what a restart after a crash at this moment finds, and takes the old store out of service. A
@@ -300,6 +277,8 @@ func (m *Memory) Crash() *Memory {
 	defer m.mu.Unlock()
 	m.mu.closed = true
 	n := NewMemory()
-	n.mu.seen, n.mu.disk = maps.Clone(m.mu.disk), maps.Clone(m.mu.disk)
+	if n.mu.seen = maps.Clone(m.mu.disk); n.mu.seen == nil {
+		n.mu.seen = maps.Clone(m.mu.seen)
+	}
 	return n
 }

@@ -37,44 +37,67 @@ type Harness struct {
 
 // Run tests an implementation against the contract. It calls fresh once for each test.
 func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
-	for _, c := range []struct {
-		name string
-		test func(t *testing.T, h *Harness)
-	}{
-		{"rules", testRules},
-		{"reads", testReads},
-		{"supersede", testSupersede},
-		{"hard state", testHardState},
-		{"membership", testMembership},
-		{"compact all", testCompactAll},
-		{"reset to a snapshot", testReset},
-		{"reset breaks no rule", testResetRules},
-		{"drop and create", testDropCreate},
-		{"one group twice in a batch", testTwice},
-		{"large entries", testLarge},
-		{"many groups", testManyGroups},
-		{"concurrent readers", testConcurrentReaders},
-		{"closed", testClosed},
-	} {
-		t.Run(c.name, func(t *testing.T) {
+	run := func(name string, test func(*testing.T, *subject)) {
+		t.Run(name, func(t *testing.T) {
 			h := fresh(t)
-			c.test(t, h)
+			s := &subject{h.Open(t), t, h}
+			test(t, s)
+			must(t, s.Close())
 			h.Check(t)
 		})
 	}
+	run("rules", testRules)
+	run("reads", testReads)
+	run("supersede", testSupersede)
+	run("hard state", testHardState)
+	run("membership", testMembership)
+	run("compact all", testCompactAll)
+	run("reset to a snapshot", testReset)
+	run("reset breaks no rule", testResetRules)
+	run("drop and create", testDropCreate)
+	run("one group twice in a batch", testTwice)
+	run("large entries", testLarge)
+	run("many groups", testManyGroups)
+	run("concurrent readers", testConcurrentReaders)
+	run("closed", testClosed)
 	for seed := range uint64(6) {
-		t.Run(fmt.Sprintf("random/%d", seed), func(t *testing.T) {
-			h := fresh(t)
-			testRandom(t, h, seed)
-			h.Check(t)
-		})
+		run(fmt.Sprintf("random/%d", seed), func(t *testing.T, s *subject) { testRandom(t, s, seed) })
 	}
 }
 
+// subject is the store of one test, through its restarts.
+type subject struct {
+	Store
+	t *testing.T
+	h *Harness
+}
+
+func (s *subject) commit(batch ...wire.LogUpdate) {
+	s.t.Helper()
+	must(s.t, s.Commit(batch))
+}
+
+// refuses checks that batch is refused and does not fence the store.
+func (s *subject) refuses(what string, batch ...wire.LogUpdate) {
+	s.t.Helper()
+	if err := s.Commit(batch); !errors.As(err, new(*logstore.UpdateError)) || errors.Is(err, wire.ErrFenced) {
+		s.t.Errorf("%s: got %v, want an UpdateError", what, err)
+	}
+}
+
+func (s *subject) crash() {
+	s.h.Crash(s.t, s.Store)
+	s.Store = s.h.Open(s.t)
+}
+
+func (s *subject) reopen() {
+	must(s.t, s.Close())
+	s.Store = s.h.Open(s.t)
+}
+
 // testRandom is the random walk beside the model, through restarts and crashes.
-func testRandom(t *testing.T, h *Harness, seed uint64) {
+func testRandom(t *testing.T, s *subject, seed uint64) {
 	m := NewModel(seed)
-	s := h.Open(t)
 	steps := 400
 	if testing.Short() {
 		steps = 100
@@ -84,12 +107,10 @@ func testRandom(t *testing.T, h *Harness, seed uint64) {
 		m.compareSome(t, s)
 		switch m.rng.IntN(60) {
 		case 0:
-			must(t, s.Close())
-			s = h.Open(t)
+			s.reopen()
 			m.compare(t, s)
 		case 1:
-			h.Crash(t, s)
-			s = h.Open(t)
+			s.crash()
 			m.compare(t, s)
 		case 2:
 			m.compare(t, s)
@@ -99,10 +120,8 @@ func testRandom(t *testing.T, h *Harness, seed uint64) {
 		}
 	}
 	m.compare(t, s)
-	must(t, s.Close())
-	s = h.Open(t)
+	s.reopen()
 	m.compare(t, s)
-	must(t, s.Close())
 }
 
 func must(t testing.TB, err error) {
@@ -113,6 +132,8 @@ func must(t testing.TB, err error) {
 }
 
 var three = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+
+var create = wire.LogUpdate{Group: 1, Create: true, Membership: three}
 
 func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	var es []wire.Entry
@@ -128,13 +149,12 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 }
 
 // testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not fence.
-func testRules(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{
-		{Group: 1, Create: true, Membership: three},
+func testRules(t *testing.T, s *subject) {
+	s.commit(
+		create,
 		put(1, entries(1, 2, 10, 10, 10)...),
-		{Group: 1, CompactTo: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 3, Commit: 2}},
-	}))
+		wire.LogUpdate{Group: 1, CompactTo: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 3, Commit: 2}},
+	)
 	before := s.Groups()
 	hard := wire.HardState{Term: 2, Vote: 3}
 	for name, u := range map[string]wire.LogUpdate{
@@ -158,11 +178,7 @@ func testRules(t *testing.T, h *Harness) {
 		"voter and learner":   {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}}},
 	} {
 		good := wire.LogUpdate{Group: 9, Create: true, Membership: three}
-		err := s.Commit([]wire.LogUpdate{good, u})
-		var fault *logstore.UpdateError
-		if !errors.As(err, &fault) || errors.Is(err, wire.ErrFenced) {
-			t.Errorf("%s: got %v, want an UpdateError", name, err)
-		}
+		s.refuses(name, good, u)
 	}
 	after := s.Groups()
 	if !slices.EqualFunc(before, after, func(a, b wire.GroupState) bool {
@@ -170,21 +186,19 @@ func testRules(t *testing.T, h *Harness) {
 	}) {
 		t.Errorf("refused batches changed %+v to %+v", before, after)
 	}
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, 1)}}))
+	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, 1)})
 	must(t, s.Commit(nil))
-	must(t, s.Close())
 }
 
 // testReads: bounds of reads, and how much they give.
-func testReads(t *testing.T, h *Harness) {
-	s := h.Open(t)
+func testReads(t *testing.T, s *subject) {
 	if first, last := s.Bounds(1); first != 0 || last != 0 {
 		t.Errorf("bounds of nothing: %d, %d", first, last)
 	}
 	if _, err := s.Term(1, 1); !errors.Is(err, wire.ErrUnavailable) {
 		t.Errorf("term of nothing: %v", err)
 	}
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
+	s.commit(create)
 	if first, last := s.Bounds(1); first != 1 || last != 0 {
 		t.Errorf("bounds of an empty log: %d, %d", first, last)
 	}
@@ -192,15 +206,13 @@ func testReads(t *testing.T, h *Harness) {
 		t.Errorf("term before the log: %d, %v", term, err)
 	}
 	es := entries(1, 3, 100, 200, 300, 400, 500)
-	must(t, s.Commit([]wire.LogUpdate{put(1, es[:2]...)}))
-	must(t, s.Commit([]wire.LogUpdate{put(1, es[2:]...), {Group: 1, CompactTo: 1}}))
+	s.commit(put(1, es[:2]...))
+	s.commit(put(1, es[2:]...), wire.LogUpdate{Group: 1, CompactTo: 1})
 	for range 2 {
 		readTable(t, s, es)
-		must(t, s.Close())
-		s = h.Open(t)
+		s.reopen()
 	}
 	readTable(t, s, es)
-	must(t, s.Close())
 }
 
 func readTable(t *testing.T, s Store, es []wire.Entry) {
@@ -227,10 +239,8 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 			t.Errorf("[%d,%d) within %d: %d entries, %v; want %d, %v", c.lo, c.hi, c.bytes, len(got)-1, err, c.want, c.err)
 			continue
 		}
-		for i, e := range got[1:] {
-			if want := es[int(c.lo)-1+i]; e.Index != want.Index || e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
-				t.Errorf("[%d,%d): entry %d is wrong", c.lo, c.hi, e.Index)
-			}
+		if err := sameEntries(es[c.lo-1:][:c.want], got[1:]); err != nil {
+			t.Errorf("[%d,%d): %v", c.lo, c.hi, err)
 		}
 	}
 	for i, want := range map[wire.Index]error{0: wire.ErrCompacted, 1: nil, 2: nil, 5: nil, 6: wire.ErrUnavailable} {
@@ -241,68 +251,57 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 }
 
 // testSupersede: entries replace what was held from their index on, also after a restart.
-func testSupersede(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3, 4, 5)...)}))
-	must(t, s.Commit([]wire.LogUpdate{put(1, entries(3, 2, 30)...)}))
-	must(t, s.Commit([]wire.LogUpdate{put(1, entries(1, 3, 10)...)}))
-	must(t, s.Commit([]wire.LogUpdate{put(1, entries(2, 4, 20, 21)...)}))
+func testSupersede(t *testing.T, s *subject) {
+	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4, 5)...))
+	s.commit(put(1, entries(3, 2, 30)...))
+	s.commit(put(1, entries(1, 3, 10)...))
+	s.commit(put(1, entries(2, 4, 20, 21)...))
 	for range 2 {
 		got, err := s.Entries(1, nil, 1, 4, 1<<20)
 		must(t, err)
 		if len(got) != 3 || got[0].Term != 3 || got[1].Term != 4 || len(got[1].Data) != 20 || len(got[2].Data) != 21 {
 			t.Errorf("got %+v", got)
 		}
-		h.Crash(t, s)
-		s = h.Open(t)
+		s.crash()
 	}
-	must(t, s.Close())
 }
 
 // testHardState: term and vote are there after a restart; the commit index never goes back.
-func testHardState(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5}}}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5, Vote: 2}}}))
+func testHardState(t *testing.T, s *subject) {
+	s.commit(create)
+	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5}})
+	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5, Vote: 2}})
 	u := put(1, entries(1, 5, 1, 2, 3)...)
 	u.HardState = wire.HardState{Term: 6, Commit: 3}
-	must(t, s.Commit([]wire.LogUpdate{u}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 7, Vote: 1, Commit: 2}}}))
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.commit(u)
+	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 7, Vote: 1, Commit: 2}})
+	s.crash()
 	st, ok := s.State(1)
 	if want := (wire.HardState{Term: 7, Vote: 1, Commit: 3}); !ok || st.HardState != want {
 		t.Errorf("got %+v, want %+v", st.HardState, want)
 	}
-	must(t, s.Close())
 }
 
-func testMembership(t *testing.T, h *Harness) {
-	s := h.Open(t)
+func testMembership(t *testing.T, s *subject) {
 	want := wire.Membership{
 		Index: 4, Voters: []wire.NodeID{1, 9}, Learners: []wire.NodeID{4}, Outgoing: []wire.NodeID{1, 2, 3}, Demoted: []wire.NodeID{3},
 	}
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, SetMembership: true, Membership: want}}))
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.commit(create)
+	s.commit(wire.LogUpdate{Group: 1, SetMembership: true, Membership: want})
+	s.crash()
 	st, _ := s.State(1)
 	if got := st.Membership; !got.Equal(&want) {
 		t.Errorf("got %+v", got)
 	}
-	must(t, s.Close())
 }
 
 // testCompactAll: a log compacted to its last entry remembers its place and term, and goes on.
-func testCompactAll(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3)...)}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 3}}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 2}})) // again, lower: nothing happens
+func testCompactAll(t *testing.T, s *subject) {
+	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
+	s.commit(wire.LogUpdate{Group: 1, CompactTo: 3})
+	s.commit(wire.LogUpdate{Group: 1, CompactTo: 2}) // again, lower: nothing happens
 	for range 2 {
-		h.Crash(t, s)
-		s = h.Open(t)
+		s.crash()
 		st, _ := s.State(1)
 		if st.First != 4 || st.Last != 3 || st.PrevTerm != 1 {
 			t.Errorf("got %+v", st)
@@ -311,16 +310,12 @@ func testCompactAll(t *testing.T, h *Harness) {
 			t.Errorf("term of the compacted end: %d, %v", term, err)
 		}
 	}
-	var fault *logstore.UpdateError
-	if err := s.Commit([]wire.LogUpdate{put(1, entries(5, 2, 1)...)}); !errors.As(err, &fault) {
-		t.Errorf("gap after compaction: %v", err)
-	}
-	must(t, s.Commit([]wire.LogUpdate{put(1, entries(4, 2, 1)...)}))
+	s.refuses("gap after compaction", put(1, entries(5, 2, 1)...))
+	s.commit(put(1, entries(4, 2, 1)...))
 	got, err := s.Entries(1, nil, 4, 5, 1)
 	if err != nil || len(got) != 1 {
 		t.Errorf("got %v, %v", got, err)
 	}
-	must(t, s.Close())
 }
 
 // moved returns an update that resets group 1 to a snapshot.
@@ -333,23 +328,17 @@ func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 
 // testReset: log, commit index and membership move to a snapshot together, whether it lies beyond the log or in the
 // middle of one that another leader made; the next entry goes on behind it, and a later snapshot follows.
-func testReset(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3, 4)...)}))
+func testReset(t *testing.T, s *subject) {
+	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
 	for _, u := range []wire.LogUpdate{moved(3, 2), moved(10, 3), moved(20, 4, entries(21, 4, 7, 8)...), moved(21, 5)} {
-		must(t, s.Commit([]wire.LogUpdate{u}))
+		s.commit(u)
 		for range 2 {
 			checkMoved(t, s, &u)
-			h.Crash(t, s)
-			s = h.Open(t)
+			s.crash()
 		}
 	}
-	var fault *logstore.UpdateError
-	if err := s.Commit([]wire.LogUpdate{put(1, entries(23, 6, 1)...)}); !errors.As(err, &fault) {
-		t.Errorf("gap behind a snapshot: %v", err)
-	}
-	must(t, s.Commit([]wire.LogUpdate{put(1, entries(22, 6, 1)...)}))
-	must(t, s.Close())
+	s.refuses("gap behind a snapshot", put(1, entries(23, 6, 1)...))
+	s.commit(put(1, entries(22, 6, 1)...))
 }
 
 func checkMoved(t *testing.T, s Store, u *wire.LogUpdate) {
@@ -375,11 +364,10 @@ func checkMoved(t *testing.T, s Store, u *wire.LogUpdate) {
 }
 
 // testResetRules: a reset alone, backwards, or to what contradicts it is refused and changes nothing.
-func testResetRules(t *testing.T, h *Harness) {
-	s := h.Open(t)
+func testResetRules(t *testing.T, s *subject) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, known}))
+	s.commit(create, known)
 	alone, naked := moved(9, 3), moved(9, 3)
 	alone.SetMembership, naked.SetHardState = false, false
 	behind, future := moved(9, 3), moved(9, 3)
@@ -401,81 +389,65 @@ func testResetRules(t *testing.T, h *Harness) {
 		if u.ResetTerm == 6 {
 			u.HardState.Term = 5
 		}
-		var fault *logstore.UpdateError
-		if err := s.Commit([]wire.LogUpdate{u}); !errors.As(err, &fault) {
-			t.Errorf("%s: got %v, want an UpdateError", name, err)
-		}
+		s.refuses(name, u)
 	}
 	if st, _ := s.State(1); st.First != 1 || st.Last != 4 || st.HardState.Commit != 2 || len(st.Membership.Voters) != 3 {
 		t.Errorf("refused resets changed the group to %+v", st)
 	}
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 4}}))
-	var fault *logstore.UpdateError
-	if err := s.Commit([]wire.LogUpdate{moved(4, 1)}); !errors.As(err, &fault) {
-		t.Errorf("reset to what is compacted: %v", err)
-	}
-	must(t, s.Commit([]wire.LogUpdate{{ // a replica that is made from a snapshot
+	s.commit(wire.LogUpdate{Group: 1, CompactTo: 4})
+	s.refuses("reset to what is compacted", moved(4, 1))
+	s.commit(wire.LogUpdate{ // a replica that is made from a snapshot
 		Group: 2, Create: true, Membership: three, SetHardState: true, HardState: wire.HardState{Term: 7, Commit: 30},
 		ResetTo: 30, ResetTerm: 6,
-	}}))
+	})
 	if st, _ := s.State(2); st.First != 31 || st.Last != 30 || st.PrevTerm != 6 {
 		t.Errorf("made from a snapshot: %+v", st)
 	}
-	must(t, s.Close())
 }
 
-func testDropCreate(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1, 2, 3)...)}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Drop: true}}))
+func testDropCreate(t *testing.T, s *subject) {
+	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
+	s.commit(wire.LogUpdate{Group: 1, Drop: true})
 	if _, ok := s.State(1); ok {
 		t.Error("dropped group is held")
 	}
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.crash()
 	if _, ok := s.State(1); ok {
 		t.Error("dropped group is back")
 	}
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Drop: true}, {Group: 1, Create: true, Membership: three}, put(1, entries(1, 7, 9)...)}))
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.commit(create)
+	s.commit(wire.LogUpdate{Group: 1, Drop: true}, create, put(1, entries(1, 7, 9)...))
+	s.crash()
 	if st, _ := s.State(1); st.Last != 1 || st.HardState.Term != 7 {
 		t.Errorf("got %+v", st)
 	}
-	must(t, s.Close())
 }
 
-func testTwice(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{
-		{Group: 1, Create: true, Membership: three},
+func testTwice(t *testing.T, s *subject) {
+	s.commit(
+		create,
 		put(1, entries(1, 1, 1, 2, 3)...),
 		put(1, entries(2, 2, 20)...),
-		{Group: 1, CompactTo: 1},
+		wire.LogUpdate{Group: 1, CompactTo: 1},
 		put(1, entries(3, 2, 30)...),
-	}))
+	)
 	for range 2 {
 		got, err := s.Entries(1, nil, 2, 4, 1<<20)
 		must(t, err)
 		if len(got) != 2 || len(got[0].Data) != 20 || len(got[1].Data) != 30 {
 			t.Errorf("got %+v", got)
 		}
-		h.Crash(t, s)
-		s = h.Open(t)
+		s.crash()
 	}
-	must(t, s.Close())
 }
 
 // testLarge: entries up to the limit.
-func testLarge(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
+func testLarge(t *testing.T, s *subject) {
+	s.commit(create)
 	for i := range 3 {
-		must(t, s.Commit([]wire.LogUpdate{put(1, entries(wire.Index(i+1), 1, wire.MaxEntryData)...)}))
+		s.commit(put(1, entries(wire.Index(i+1), 1, wire.MaxEntryData)...))
 	}
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.crash()
 	got, err := s.Entries(1, nil, 1, 4, 1<<30)
 	must(t, err)
 	for i, e := range got {
@@ -483,12 +455,10 @@ func testLarge(t *testing.T, h *Harness) {
 			t.Errorf("entry %d differs", e.Index)
 		}
 	}
-	must(t, s.Close())
 }
 
-func testManyGroups(t *testing.T, h *Harness) {
+func testManyGroups(t *testing.T, s *subject) {
 	const n = 2000
-	s := h.Open(t)
 	var batch []wire.LogUpdate
 	for g := range wire.GroupID(n) {
 		batch = append(batch, wire.LogUpdate{Group: g, Create: true, Membership: three})
@@ -501,22 +471,19 @@ func testManyGroups(t *testing.T, h *Harness) {
 		}
 		must(t, s.Commit(batch))
 	}
-	h.Crash(t, s)
-	s = h.Open(t)
+	s.crash()
 	for g := range wire.GroupID(n) {
 		got, err := s.Entries(g, nil, 1, 6, 1<<20)
 		if err != nil || len(got) != 5 || len(got[4].Data) != int(g)%50 {
 			t.Fatalf("group %d: %d entries, %v", g, len(got), err)
 		}
 	}
-	must(t, s.Close())
 }
 
 // testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes and compacts.
 // An entry's data names index and term; the race detector does the rest.
-func testConcurrentReaders(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}}))
+func testConcurrentReaders(t *testing.T, s *subject) {
+	s.commit(create)
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	for r := range 2 {
@@ -539,11 +506,10 @@ func testConcurrentReaders(t *testing.T, h *Harness) {
 		if rng.IntN(10) == 0 && last > 20 {
 			u.CompactTo = last - 15
 		}
-		must(t, s.Commit([]wire.LogUpdate{u}))
+		s.commit(u)
 	}
 	close(done)
 	wg.Wait()
-	must(t, s.Close())
 }
 
 func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
@@ -579,9 +545,8 @@ func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 	}
 }
 
-func testClosed(t *testing.T, h *Harness) {
-	s := h.Open(t)
-	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1)...)}))
+func testClosed(t *testing.T, s *subject) {
+	s.commit(create, put(1, entries(1, 1, 1)...))
 	must(t, s.Close())
 	must(t, s.Close())
 	if err := s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 1}}); !errors.Is(err, logstore.ErrClosed) {

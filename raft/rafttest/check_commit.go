@@ -2,19 +2,13 @@ package rafttest
 
 import (
 	"fmt"
-	"slices"
+	"maps"
 
 	"flotilla/raft/wire"
 )
 
-// TermMonotonic: a replica's term never goes back within a life, nor below what its disk holds.
-type TermMonotonic struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*TermMonotonic) Name() string { return "I16 term monotonic" }
-
-// Observe compares the term with the one before.
-func (*TermMonotonic) Observe(m *Model, e *Event) error {
+// termMonotonic: a replica's term never goes back within a life, nor below what its disk holds.
+func termMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
 	case e.Kind != EventState:
@@ -26,15 +20,9 @@ func (*TermMonotonic) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// CommitMonotonic: a replica's commit index never goes back within a life, and a restart begins no lower than
+// commitMonotonic: a replica's commit index never goes back within a life, and a restart begins no lower than
 // what the disk holds.
-type CommitMonotonic struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*CommitMonotonic) Name() string { return "I5 commit monotonic" }
-
-// Observe compares the commit index with the one before.
-func (*CommitMonotonic) Observe(m *Model, e *Event) error {
+func commitMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
 	case e.Kind == EventState && r.Now.Commit < r.Was.Commit:
@@ -45,15 +33,9 @@ func (*CommitMonotonic) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// CommitQuorum: when a leader moves its commit index, a majority of the voters has the entry on disk, in a joint
+// commitQuorum: when a leader moves its commit index, a majority of the voters has the entry on disk, in a joint
 // configuration of each half. Learners never count, nor does what is only on its way to the disk.
-type CommitQuorum struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*CommitQuorum) Name() string { return "I9 commit quorum" }
-
-// Observe counts the durable copies of a leader's last committed entry.
-func (*CommitQuorum) Observe(m *Model, e *Event) error {
+func commitQuorum(m *Model, e *Event) error {
 	if !ledCommit(m, e) {
 		return nil
 	}
@@ -64,21 +46,15 @@ func (*CommitQuorum) Observe(m *Model, e *Event) error {
 			disks = append(disks, v)
 		}
 	}
-	if !decides(&e.Membership, func(n wire.NodeID) bool { return slices.Contains(disks, n) }) {
+	if !decides(&e.Membership, disks) {
 		return fmt.Errorf("leader %s of term %d commits %d, which is on %s of %s",
 			e.Node, r.Now.Term, r.Now.Commit, Plural(len(disks), "disk"), FormatMembership(&e.Membership))
 	}
 	return nil
 }
 
-// CommitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2, figure 3.7).
-type CommitTerm struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*CommitTerm) Name() string { return "I9 commit term" }
-
-// Observe checks the term of a leader's last committed entry.
-func (*CommitTerm) Observe(m *Model, e *Event) error {
+// commitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2, figure 3.7).
+func commitTerm(m *Model, e *Event) error {
 	if !ledCommit(m, e) {
 		return nil
 	}
@@ -89,36 +65,26 @@ func (*CommitTerm) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// LinearizableRead: a read index is not lower than any commit index known to anyone when the read was asked
+// linearizableRead: a read index is not lower than any commit index known to anyone when the read was asked
 // for (thesis section 6.4), nor higher than any known when it is answered; every answer has its question.
-type LinearizableRead struct{ asked map[question]wire.Index }
+type linearizableRead map[question]wire.Index
 
 type question struct {
 	node    wire.NodeID
 	context uint64
 }
 
-// Name returns the invariant's number in package raft and its name.
-func (*LinearizableRead) Name() string { return "I14 linearizable read" }
-
-// Observe notes a question or checks an answer.
-func (c *LinearizableRead) Observe(m *Model, e *Event) error {
-	if c.asked == nil {
-		c.asked = map[question]wire.Index{}
-	}
+// observe notes a question or checks an answer.
+func (asked linearizableRead) observe(m *Model, e *Event) error {
 	q := question{e.Node, e.Context}
 	switch e.Kind {
 	case EventRead:
-		c.asked[q] = m.MaxCommit()
+		asked[q] = m.MaxCommit()
 	case EventCrash:
-		for old := range c.asked {
-			if old.node == e.Node {
-				delete(c.asked, old)
-			}
-		}
+		maps.DeleteFunc(asked, func(old question, _ wire.Index) bool { return old.node == e.Node })
 	case EventReadDone:
-		floor, ok := c.asked[q]
-		delete(c.asked, q)
+		floor, ok := asked[q]
+		delete(asked, q)
 		switch {
 		case !ok:
 			return fmt.Errorf("%s answers read %d, which nobody waits for", e.Node, e.Context)

@@ -19,58 +19,40 @@ func said(e *Event) (ballot, wire.NodeID, bool) {
 	return ballot{}, wire.NoNode, false
 }
 
-// VoteDurability: a vote is on disk before it is given, and a candidate's own before it asks.
-type VoteDurability struct{ durable map[ballot]wire.NodeID }
+// voteDurability: a vote is on disk before it is given, and a candidate's own before it asks.
+type voteDurability map[ballot]wire.NodeID
 
-// Name returns the invariant's number in package raft and its name.
-func (*VoteDurability) Name() string { return "I2 vote durability" }
-
-// Observe notes durable votes and checks those that are told.
-func (c *VoteDurability) Observe(_ *Model, e *Event) error {
-	if c.durable == nil {
-		c.durable = map[ballot]wire.NodeID{}
-	}
+// observe notes durable votes and checks those that are told.
+func (durable voteDurability) observe(_ *Model, e *Event) error {
 	if e.Kind == EventDurable && e.Update.SetHardState {
-		c.durable[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
+		durable[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
 	}
-	if b, candidate, ok := said(e); ok && c.durable[b] != candidate {
+	if b, candidate, ok := said(e); ok && durable[b] != candidate {
 		return fmt.Errorf("%s tells %s of its vote for %s in term %d, its disk says %s",
-			e.Node, e.Message.To, candidate, b.term, FormatNode(c.durable[b]))
+			e.Node, e.Message.To, candidate, b.term, FormatNode(durable[b]))
 	}
 	return nil
 }
 
-// SingleVote: a replica votes for one candidate in a term, across crashes (thesis section 3.4).
-type SingleVote struct{ votes map[ballot]wire.NodeID }
+// singleVote: a replica votes for one candidate in a term, across crashes (thesis section 3.4).
+type singleVote map[ballot]wire.NodeID
 
-// Name returns the invariant's number in package raft and its name.
-func (*SingleVote) Name() string { return "I16 single vote" }
-
-// Observe compares a vote that is told with the one told before.
-func (c *SingleVote) Observe(_ *Model, e *Event) error {
-	if c.votes == nil {
-		c.votes = map[ballot]wire.NodeID{}
-	}
+// observe compares a vote that is told with the one told before.
+func (votes singleVote) observe(_ *Model, e *Event) error {
 	b, candidate, ok := said(e)
 	if !ok {
 		return nil
 	}
-	if old, ok := c.votes[b]; ok && old != candidate {
+	if old, ok := votes[b]; ok && old != candidate {
 		return fmt.Errorf("%s votes for %s in term %d after it had voted for %s", e.Node, candidate, b.term, old)
 	}
-	c.votes[b] = candidate
+	votes[b] = candidate
 	return nil
 }
 
-// AckDurability: what a follower acknowledges is on its disk and is what the leader of that term holds: nothing
+// ackDurability: what a follower acknowledges is on its disk and is what the leader of that term holds: nothing
 // that is still on its way, and nothing the leader has not verified.
-type AckDurability struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*AckDurability) Name() string { return "I8 acknowledgement durability" }
-
-// Observe checks an acknowledgement of appended entries.
-func (*AckDurability) Observe(m *Model, e *Event) error {
+func ackDurability(m *Model, e *Event) error {
 	msg := &e.Message
 	if e.Kind != EventSend || msg.Type != wire.MsgAppendReply || msg.Reject || msg.Index == 0 {
 		return nil

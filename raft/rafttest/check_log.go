@@ -6,9 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// LogMatching: two logs that hold an entry with the same index and term are identical up to it (thesis figure
+// logMatching: two logs that hold an entry with the same index and term are identical up to it (thesis figure
 // 3.2). It holds by induction when index and term determine an entry and the term of the one before it.
-type LogMatching struct{ seen map[position]link }
+type logMatching map[position]link
 
 type position struct {
 	index wire.Index
@@ -21,11 +21,8 @@ type link struct {
 	node     wire.NodeID
 }
 
-// Name returns the invariant's number in package raft and its name.
-func (*LogMatching) Name() string { return "I4 log matching" }
-
-// Observe checks the entries that a replica writes or sends.
-func (c *LogMatching) Observe(m *Model, e *Event) error {
+// observe checks the entries that a replica writes or sends.
+func (seen logMatching) observe(m *Model, e *Event) error {
 	var entries []wire.Entry
 	var previous wire.Term
 	switch {
@@ -35,16 +32,13 @@ func (c *LogMatching) Observe(m *Model, e *Event) error {
 	case e.Kind == EventSend && e.Message.Type == wire.MsgAppend:
 		entries, previous = e.Message.Entries, e.Message.LogTerm
 	}
-	if c.seen == nil {
-		c.seen = map[position]link{}
-	}
 	for i := range entries {
 		now := link{markOf(&entries[i]), previous, e.Node}
 		at := position{entries[i].Index, entries[i].Term}
-		old, ok := c.seen[at]
+		old, ok := seen[at]
 		switch {
 		case !ok:
-			c.seen[at] = now
+			seen[at] = now
 		case old.mark != now.mark:
 			return fmt.Errorf("entry %d of term %d differs between %s and %s", at.index, at.term, old.node, now.node)
 		case old.previous != now.previous:
@@ -59,21 +53,15 @@ func (c *LogMatching) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// StateMachineSafety: no two replicas commit or apply different entries at one index, and each replica applies
+// stateMachineSafety: no two replicas commit or apply different entries at one index, and each replica applies
 // every index once per life, in order (thesis figure 3.2).
-type StateMachineSafety struct {
+type stateMachineSafety struct {
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
 }
 
-// Name returns the invariant's number in package raft and its name.
-func (*StateMachineSafety) Name() string { return "I6 state machine safety" }
-
-// Observe checks an applied entry or a moved commit index.
-func (c *StateMachineSafety) Observe(m *Model, e *Event) error {
-	if c.next == nil {
-		c.next = map[wire.NodeID]wire.Index{}
-	}
+// observe checks an applied entry or a moved commit index.
+func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 	switch e.Kind {
 	case EventStart:
 		c.next[e.Node] = e.Index + 1
@@ -87,7 +75,7 @@ func (c *StateMachineSafety) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-func (c *StateMachineSafety) committed(m *Model, e *Event) error {
+func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if r.Now.Commit > r.View.Last() {
 		return fmt.Errorf("%s regards %d as committed and holds only %d entries", e.Node, r.Now.Commit, r.View.Last())
@@ -100,7 +88,7 @@ func (c *StateMachineSafety) committed(m *Model, e *Event) error {
 	return nil
 }
 
-func (c *StateMachineSafety) apply(m *Model, e *Event) error {
+func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	i, mark := e.Entry.Index, markOf(&e.Entry)
 	if want := c.next[e.Node]; i != want {
 		return fmt.Errorf("%s applies entry %d, its next one is %d", e.Node, i, want)
@@ -121,15 +109,9 @@ func (c *StateMachineSafety) apply(m *Model, e *Event) error {
 	return nil
 }
 
-// DurableApply: a replica applies what is on its own disk, no more, so that a restart finds in the log whatever
+// durableApply: a replica applies what is on its own disk, no more, so that a restart finds in the log whatever
 // the state machine may have kept.
-type DurableApply struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*DurableApply) Name() string { return "I7 durable apply" }
-
-// Observe compares an applied entry with the disk.
-func (*DurableApply) Observe(m *Model, e *Event) error {
+func durableApply(m *Model, e *Event) error {
 	if e.Kind != EventApply {
 		return nil
 	}
@@ -139,15 +121,9 @@ func (*DurableApply) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// OneChange: a leader appends a change of the membership only when the one before it is committed and so is
+// oneChange: a leader appends a change of the membership only when the one before it is committed and so is
 // an entry of its own term (thesis section 4.1 and its correction).
-type OneChange struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*OneChange) Name() string { return "I12 one change at a time" }
-
-// Observe checks the change entries that a leader writes in its own term.
-func (*OneChange) Observe(m *Model, e *Event) error {
+func oneChange(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
 		return nil

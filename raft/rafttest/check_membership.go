@@ -7,23 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MembershipChain: a group's memberships form one chain, the same on all replicas and across restarts. Any majority of one overlaps
+// membershipChain: a group's memberships form one chain, the same on all replicas and across restarts. Any majority of one overlaps
 // any majority of the next (thesis sections 4.1 and 4.3).
-type MembershipChain struct {
+type membershipChain struct {
 	known map[wire.Index]wire.Membership
 	at    map[wire.NodeID]wire.Membership
 }
 
-// Name returns the invariant's number in package raft and its name.
-func (*MembershipChain) Name() string { return "I12 membership chain" }
-
-// Observe compares the membership in e with what others had at its index, and with the one before.
-func (c *MembershipChain) Observe(_ *Model, e *Event) error {
+// observe compares the membership in e with what others had at its index, and with the one before.
+func (c *membershipChain) observe(_ *Model, e *Event) error {
 	if e.Kind != EventStart && e.Kind != EventState && e.Kind != EventMembership || e.Err != nil {
 		return nil
-	}
-	if c.known == nil {
-		c.known, c.at = map[wire.Index]wire.Membership{}, map[wire.NodeID]wire.Membership{}
 	}
 	now := e.Membership
 	old, seen := c.known[now.Index]
@@ -46,22 +40,19 @@ func meet(a, b *wire.Membership) bool {
 	slices.Sort(voters)
 	voters = slices.Compact(voters)
 	for split := range 1 << len(voters) {
-		first := func(n wire.NodeID) bool { return split>>slices.Index(voters, n)&1 == 1 }
-		if decides(a, first) && decides(b, func(n wire.NodeID) bool { return !first(n) }) {
+		var halves [2][]wire.NodeID
+		for i, n := range voters {
+			halves[split>>i&1] = append(halves[split>>i&1], n)
+		}
+		if decides(a, halves[0]) && decides(b, halves[1]) {
 			return false
 		}
 	}
 	return true
 }
 
-// JointIsLeft: a leader appends the end of a joint configuration in one, any other change outside of one.
-type JointIsLeft struct{}
-
-// Name returns the invariant's number in package raft and its name.
-func (*JointIsLeft) Name() string { return "I12 joint is left" }
-
-// Observe checks the change entries that a leader writes in its own term.
-func (*JointIsLeft) Observe(m *Model, e *Event) error {
+// jointIsLeft: a leader appends the end of a joint configuration in one, any other change outside of one.
+func jointIsLeft(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
 		return nil
@@ -79,12 +70,12 @@ func (*JointIsLeft) Observe(m *Model, e *Event) error {
 	return nil
 }
 
-// decides reports whether the nodes selected by in are a majority of m's voters, in a joint configuration of each half.
-func decides(m *wire.Membership, in func(wire.NodeID) bool) bool {
+// decides reports whether the nodes are a majority of m's voters, in a joint configuration of each half.
+func decides(m *wire.Membership, nodes []wire.NodeID) bool {
 	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0
 		for _, v := range half {
-			if in(v) {
+			if slices.Contains(nodes, v) {
 				n++
 			}
 		}

@@ -8,23 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// SnapshotSafety: a snapshot holds the state and membership of its index. An install only moves a replica forward, and during it
+// snapshotSafety: a snapshot holds the state and membership of its index. An install only moves a replica forward, and during it
 // the replica neither applies nor campaigns.
-type SnapshotSafety struct {
+type snapshotSafety struct {
 	// sums are of the machine's state after each index, memberships those in effect from an index on.
 	sums        []uint64
 	memberships []wire.Membership
 	installing  map[wire.NodeID]bool
 }
 
-// Name returns the invariant's number in package raft and its name.
-func (*SnapshotSafety) Name() string { return "I18 snapshot safety" }
-
-// Observe compares snapshots with what was committed, and watches nodes that take one over.
-func (c *SnapshotSafety) Observe(m *Model, e *Event) error {
-	if c.installing == nil {
-		c.installing = map[wire.NodeID]bool{}
-	}
+// observe compares snapshots with what was committed, and watches nodes that take one over.
+func (c *snapshotSafety) observe(m *Model, e *Event) error {
 	busy := c.installing[e.Node]
 	switch e.Kind {
 	case EventStart:
@@ -58,7 +52,7 @@ func (c *SnapshotSafety) Observe(m *Model, e *Event) error {
 }
 
 // start checks the state that a machine begins with.
-func (c *SnapshotSafety) start(m *Model, e *Event) error {
+func (c *snapshotSafety) start(m *Model, e *Event) error {
 	if len(c.memberships) == 0 {
 		c.memberships = append(c.memberships, e.Membership)
 	}
@@ -72,7 +66,7 @@ func (c *SnapshotSafety) start(m *Model, e *Event) error {
 }
 
 // learn takes in a membership in effect.
-func (c *SnapshotSafety) learn(ms wire.Membership) {
+func (c *snapshotSafety) learn(ms wire.Membership) {
 	at, found := slices.BinarySearchFunc(c.memberships, ms.Index, func(a wire.Membership, i wire.Index) int { return int(a.Index) - int(i) })
 	if !found {
 		c.memberships = slices.Insert(c.memberships, at, ms)
@@ -80,7 +74,7 @@ func (c *SnapshotSafety) learn(ms wire.Membership) {
 }
 
 // right checks what a snapshot says against what was committed.
-func (c *SnapshotSafety) right(m *Model, e *Event) error {
+func (c *snapshotSafety) right(m *Model, e *Event) error {
 	s := &e.Snapshot
 	sum, ok := c.sum(m, s.Index)
 	if !ok {
@@ -103,7 +97,7 @@ func (c *SnapshotSafety) right(m *Model, e *Event) error {
 }
 
 // sum returns the sum of the state after the committed entries up to i.
-func (c *SnapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
+func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 	if i > m.MaxCommit() {
 		return 0, false
 	}

@@ -159,273 +159,273 @@ func TestCheckersBite(t *testing.T) {
 	all := history(start(1), start(2), start(3), start(4))
 	cases := []struct {
 		name      string
-		checker   Checker
+		checker   string
 		good, bad []Event
 		says      string
 	}{
 		{
-			"two leaders of a term", &ElectionSafety{},
+			"two leaders of a term", "I1 election safety",
 			history(all, elected(1, 1), state(2, raft.Leader, 2, 0)),
 			history(all, elected(1, 1), state(2, raft.Leader, 1, 0)), "term 1 has leader 2",
 		},
 		{
-			"one leader of a term in two lives", &ElectionSafety{},
+			"one leader of a term in two lives", "I1 election safety",
 			history(all, elected(1, 1), crash(1), startAt(1, wire.HardState{Term: 1}), state(1, raft.Leader, 2, 0)),
 			history(all, elected(1, 1), crash(1), startAt(1, wire.HardState{Term: 1}), state(1, raft.Leader, 1, 0)), "life 2",
 		},
 		{
-			"leader with its own vote", &ElectionQuorum{},
+			"leader with its own vote", "I1 election quorum",
 			history(all, elected(1, 1)),
 			history(all, durable(1, vote(1, 1)), state(1, raft.Leader, 1, 0)), "1 durable vote of",
 		},
 		{
-			"leader with a learner's vote", &ElectionQuorum{},
+			"leader with a learner's vote", "I1 election quorum",
 			history(all, elected(1, 1)),
 			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), state(1, raft.Leader, 1, 0)), "1 durable vote of",
 		},
 		{
-			"leader with votes of an earlier term", &ElectionQuorum{},
+			"leader with votes of an earlier term", "I1 election quorum",
 			history(all, elected(1, 2)),
 			history(all, durable(1, vote(1, 1)), durable(2, vote(1, 1)), state(1, raft.Leader, 2, 0)), "0 durable votes of",
 		},
 		{
-			"leader with votes of the incoming half", &ElectionQuorum{},
+			"leader with votes of the incoming half", "I1 election quorum",
 			history(all, durable(1, vote(1, 1)), durable(2, vote(1, 1)), durable(4, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))),
 			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))), "outgoing [1 2 3]",
 		},
 		{
-			"leader with votes of the outgoing half", &ElectionQuorum{},
+			"leader with votes of the outgoing half", "I1 election quorum",
 			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), durable(3, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))),
 			history(all, durable(2, vote(1, 1)), durable(3, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))), "2 durable votes of voters [1 4]",
 		},
 		{
-			"leader without a committed entry", &LeaderCompleteness{},
+			"leader without a committed entry", "I6 leader completeness",
 			history(all, stored(1, entries(1, 1)), state(1, raft.Follower, 1, 1), stored(2, entries(1, 1)), state(2, raft.Leader, 2, 0)),
 			history(all, stored(1, entries(1, 1)), state(1, raft.Follower, 1, 1), state(2, raft.Leader, 2, 0)), "without the committed entry 1",
 		},
 		{
-			"leader without an entry committed before its term, and one of a term that came late", &LeaderCompleteness{},
+			"leader without an entry committed before its term, and one of a term that came late", "I6 leader completeness",
 			history(all, stored(1, entries(1, 3)), state(1, raft.Leader, 3, 1), state(2, raft.Leader, 2, 0), state(3, raft.Leader, 3, 0)),
 			history(all, stored(1, entries(1, 3)), state(1, raft.Leader, 3, 1), state(2, raft.Leader, 2, 0), state(3, raft.Leader, 4, 0)), "3 leads term 4 without",
 		},
 		{
-			"commit that a later leader lacks", &LeaderCompleteness{},
+			"commit that a later leader lacks", "I6 leader completeness",
 			history(all, writes(2, entries(1, 1)), state(2, raft.Leader, 2, 0), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1)),
 			history(all, state(2, raft.Leader, 2, 0), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1)), "2 leads term 2 without",
 		},
 		{
-			"same place, other data", &LogMatching{},
+			"same place, other data", "I4 log matching",
 			history(all, writes(1, entries(1, 1)), writes(2, entries(1, 1))),
 			history(all, writes(1, entries(1, 1)), writes(2, other(entries(1, 1)))), "differs between 1 and 2",
 		},
 		{
-			"same place, other past", &LogMatching{},
+			"same place, other past", "I4 log matching",
 			history(all, writes(1, entries(1, 1, 2)), writes(2, entries(1, 1)), writes(2, entries(2, 2))),
 			history(all, writes(1, entries(1, 2, 2)), writes(2, entries(1, 1)), writes(2, entries(2, 2))), "follows term 2 on 1 and term 1 on 2",
 		},
 		{
-			"append that misplaces an entry", &LogMatching{},
+			"append that misplaces an entry", "I4 log matching",
 			history(all, writes(1, entries(1, 1)), sends(wire.Message{Type: wire.MsgAppend, From: 1, Entries: entries(1, 1).Entries})),
 			history(all, writes(1, entries(1, 1)), sends(wire.Message{Type: wire.MsgAppend, From: 1, Entries: other(entries(1, 1)).Entries})), "differs",
 		},
 		{
-			"term falls along a log", &LogMatching{},
+			"term falls along a log", "I4 log matching",
 			history(all, writes(1, entries(1, 1, 2))),
 			history(all, writes(1, entries(1, 2, 1))), "after one of term 2",
 		},
 		{
-			"another entry committed", &StateMachineSafety{},
+			"another entry committed", "I6 state machine safety",
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), writes(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), writes(2, entries(1, 2)), state(2, raft.Follower, 2, 1)), "had committed term 1",
 		},
 		{
-			"another entry applied", &StateMachineSafety{},
+			"another entry applied", "I6 state machine safety",
 			history(all, state(1, raft.Follower, 1, 0), writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1),
 				writes(2, entries(1, 1)), state(2, raft.Follower, 1, 1), applies(2, 1, 2)), "another one had applied term 1",
 		},
 		{
-			"applied twice", &StateMachineSafety{},
+			"applied twice", "I6 state machine safety",
 			history(all, writes(1, entries(1, 1, 1)), state(1, raft.Follower, 1, 2), applies(1, 1, 1), applies(1, 2, 1)),
 			history(all, writes(1, entries(1, 1, 1)), state(1, raft.Follower, 1, 2), applies(1, 1, 1), applies(1, 1, 1)), "its next one is 2",
 		},
 		{
-			"applied before committed", &StateMachineSafety{},
+			"applied before committed", "I6 state machine safety",
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)),
 			history(all, writes(1, entries(1, 1)), applies(1, 1, 1)), "beyond its commit index 0",
 		},
 		{
-			"commit beyond the log", &StateMachineSafety{},
+			"commit beyond the log", "I6 state machine safety",
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1)),
 			history(all, state(1, raft.Follower, 1, 1)), "holds only 0 entries",
 		},
 		{
-			"applied before it is on disk", &DurableApply{},
+			"applied before it is on disk", "I7 durable apply",
 			history(all, stored(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Follower, 1, 1), applies(1, 1, 1)), "its disk has term 0 there",
 		},
 		{
-			"term goes back", &TermMonotonic{},
+			"term goes back", "I16 term monotonic",
 			history(all, state(1, raft.Follower, 2, 0), state(1, raft.Follower, 3, 0)),
 			history(all, state(1, raft.Follower, 2, 0), state(1, raft.Follower, 1, 0)), "from term 2 back to 1",
 		},
 		{
-			"term forgotten by a restart", &TermMonotonic{},
+			"term forgotten by a restart", "I16 term monotonic",
 			history(all, durable(1, vote(5, 0)), crash(1), start(1), state(1, raft.Follower, 5, 0)),
 			history(all, durable(1, vote(5, 0)), crash(1), start(1), state(1, raft.Follower, 1, 0)), "has 5 on disk",
 		},
 		{
-			"commit goes back", &CommitMonotonic{},
+			"commit goes back", "I5 commit monotonic",
 			history(all, state(1, raft.Follower, 1, 2), state(1, raft.Follower, 1, 3)),
 			history(all, state(1, raft.Follower, 1, 2), state(1, raft.Follower, 1, 1)), "from commit 2 back to 1",
 		},
 		{
-			"commit forgotten by a restart", &CommitMonotonic{},
+			"commit forgotten by a restart", "I5 commit monotonic",
 			history(all, durable(1, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Commit: 3}}), crash(1), startAt(1, wire.HardState{Commit: 3})),
 			history(all, durable(1, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Commit: 3}}), crash(1), start(1)), "has 3 on disk",
 		},
 		{
-			"commit with one copy on disk", &CommitQuorum{},
+			"commit with one copy on disk", "I9 commit quorum",
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(2, entries(1, 1)), state(1, raft.Leader, 1, 1)),
 			history(all, elected(1, 1), stored(1, entries(1, 1)), writes(2, entries(1, 1)), state(1, raft.Leader, 1, 1)), "on 1 disk of voters",
 		},
 		{
-			"commit with a learner's copy", &CommitQuorum{},
+			"commit with a learner's copy", "I9 commit quorum",
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(2, entries(1, 1)), state(1, raft.Leader, 1, 1)),
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), state(1, raft.Leader, 1, 1)), "on 1 disk of voters",
 		},
 		{
-			"commit of the incoming half", &CommitQuorum{},
+			"commit of the incoming half", "I9 commit quorum",
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), stored(2, entries(1, 1)), in(joint, state(1, raft.Leader, 1, 1))),
 			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), in(joint, state(1, raft.Leader, 1, 1))), "on 2 disks of voters [1 4] outgoing",
 		},
 		{
-			"commit of an earlier term by counting", &CommitTerm{},
+			"commit of an earlier term by counting", "I9 commit term",
 			history(all, stored(1, entries(1, 1)), elected(1, 2), stored(1, entries(2, 2)), state(1, raft.Leader, 2, 2)),
 			history(all, stored(1, entries(1, 1)), elected(1, 2), state(1, raft.Leader, 2, 1)), "entry 1 of term 1 by counting",
 		},
 		{
-			"vote told before it is on disk", &VoteDurability{},
+			"vote told before it is on disk", "I2 vote durability",
 			history(all, durable(2, vote(1, 1)), voteReply(2, 1, 1)),
 			history(all, writes(2, vote(1, 1)), voteReply(2, 1, 1)), "its disk says none",
 		},
 		{
-			"vote asked before one's own is on disk", &VoteDurability{},
+			"vote asked before one's own is on disk", "I2 vote durability",
 			history(all, durable(1, vote(1, 1)), sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1})),
 			history(all, sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1})), "its disk says none",
 		},
 		{
-			"two votes in a term", &SingleVote{},
+			"two votes in a term", "I16 single vote",
 			history(all, voteReply(2, 1, 1), crash(2), start(2), voteReply(2, 1, 1), voteReply(2, 3, 2)),
 			history(all, voteReply(2, 1, 1), crash(2), start(2), voteReply(2, 3, 1)), "after it had voted for 1",
 		},
 		{
-			"acknowledged before it is on disk", &AckDurability{},
+			"acknowledged before it is on disk", "I8 acknowledgement durability",
 			history(all, elected(1, 1), writes(1, entries(1, 1)), stored(2, entries(1, 1)), ack(2, 1, 1, 1)),
 			history(all, elected(1, 1), writes(1, entries(1, 1)), writes(2, entries(1, 1)), ack(2, 1, 1, 1)), "has 0 on disk",
 		},
 		{
-			"acknowledged what the leader lacks", &AckDurability{},
+			"acknowledged what the leader lacks", "I8 acknowledgement durability",
 			history(all, stored(2, entries(1, 1, 1)), writes(1, entries(1, 1)), elected(1, 2), ack(2, 1, 2, 1)),
 			history(all, stored(2, entries(1, 1, 1)), writes(1, entries(1, 1)), elected(1, 2), ack(2, 1, 2, 2)), "who has term 0 there",
 		},
 		{
-			"stale read", &LinearizableRead{},
+			"stale read", "I14 linearizable read",
 			history(all, writes(1, entries(1, 1)), asks(2, 7), state(1, raft.Leader, 1, 1), answers(2, 7, 0)),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), asks(2, 7), answers(2, 7, 0)), "1 was committed when it was asked",
 		},
 		{
-			"read answered twice", &LinearizableRead{},
+			"read answered twice", "I14 linearizable read",
 			history(all, asks(2, 7), answers(2, 7, 0)),
 			history(all, asks(2, 7), answers(2, 7, 0), answers(2, 7, 0)), "nobody waits for",
 		},
 		{
-			"read of what is not committed", &LinearizableRead{},
+			"read of what is not committed", "I14 linearizable read",
 			history(all, asks(2, 7), answers(2, 7, 0)),
 			history(all, asks(2, 7), answers(2, 7, 5)), "only 0 is committed",
 		},
 		{
-			"learner campaigns", &OnlyVotersCampaign{},
+			"learner campaigns", "I13 only voters campaign",
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 1, To: 2, Term: 1})),
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 4, To: 2, Term: 1})), "4 asks for a vote",
 		},
 		{
-			"two changes at once", &OneChange{},
+			"two changes at once", "I12 one change at a time",
 			history(all, elected(1, 1), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1)), state(1, raft.Leader, 1, 2), writes(1, change(3, 1))),
 			history(all, elected(1, 1), writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1)), writes(1, change(3, 1))), "while change 2 is not committed",
 		},
 		{
-			"change before an entry of the term is committed", &OneChange{},
+			"change before an entry of the term is committed", "I12 one change at a time",
 			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), writes(1, change(2, 1))),
 			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 2, 1), writes(1, change(2, 2))), "before an entry of its term 2",
 		},
 		{
-			"one index, two memberships", &MembershipChain{},
+			"one index, two memberships", "I12 membership chain",
 			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, joint), start(2))),
 			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, abc), start(2))), "another one had",
 		},
 		{
-			"two voters in one simple step", &MembershipChain{},
+			"two voters in one simple step", "I12 membership chain",
 			history(all, has(1, since(2, joint)), has(1, since(3, wire.Membership{Voters: []wire.NodeID{1, 4}}))),
 			history(all, has(1, since(2, wire.Membership{Voters: []wire.NodeID{1, 4}}))), "not all that decide",
 		},
 		{
-			"change of a joint configuration", &JointIsLeft{},
+			"change of a joint configuration", "I12 joint is left",
 			history(all, elected(1, 1), has(1, since(2, joint)), writes(1, changes(3, 1, wire.ChangeSet{}))),
 			history(all, elected(1, 1), has(1, since(2, joint)), writes(1, changes(3, 1, wire.OneChange(wire.ChangeRemove, 2)))), "appends 3@1 remove 2",
 		},
 		{
-			"leave without a joint configuration", &JointIsLeft{},
+			"leave without a joint configuration", "I12 joint is left",
 			history(all, elected(1, 1), writes(1, changes(3, 1, wire.OneChange(wire.ChangeRemove, 2)))),
 			history(all, elected(1, 1), writes(1, changes(3, 1, wire.ChangeSet{}))), "appends 3@1 leave joint",
 		},
 		{
-			"snapshot with another state", &SnapshotSafety{},
+			"snapshot with another state", "I18 snapshot safety",
 			history(all, committed, snapshot(1, EventSnapshot, 2, abc, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, snapshot(1, EventSnapshot, 2, abc, sumOf(entries(1, 1).Entries))), "another state",
 		},
 		{
-			"snapshot with the membership of later", &SnapshotSafety{},
+			"snapshot with the membership of later", "I18 snapshot safety",
 			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 2, since2, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 1, since2, sumOf(entries(1, 1).Entries))), "in effect there",
 		},
 		{
-			"snapshot taken over by another state", &SnapshotSafety{},
+			"snapshot taken over by another state", "I18 snapshot safety",
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventInstalled, 2, abc, 7)), "another state",
 		},
 		{
-			"snapshot taken over backwards", &SnapshotSafety{},
+			"snapshot taken over backwards", "I18 snapshot safety",
 			history(all, committed, applies(2, 1, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, applies(2, 1, 1), applies(2, 2, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))), "goes back from 2",
 		},
 		{
-			"applied while a snapshot is taken over", &SnapshotSafety{},
+			"applied while a snapshot is taken over", "I18 snapshot safety",
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventAbandoned, 2, abc, 0), applies(2, 1, 1)),
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), applies(2, 1, 1)), "applies entry 1 while",
 		},
 		{
-			"campaign while a snapshot is taken over", &SnapshotSafety{},
+			"campaign while a snapshot is taken over", "I18 snapshot safety",
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), crash(2), state(2, raft.PreCandidate, 1, 0)),
 			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), state(2, raft.PreCandidate, 1, 0)), "is pre-candidate while",
 		},
 		{
-			"start with another state", &SnapshotSafety{},
+			"start with another state", "I18 snapshot safety",
 			history(all, committed, crash(1), startFrom(1, 2, sumOf(entries(1, 1, 1).Entries))),
 			history(all, committed, crash(1), startFrom(1, 2, 5)), "starts at 2 with another state",
 		},
 		{
-			"speaks in its sleep", &QuietSleep{},
+			"speaks in its sleep", "I20 quiet sleep",
 			history(all, sleeps(1), wakes(1), ack(1, 2, 1, 0)),
 			history(all, sleeps(1), ack(1, 2, 1, 0)), "sleeps and goes on",
 		},
 		{
-			"asleep with something uncommitted", &QuietSleep{},
+			"asleep with something uncommitted", "I20 quiet sleep",
 			history(all, everywhere, elected(1, 1), state(1, raft.Leader, 1, 2), sleeps(1)),
 			history(all, everywhere, elected(1, 1), state(1, raft.Leader, 1, 1), sleeps(1)), "with commit 1 of 2",
 		},
 		{
-			"asleep although a learner lacks something", &QuietSleep{},
+			"asleep although a learner lacks something", "I20 quiet sleep",
 			history(all, everywhere, elected(1, 1), state(1, raft.Leader, 1, 2), sleeps(1)),
 			history(all, stored(1, entries(1, 1, 1)), stored(2, entries(1, 1, 1)), stored(3, entries(1, 1, 1)), elected(1, 1),
 				state(1, raft.Leader, 1, 2), sleeps(1)), "not on the disk of 4",
@@ -434,7 +434,7 @@ func TestCheckersBite(t *testing.T) {
 	tried := map[string]bool{}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			tried[c.checker.Name()] = true
+			tried[c.checker] = true
 			if at, err := watch(fresh(t, c.checker), c.good); err != nil {
 				t.Errorf("good history, event %d %q: %v", at, &c.good[at], err)
 			}
@@ -445,22 +445,22 @@ func TestCheckersBite(t *testing.T) {
 		})
 	}
 	for _, ch := range Checkers() {
-		if !tried[ch.Name()] {
-			t.Errorf("no bad history for %q", ch.Name())
+		if !tried[ch.Name] {
+			t.Errorf("no bad history for %q", ch.Name)
 		}
 	}
 }
 
-// fresh returns a new checker of the same kind.
-func fresh(t *testing.T, like Checker) Checker {
+// fresh returns a new checker of that name.
+func fresh(t *testing.T, name string) Checker {
 	t.Helper()
 	for _, c := range Checkers() {
-		if c.Name() == like.Name() {
+		if c.Name == name {
 			return c
 		}
 	}
-	t.Fatalf("%q is not among Checkers()", like.Name())
-	return nil
+	t.Fatalf("%q is not among Checkers()", name)
+	return Checker{}
 }
 
 // watch shows a history to a checker and returns the first complaint and the event that drew it.

@@ -8,20 +8,35 @@ import (
 
 // Checker watches one invariant. Observe is called after the model has taken in the event and returns what
 // is broken, if anything; after an error it is not called again.
-type Checker interface {
+type Checker struct {
 	// Name is the invariant's, as it stands in a report: its number in package raft's comment, then words.
-	Name() string
-	Observe(m *Model, e *Event) error
+	Name    string
+	Observe func(m *Model, e *Event) error
 }
 
 // Checkers returns a fresh checker for every invariant that holds at all times.
 func Checkers() []Checker {
 	return []Checker{
-		&ElectionSafety{}, &ElectionQuorum{}, &LeaderCompleteness{}, &LogMatching{}, &StateMachineSafety{}, &DurableApply{},
-		&TermMonotonic{}, &CommitMonotonic{}, &CommitQuorum{}, &CommitTerm{},
-		&VoteDurability{}, &SingleVote{}, &AckDurability{},
-		&LinearizableRead{}, &OnlyVotersCampaign{}, &OneChange{}, &JointIsLeft{}, &MembershipChain{},
-		&SnapshotSafety{}, &QuietSleep{},
+		{"I1 election safety", electionSafety{}.observe},
+		{"I1 election quorum", electionQuorum{}.observe},
+		{"I6 leader completeness", leaderCompleteness},
+		{"I4 log matching", logMatching{}.observe},
+		{"I6 state machine safety", (&stateMachineSafety{next: map[wire.NodeID]wire.Index{}}).observe},
+		{"I7 durable apply", durableApply},
+		{"I16 term monotonic", termMonotonic},
+		{"I5 commit monotonic", commitMonotonic},
+		{"I9 commit quorum", commitQuorum},
+		{"I9 commit term", commitTerm},
+		{"I2 vote durability", voteDurability{}.observe},
+		{"I16 single vote", singleVote{}.observe},
+		{"I8 acknowledgement durability", ackDurability},
+		{"I14 linearizable read", linearizableRead{}.observe},
+		{"I13 only voters campaign", onlyVotersCampaign},
+		{"I12 one change at a time", oneChange},
+		{"I12 joint is left", jointIsLeft},
+		{"I12 membership chain", (&membershipChain{map[wire.Index]wire.Membership{}, map[wire.NodeID]wire.Membership{}}).observe},
+		{"I18 snapshot safety", (&snapshotSafety{installing: map[wire.NodeID]bool{}}).observe},
+		{"I20 quiet sleep", quietSleep{}.observe},
 	}
 }
 

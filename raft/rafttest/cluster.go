@@ -19,29 +19,16 @@ const Group wire.GroupID = 1
 // core is spinning.
 const readyLimit = 1000
 
-// Driver decides when, or whether, the cores' output takes effect. Cluster calls it during a core's turn, so it must not call back.
-type Driver interface {
-	// Send takes over one message. The message and its entries are the driver's.
-	Send(m wire.Message)
-	// Queued says that node n has one more write queued on its disk.
-	Queued(n wire.NodeID)
-	// Committed says that node n has entries to apply.
-	Committed(n wire.NodeID)
-	// NeedSnapshot says that a follower of node n needs a snapshot.
-	NeedSnapshot(n wire.NodeID, need raft.SnapshotNeed)
-}
-
 // Cluster is a group of cores with their disks and state machines. It carries out what the driver orders, one
-// call at a time, and tells observers of everything that happens.
+// call at a time, and tells the driver of everything that happens.
 type Cluster struct {
-	driver Driver
 	config raft.Config // what all cores have in common
 	birth  wire.Membership
 	nodes  map[wire.NodeID]*node
 
-	model     *Model
-	checkers  []Checker
-	observers []func(*Event)
+	model    *Model
+	checkers []Checker
+	observe  func(*Event)
 	// err is the first violation; nothing moves after it.
 	err error
 }
@@ -64,18 +51,12 @@ type node struct {
 	seed       uint64
 }
 
-// NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled in for each
-// core. Checkers may be nil.
-func NewCluster(driver Driver, config raft.Config, birth wire.Membership, checkers []Checker) *Cluster {
+// NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled in for each core.
+// observe gets every event during a core's turn, so it must not move the cluster. It may keep the message of an EventSend.
+func NewCluster(config raft.Config, birth wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
-	return &Cluster{
-		driver: driver, config: config, birth: birth,
-		nodes: map[wire.NodeID]*node{}, model: NewModel(), checkers: checkers,
-	}
+	return &Cluster{config: config, birth: birth, nodes: map[wire.NodeID]*node{}, model: NewModel(), checkers: Checkers(), observe: observe}
 }
-
-// Observe has f called with every event, in order. The event is valid during the call.
-func (c *Cluster) Observe(f func(*Event)) { c.observers = append(c.observers, f) }
 
 // Err returns the first *Violation, or nil.
 func (c *Cluster) Err() error { return c.err }
@@ -89,25 +70,18 @@ func (c *Cluster) Nodes() []wire.NodeID { return slices.Sorted(maps.Keys(c.nodes
 // Up reports whether node n runs.
 func (c *Cluster) Up(n wire.NodeID) bool { return c.nodes[n] != nil && c.nodes[n].core != nil }
 
-// Disk returns the disk of node n, nil if there is no such node.
-func (c *Cluster) Disk(n wire.NodeID) *Disk {
-	if c.nodes[n] == nil {
-		return nil
-	}
-	return c.nodes[n].disk
-}
+// Disk returns the disk of node n.
+func (c *Cluster) Disk(n wire.NodeID) *Disk { return c.nodes[n].disk }
 
 func (c *Cluster) emit(e *Event) {
 	c.model.Observe(e)
-	for _, f := range c.observers {
-		f(e)
-	}
+	c.observe(e)
 	for _, ch := range c.checkers {
 		if c.err != nil {
 			return
 		}
 		if err := ch.Observe(c.model, e); err != nil {
-			c.fail(ch.Name(), err)
+			c.fail(ch.Name, err)
 		}
 	}
 }
@@ -183,29 +157,10 @@ func (c *Cluster) Crash(id wire.NodeID) {
 	c.emit(&Event{Kind: EventCrash, Node: id, Count: n.disk.Crash()})
 }
 
-// Tick advances the core of n by one tick.
-func (c *Cluster) Tick(id wire.NodeID) {
+// Call calls the core of a node and carries out what follows. If the node is down, it does nothing.
+func (c *Cluster) Call(id wire.NodeID, call func(*raft.Core)) {
 	n := c.nodes[id]
-	c.guard(n, func() { n.core.Tick() })
-}
-
-// Sleep puts the group of node n to sleep, if its core finds that it may.
-func (c *Cluster) Sleep(id wire.NodeID) (ok bool) {
-	n := c.nodes[id]
-	c.guard(n, func() { ok = n.core.Sleep() })
-	return ok
-}
-
-// Wake ends the sleep of node n's core.
-func (c *Cluster) Wake(id wire.NodeID) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.Wake() })
-}
-
-// PeerLost tells node id that a peer has not been heard for long, for any group.
-func (c *Cluster) PeerLost(id, peer wire.NodeID) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.PeerLost(peer) })
+	c.guard(n, func() { call(n.core) })
 }
 
 // Deliver hands m to the node it is meant for; a node that is down loses it.
@@ -224,29 +179,9 @@ func (c *Cluster) Deliver(m wire.Message) error {
 // Drop loses m.
 func (c *Cluster) Drop(m wire.Message) { c.emit(&Event{Kind: EventDrop, Node: m.To, Message: m}) }
 
-// Duplicate tells observers that m will arrive once more.
+// Duplicate tells the driver that m will arrive once more.
 func (c *Cluster) Duplicate(m wire.Message) {
 	c.emit(&Event{Kind: EventDuplicate, Node: m.To, Message: m})
-}
-
-// Propose asks node n to take data in.
-func (c *Cluster) Propose(id wire.NodeID, data []byte) (i wire.Index, t wire.Term, err error) {
-	n := c.nodes[id]
-	c.guard(n, func() {
-		i, t, err = n.core.Propose(data)
-		c.emit(&Event{Kind: EventPropose, Node: id, Index: i, Term: t, Err: err})
-	})
-	return i, t, err
-}
-
-// Change asks node n to change the membership.
-func (c *Cluster) Change(id wire.NodeID, set wire.ChangeSet) (i wire.Index, t wire.Term, err error) {
-	n := c.nodes[id]
-	c.guard(n, func() {
-		i, t, err = n.core.ProposeChange(set)
-		c.emit(&Event{Kind: EventPropose, Node: id, Index: i, Term: t, Err: err})
-	})
-	return i, t, err
 }
 
 // Read asks node n for a read index.
@@ -258,35 +193,10 @@ func (c *Cluster) Read(id wire.NodeID, context uint64) {
 	})
 }
 
-// Campaign has node n start an election.
-func (c *Cluster) Campaign(id wire.NodeID) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.Campaign() })
-}
-
-// Transfer has node n hand its leadership to another one.
-func (c *Cluster) Transfer(id, to wire.NodeID) (err error) {
-	n := c.nodes[id]
-	c.guard(n, func() { err = n.core.TransferTo(to) })
-	return err
-}
-
-// Unreachable tells node n that a send to peer failed.
-func (c *Cluster) Unreachable(id, peer wire.NodeID) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.Unreachable(peer) })
-}
-
-// LeaderGone tells node n that peer has stopped on purpose.
-func (c *Cluster) LeaderGone(id, peer wire.NodeID) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.LeaderGone(peer) })
-}
-
 // Status returns the status of node n's core. The node must be up.
 func (c *Cluster) Status(id wire.NodeID) raft.Status { return c.nodes[id].core.Status() }
 
-// Sync makes the oldest queued write of node n durable; Persisted tells its core. Both in one is Persist.
+// Sync makes the oldest queued write of node n durable, and does not tell its core.
 func (c *Cluster) Sync(id wire.NodeID) (raft.Token, bool) {
 	n := c.nodes[id]
 	if c.err != nil || n == nil || n.disk.Pending() == 0 {
@@ -300,17 +210,11 @@ func (c *Cluster) Sync(id wire.NodeID) (raft.Token, bool) {
 	return token, true
 }
 
-// Persisted tells the core of node n that everything up to token is durable.
-func (c *Cluster) Persisted(id wire.NodeID, token raft.Token) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.Persisted(token) })
-}
-
 // Persist makes the oldest queued write of node n durable and tells its core.
 func (c *Cluster) Persist(id wire.NodeID) bool {
 	token, ok := c.Sync(id)
 	if ok {
-		c.Persisted(id, token)
+		c.Call(id, func(core *raft.Core) { core.Persisted(token) })
 	}
 	return ok
 }

@@ -41,7 +41,7 @@ func TestDiskReadsAsItsPortSays(t *testing.T) {
 	if _, _, err := d.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	d.compact(2)
+	d.apply(wire.LogUpdate{CompactTo: 2})
 	if first, last := d.Bounds(); first != 3 || last != 4 {
 		t.Errorf("bounds %d, %d", first, last)
 	}
@@ -68,7 +68,7 @@ func TestDiskReadsAsItsPortSays(t *testing.T) {
 func TestDiskRefusesIllegalWrites(t *testing.T) {
 	noHard := entries(3, 2)
 	noHard.SetHardState = false
-	hole := entries(3, 2, 2)
+	hole := entries(3, 3, 3)
 	hole.Entries[1].Index = 9
 	for _, c := range []struct {
 		name  string
@@ -77,12 +77,12 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 		says  string
 	}{
 		{"token of the last write", 2, vote(2, 1), "token does not rise"},
-		{"gap after what is queued", 3, entries(5, 2), "gap"},
-		{"hole between entries", 3, hole, "not contiguous"},
+		{"gap after what is queued", 3, entries(5, 3), "from 5 on do not fit"},
+		{"hole between entries", 3, hole, "entry 9 stands where 4 should"},
 		{"entries without a hard state", 3, noHard, "without a hard state"},
 		{"term goes back", 3, vote(1, 0), "term goes back"},
-		{"vote changes", 3, vote(2, 3), "vote of term 2 changes from 1 to 3"},
-		{"commit beyond the log", 3, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1, Commit: 9}}, "beyond the last entry"},
+		{"vote changes", 3, vote(2, 3), "vote in term 2 changes from 1 to 3"},
+		{"commit beyond the log", 3, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1, Commit: 9}}, "beyond the last index"},
 		{"commit goes back", 3, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1}}, "commit goes back"},
 		{"what is committed is overwritten", 3, entries(1, 2), "overwrites what is committed"},
 	} {

@@ -1,6 +1,6 @@
 // Package rafttest runs a group of cores on in-memory disks and state machines that fail on demand, all in one goroutine.
 //
-// Cluster drives the cores: it takes each Ready, queues updates on a Disk and applies committed entries. A Driver decides when
+// Cluster drives the cores: it takes each Ready, queues updates on a Disk and applies committed entries. Its driver decides when
 // messages arrive and writes complete. Package script is the driver for the transcripts in raft/testdata. Random schedules are in
 // hostsim (whole hosts) and diff (cores beside go.etcd.io/raft).
 //

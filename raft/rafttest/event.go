@@ -30,8 +30,6 @@ const (
 	EventApply
 	// EventMembership: a change entry was applied. Membership, Err.
 	EventMembership
-	// EventPropose: a proposal was taken in or refused. Index, Term, Data, Err.
-	EventPropose
 	// EventRead: a read index was asked for. Context.
 	EventRead
 	// EventReadDone: it was answered. Context, Index, Err.

@@ -35,11 +35,6 @@ func (e *Event) String() string {
 		return fmt.Sprintf("%d applies %s", e.Node, FormatEntry(&e.Entry))
 	case EventMembership:
 		return fmt.Sprintf("%d now has %s%s", e.Node, FormatMembership(&e.Membership), formatError(e.Err))
-	case EventPropose:
-		if e.Err != nil {
-			return fmt.Sprintf("%d refuses a proposal%s", e.Node, formatError(e.Err))
-		}
-		return fmt.Sprintf("%d takes a proposal in as %d@%d", e.Node, e.Index, e.Term)
 	case EventNeed:
 		return fmt.Sprintf("%d needs a snapshot of %d or later for %d", e.Node, e.Index, e.Peer)
 	case EventSnapshot:
@@ -82,12 +77,7 @@ func messageName(t wire.MessageType) string {
 
 // MessageNamed returns the type that traces and transcripts call by this name, 0 for an unknown one.
 func MessageNamed(name string) wire.MessageType {
-	for t, n := range messageNames {
-		if n == name && n != "" {
-			return wire.MessageType(t)
-		}
-	}
-	return 0
+	return wire.MessageType(max(slices.Index(messageNames[:], name), 0))
 }
 
 // FormatMessage renders the fields that the message's type uses; a stray one is shown too.
@@ -163,11 +153,6 @@ func formatChange(data []byte) string {
 	if r.Done() != nil {
 		return fmt.Sprintf("change %x", data)
 	}
-	return FormatChangeSet(&set)
-}
-
-// FormatChangeSet renders what a set does to whom, and for which membership it is meant.
-func FormatChangeSet(set *wire.ChangeSet) string {
 	parts := make([]string, len(set.Changes))
 	for i, ch := range set.Changes {
 		parts[i] = fmt.Sprintf("%s %s", changeNames[ch.Kind], ch.Node)

@@ -163,17 +163,12 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()
-	if s == nil || s.announced == 0 || n.disk.fits(s) || s.Index <= n.disk.hard.Commit {
+	hard, _ := n.disk.Restore()
+	if s == nil || s.announced == 0 || n.disk.fits(s) || s.Index <= hard.Commit {
 		return false
 	}
-	u := raft.MoveTo(Group, n.disk.hard, s.Snapshot, s.announced)
-	n.disk.apply(&u)
+	u := raft.MoveTo(Group, hard, s.Snapshot, s.announced)
+	n.disk.apply(u)
 	c.emit(&Event{Kind: EventDurable, Node: id, Update: u})
 	return true
-}
-
-// ReportSnapshot tells node n how its transfer to a peer gets on.
-func (c *Cluster) ReportSnapshot(id, to wire.NodeID, term wire.Term, r raft.SnapshotReport) {
-	n := c.nodes[id]
-	c.guard(n, func() { n.core.ReportSnapshot(to, term, r) })
 }

@@ -54,12 +54,11 @@ func (c *Cluster) take(n *node, rd *raft.Ready) {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)
 		rd.Messages[i] = wire.Message{Type: 255}
-		if m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group || !m.Type.Valid() {
+		if m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group || !m.Type.Valid() || m.Type == wire.MsgSnapshot {
 			c.fail("core", fmt.Errorf("node %s sends what it must not: %s", n.id, FormatMessage(&m)))
 			return
 		}
 		c.emit(&Event{Kind: EventSend, Node: n.id, Message: m})
-		c.driver.Send(m)
 	}
 	for _, r := range rd.Reads {
 		c.emit(&Event{Kind: EventReadDone, Node: n.id, Context: r.Context, Index: r.Index, Err: r.Err})
@@ -67,15 +66,11 @@ func (c *Cluster) take(n *node, rd *raft.Ready) {
 	clear(rd.Reads)
 	for _, need := range rd.NeedSnapshot {
 		c.emit(&Event{Kind: EventNeed, Node: n.id, Peer: need.Node, Term: need.Term, Index: need.Index})
-		c.driver.NeedSnapshot(n.id, need)
 	}
 	clear(rd.NeedSnapshot)
 	n.promotable = append(n.promotable[:0], rd.Promotable...)
-	if len(rd.Committed) > 0 {
-		n.toApply = append(n.toApply, rd.Committed...)
-		clear(rd.Committed)
-		c.driver.Committed(n.id)
-	}
+	n.toApply = append(n.toApply, rd.Committed...)
+	clear(rd.Committed)
 }
 
 func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
@@ -93,7 +88,6 @@ func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 		c.fail("disk", fmt.Errorf("node %s: %w", n.id, err))
 	}
 	c.emit(&Event{Kind: EventWrite, Node: n.id, Token: rd.Token, Update: cloneUpdate(u)})
-	c.driver.Queued(n.id)
 }
 
 // Apply gives up to limit entries that wait on node n to its state machine and tells the core.

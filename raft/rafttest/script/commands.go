@@ -13,7 +13,7 @@ import (
 
 // command is one word of the transcripts' language.
 type command struct {
-	run   func(*Script, arguments) error
+	run   func(*Script, arguments)
 	shows level
 }
 
@@ -67,7 +67,7 @@ var commands = map[string]command{
 	"join":        {(*Script).cmdJoin, full},
 	"tick":        {(*Script).cmdTick, full},
 	"timeout":     {(*Script).cmdTimeout, full},
-	"campaign":    {(*Script).cmdCampaign, full},
+	"campaign":    {onCore((*raft.Core).Campaign), full},
 	"lead":        {(*Script).cmdLead, quiet},
 	"elect":       {(*Script).cmdElect, brief},
 	"propose":     {(*Script).cmdPropose, full},
@@ -75,9 +75,9 @@ var commands = map[string]command{
 	"read":        {(*Script).cmdRead, full},
 	"transfer":    {(*Script).cmdTransfer, full},
 	"sleep":       {(*Script).cmdSleep, full},
-	"wake":        {(*Script).cmdWake, full},
-	"lost":        {(*Script).cmdLost, full},
-	"unreachable": {(*Script).cmdUnreachable, full},
+	"wake":        {onCore((*raft.Core).Wake), full},
+	"lost":        {aboutPeer((*raft.Core).PeerLost), full},
+	"unreachable": {aboutPeer((*raft.Core).Unreachable), full},
 	"gone":        {(*Script).cmdGone, full},
 	"deliver":     {(*Script).cmdDeliver, full},
 	"drop":        {(*Script).cmdDrop, full},
@@ -102,11 +102,11 @@ var commands = map[string]command{
 	"receive":     {(*Script).cmdReceive, full},
 	"lose":        {(*Script).cmdLose, full},
 	"begin":       {(*Script).cmdBegin, full},
-	"installed":   {(*Script).cmdInstalled, full},
+	"installed":   {onNode((*rafttest.Cluster).Installed), full},
 	"install":     {(*Script).cmdInstall, full},
-	"abandon":     {(*Script).cmdAbandon, full},
+	"abandon":     {onNode((*rafttest.Cluster).AbandonInstall), full},
 	"report":      {(*Script).cmdReport, full},
-	"crash":       {(*Script).cmdCrash, full},
+	"crash":       {onNode((*rafttest.Cluster).Crash), full},
 	"restart":     {(*Script).cmdRestart, full},
 	"violated":    {(*Script).cmdViolated, full},
 	"status":      {(*Script).cmdStatus, full},
@@ -114,7 +114,22 @@ var commands = map[string]command{
 	"machine":     {(*Script).cmdMachine, full},
 }
 
-func (s *Script) cmdNodes(a arguments) error {
+// onNode makes a command "WORD N" of a method of the cluster.
+func onNode(call func(*rafttest.Cluster, wire.NodeID)) func(*Script, arguments) {
+	return func(s *Script, a arguments) { call(s.cluster, a.node(0)) }
+}
+
+// onCore makes a command "WORD N" of a method of the core.
+func onCore(call func(*raft.Core)) func(*Script, arguments) {
+	return func(s *Script, a arguments) { s.cluster.Call(a.node(0), call) }
+}
+
+// aboutPeer makes a command "WORD N M" of a method of the core.
+func aboutPeer(call func(*raft.Core, wire.NodeID)) func(*Script, arguments) {
+	return func(s *Script, a arguments) { s.cluster.Call(a.node(0), func(c *raft.Core) { call(c, a.node(1)) }) }
+}
+
+func (s *Script) cmdNodes(a arguments) {
 	n := a.count(0, 3)
 	birth := wire.Membership{Voters: a.nodes("voters"), Learners: a.nodes("learners")}
 	if birth.Voters == nil {
@@ -133,15 +148,13 @@ func (s *Script) cmdNodes(a arguments) error {
 		MaxUncommittedBytes: int(a.number("uncommitted", 0)),
 		MaxCommittedBytes:   int(a.number("max-committed", 0)),
 	}
-	s.cluster = rafttest.NewCluster(s, config, birth, rafttest.Checkers())
+	s.cluster = rafttest.NewCluster(config, birth, s.observe)
 	s.config = config
 	s.keep = wire.Index(a.number("keep", 10_000))
-	s.cluster.Observe(s.show)
 	s.auto = a.text("disk", "manual") == "auto"
 	for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
 		s.add(id)
 	}
-	return nil
 }
 
 func (s *Script) add(id wire.NodeID) {
@@ -149,37 +162,34 @@ func (s *Script) add(id wire.NodeID) {
 	s.cluster.Add(id, uint64(id)*1000)
 }
 
-func (s *Script) cmdJoin(a arguments) error {
+func (s *Script) cmdJoin(a arguments) {
 	s.add(a.node(0))
-	return nil
 }
 
-func (s *Script) cmdTick(a arguments) error {
+func (s *Script) cmdTick(a arguments) {
 	ids := s.cluster.Nodes()
 	if a.word(0) != "all" {
 		ids = []wire.NodeID{a.node(0)}
 	}
 	for range a.count(1, 1) {
 		for _, n := range ids {
-			s.cluster.Tick(n)
+			s.cluster.Call(n, (*raft.Core).Tick)
 			s.catchUp()
 		}
 	}
-	return nil
 }
 
-func (s *Script) cmdTimeout(a arguments) error {
+func (s *Script) cmdTimeout(a arguments) {
 	n := a.node(0)
 	for range 2 * s.config.ElectionTicks {
 		before, term := s.sent, s.cluster.Status(n).Term
-		s.cluster.Tick(n)
+		s.cluster.Call(n, (*raft.Core).Tick)
 		s.catchUp()
 		if s.asked(before) || s.cluster.Status(n).Term > term {
-			return nil
+			return
 		}
 	}
 	fmt.Fprintf(&s.out, "%s does not campaign\n", n)
-	return nil
 }
 
 // asked reports whether anybody has asked for votes since packet before.
@@ -189,37 +199,27 @@ func (s *Script) asked(before int) bool {
 	})
 }
 
-func (s *Script) cmdCampaign(a arguments) error {
-	s.cluster.Campaign(a.node(0))
-	return nil
-}
-
-func (s *Script) cmdLead(a arguments) error {
+func (s *Script) cmdLead(a arguments) {
 	n := a.node(0)
-	if err := s.cmdGone(nil); err != nil {
-		return err
-	}
-	s.cluster.Campaign(n)
-	err := s.settle()
+	s.cmdGone(nil)
+	s.cluster.Call(n, (*raft.Core).Campaign)
+	s.settle()
 	if st := s.cluster.Status(n); st.Role == raft.Leader {
 		fmt.Fprintf(&s.out, "%s leads term %d, commit %d\n", n, st.Term, st.Commit)
 	} else {
 		fmt.Fprintf(&s.out, "%s is %s in term %d\n", n, st.Role, st.Term)
 	}
-	return err
 }
 
-func (s *Script) cmdElect(a arguments) error {
+func (s *Script) cmdElect(a arguments) {
 	n, by := a.node(0), a.nodes("by")
-	if err := s.cmdGone(nil); err != nil {
-		return err
-	}
-	s.cluster.Campaign(n)
+	s.cmdGone(nil)
+	s.cluster.Call(n, (*raft.Core).Campaign)
 	for {
 		s.catchUp()
 		votes := s.choose(func(p *packet) bool { return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n) })
 		if len(votes) == 0 {
-			return nil
+			return
 		}
 		for _, p := range votes {
 			if slices.Contains(by, p.m.From) || slices.Contains(by, p.m.To) {
@@ -233,7 +233,7 @@ func isVoting(t wire.MessageType) bool {
 	return t == wire.MsgPreVote || t == wire.MsgPreVoteReply || t == wire.MsgVote || t == wire.MsgVoteReply
 }
 
-func (s *Script) cmdPropose(a arguments) error {
+func (s *Script) cmdPropose(a arguments) {
 	n := a.node(0)
 	for k := range a.number("count", 1) {
 		var data []byte
@@ -242,30 +242,28 @@ func (s *Script) cmdPropose(a arguments) error {
 		} else {
 			data = []byte(a.word(1))
 		}
-		i, t, err := s.cluster.Propose(n, data)
-		if err != nil {
-			fmt.Fprintf(&s.out, "%s refuses: %s\n", n, explain(err))
-			return nil
-		}
-		if s.level != quiet {
-			fmt.Fprintf(&s.out, "%s takes it in as %d@%d\n", n, i, t)
+		if !s.propose(n, s.level != quiet, func(c *raft.Core) (wire.Index, wire.Term, error) { return c.Propose(data) }) {
+			return
 		}
 	}
-	return nil
 }
 
-func (s *Script) cmdChange(a arguments) error {
-	set, err := changes(a.words()[1:])
-	if err != nil {
-		return err
+func (s *Script) cmdChange(a arguments) {
+	if set, err := changes(a.words()[1:]); !s.failed(err) {
+		s.propose(a.node(0), true, func(c *raft.Core) (wire.Index, wire.Term, error) { return c.ProposeChange(set) })
 	}
-	i, t, err := s.cluster.Change(a.node(0), set)
-	if err != nil {
-		fmt.Fprintf(&s.out, "%s refuses: %s\n", a.node(0), explain(err))
-		return nil
+}
+
+// propose asks node n for an entry and reports whether it was taken in. A refusal always shows.
+func (s *Script) propose(n wire.NodeID, show bool, ask func(*raft.Core) (wire.Index, wire.Term, error)) bool {
+	var e wire.Entry
+	var err error
+	if s.cluster.Call(n, func(c *raft.Core) { e.Index, e.Term, err = ask(c) }); err != nil {
+		fmt.Fprintf(&s.out, "%s refuses: %s\n", n, explain(err))
+	} else if show {
+		fmt.Fprintf(&s.out, "%s takes it in as %d@%d\n", n, e.Index, e.Term)
 	}
-	fmt.Fprintf(&s.out, "%s takes it in as %d@%d\n", a.node(0), i, t)
-	return nil
+	return err == nil
 }
 
 // explain renders a refusal: its class, and the leader it names.
@@ -284,64 +282,40 @@ func explain(err error) string {
 	return text
 }
 
-func (s *Script) cmdRead(a arguments) error {
+func (s *Script) cmdRead(a arguments) {
 	s.cluster.Read(a.node(0), uint64(a.count(1, 1)))
-	return nil
 }
 
-func (s *Script) cmdTransfer(a arguments) error {
-	if err := s.cluster.Transfer(a.node(0), a.node(1)); err != nil {
+func (s *Script) cmdTransfer(a arguments) {
+	var err error
+	if s.cluster.Call(a.node(0), func(c *raft.Core) { err = c.TransferTo(a.node(1)) }); err != nil {
 		fmt.Fprintf(&s.out, "%s refuses: %s\n", a.node(0), explain(err))
 	}
-	return nil
 }
 
-func (s *Script) cmdUnreachable(a arguments) error {
-	s.cluster.Unreachable(a.node(0), a.node(1))
-	return nil
-}
-
-func (s *Script) cmdSleep(a arguments) error {
-	if !s.cluster.Sleep(a.node(0)) {
+func (s *Script) cmdSleep(a arguments) {
+	sleeps := false
+	if s.cluster.Call(a.node(0), func(c *raft.Core) { sleeps = c.Sleep() }); !sleeps {
 		fmt.Fprintf(&s.out, "%s may not sleep\n", a.node(0))
 	}
-	return nil
 }
 
-func (s *Script) cmdWake(a arguments) error {
-	s.cluster.Wake(a.node(0))
-	return nil
-}
-
-func (s *Script) cmdLost(a arguments) error {
-	s.cluster.PeerLost(a.node(0), a.node(1))
-	return nil
-}
-
-func (s *Script) cmdGone(a arguments) error {
+func (s *Script) cmdGone(a arguments) {
 	if len(a.words()) > 0 {
-		s.cluster.LeaderGone(a.node(0), a.node(1))
-		return nil
+		aboutPeer((*raft.Core).LeaderGone)(s, a)
+		return
 	}
 	for _, n := range s.cluster.Nodes() {
-		if s.cluster.Up(n) {
-			s.cluster.LeaderGone(n, s.cluster.Status(n).Leader)
-		}
+		s.cluster.Call(n, func(c *raft.Core) { c.LeaderGone(c.Status().Leader) })
 	}
-	return nil
 }
 
-func (s *Script) cmdSettle(arguments) error { return s.settle() }
+func (s *Script) cmdSettle(arguments) { s.settle() }
 
-func (s *Script) cmdCrash(a arguments) error {
-	s.cluster.Crash(a.node(0))
-	return nil
-}
-
-func (s *Script) cmdRestart(a arguments) error {
+func (s *Script) cmdRestart(a arguments) {
 	if a.flag("finish") && !s.cluster.FinishInstall(a.node(0)) {
-		return errors.New("nothing to finish")
+		s.mistake("nothing to finish")
+		return
 	}
 	s.cluster.Restart(a.node(0))
-	return nil
 }

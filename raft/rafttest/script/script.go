@@ -84,11 +84,9 @@ func (s *Script) Run(name string, args []Arg) string {
 			s.level = level(l)
 		}
 	}
-	if err := cmd.run(s, a); err != nil {
-		fmt.Fprintf(&s.out, "error: %v\n", err)
-	}
+	cmd.run(s, a)
 	s.catchUp()
-	if s.cluster != nil && s.cluster.Err() != nil && !s.told {
+	if s.cluster.Err() != nil && !s.told {
 		s.told = true
 		fmt.Fprintf(&s.out, "VIOLATION %v\n", s.cluster.Err())
 	}
@@ -96,6 +94,19 @@ func (s *Script) Run(name string, args []Arg) string {
 		return "ok\n"
 	}
 	return abridge(s.out.String())
+}
+
+// mistake reports a command that cannot be carried out.
+func (s *Script) mistake(format string, args ...any) {
+	fmt.Fprintf(&s.out, "error: "+format+"\n", args...)
+}
+
+// failed reports err as a mistake, if there is one.
+func (s *Script) failed(err error) bool {
+	if err != nil {
+		s.mistake("%v", err)
+	}
+	return err != nil
 }
 
 // abridge shortens long rows of applied entries.
@@ -126,22 +137,21 @@ func (s *Script) Violation() error {
 	return s.cluster.Err()
 }
 
-// Send puts a message into the network.
-func (s *Script) Send(m wire.Message) {
+// send puts a message into the network.
+func (s *Script) send(m wire.Message) {
 	s.sent++
 	s.net = append(s.net, packet{number: s.sent, m: m})
 }
 
-// Queued does nothing: catchUp looks for writes of disks that persist at once.
-func (s *Script) Queued(wire.NodeID) {}
+// observe takes the messages that the cores send, and shows the events. A snapshot does not travel in the network.
+func (s *Script) observe(e *rafttest.Event) {
+	if e.Kind == rafttest.EventSend && e.Message.Type != wire.MsgSnapshot {
+		s.send(e.Message)
+	}
+	s.show(e)
+}
 
-// Committed does nothing: catchUp looks for entries to apply.
-func (s *Script) Committed(wire.NodeID) {}
-
-// NeedSnapshot does nothing: the transcript sends snapshots.
-func (s *Script) NeedSnapshot(wire.NodeID, raft.SnapshotNeed) {}
-
-// show is the observer that prints events.
+// show prints an event if the level asks for it.
 func (s *Script) show(e *rafttest.Event) {
 	if s.level == quiet {
 		return
@@ -150,7 +160,7 @@ func (s *Script) show(e *rafttest.Event) {
 	case rafttest.EventState, rafttest.EventMembership, rafttest.EventApply, rafttest.EventReadDone, rafttest.EventCrash, rafttest.EventStart,
 		rafttest.EventNeed, rafttest.EventSnapshot, rafttest.EventInstall, rafttest.EventInstalled, rafttest.EventAbandoned,
 		rafttest.EventAsleep, rafttest.EventAwake:
-	case rafttest.EventRead, rafttest.EventPropose:
+	case rafttest.EventRead:
 		return // the command itself says it
 	default:
 		if s.level != full {
@@ -166,9 +176,6 @@ func (s *Script) show(e *rafttest.Event) {
 
 // catchUp persists and applies on every node that does so by itself.
 func (s *Script) catchUp() bool {
-	if s.cluster == nil {
-		return false
-	}
 	moved := false
 	for busy := true; busy && s.cluster.Err() == nil; {
 		busy = false
@@ -186,7 +193,7 @@ func (s *Script) catchUp() bool {
 }
 
 // settle delivers, persists and applies until nothing is left to do but what is held back or cut off.
-func (s *Script) settle() error {
+func (s *Script) settle() {
 	for range settleLimit {
 		moved := s.catchUp()
 		for _, n := range s.cluster.Nodes() {
@@ -198,10 +205,10 @@ func (s *Script) settle() error {
 			moved = true
 		}
 		if s.cluster.Err() != nil || !moved {
-			return nil
+			return
 		}
 	}
-	return fmt.Errorf("no rest after %d rounds", settleLimit)
+	s.mistake("no rest after %d rounds", settleLimit)
 }
 
 // choose takes the packets out of the network that are not held and that match, in order.

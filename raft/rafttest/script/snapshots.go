@@ -11,35 +11,34 @@ import (
 
 // The commands of hosts that make, carry and install snapshots.
 
-func (s *Script) cmdSnapshot(a arguments) error {
+func (s *Script) cmdSnapshot(a arguments) {
 	_, err := s.cluster.TakeSnapshot(a.node(0))
-	return err
+	s.failed(err)
 }
 
-func (s *Script) cmdCompact(a arguments) error {
+func (s *Script) cmdCompact(a arguments) {
 	n, to := a.node(0), wire.Index(a.count(1, 0))
 	if applied := s.cluster.Model().Replica(n).Applied; to > applied {
-		return fmt.Errorf("%s has applied only %d", n, applied)
+		s.mistake("%s has applied only %d", n, applied)
+		return
 	}
 	if s.cluster.Stored(n) < to {
-		if _, err := s.cluster.TakeSnapshot(n); err != nil {
-			return err
+		if _, err := s.cluster.TakeSnapshot(n); s.failed(err) {
+			return
 		}
 	}
 	if got := s.cluster.Compact(n, to, s.keep); got != to {
 		fmt.Fprintf(&s.out, "%s compacts to %d only\n", n, got)
 	}
-	return nil
 }
 
-func (s *Script) cmdSend(a arguments) error {
+func (s *Script) cmdSend(a arguments) {
 	t, err := s.cluster.SendSnapshot(a.node(0), a.node(1))
 	if err != nil {
 		fmt.Fprintf(&s.out, "%s refuses: %v\n", a.node(0), err)
-		return nil
+		return
 	}
 	s.transit = append(s.transit, t)
-	return nil
 }
 
 // take takes the first snapshot to n out of those in transit.
@@ -53,11 +52,11 @@ func (s *Script) take(n wire.NodeID) (rafttest.Transfer, error) {
 	return t, nil
 }
 
-func (s *Script) cmdReceive(a arguments) error {
+func (s *Script) cmdReceive(a arguments) {
 	n := a.node(0)
 	t, err := s.take(n)
-	if err != nil {
-		return err
+	if s.failed(err) {
+		return
 	}
 	if a.flag("keep") {
 		s.transit = append(s.transit, t)
@@ -71,55 +70,42 @@ func (s *Script) cmdReceive(a arguments) error {
 	default:
 		fmt.Fprintf(&s.out, "%s does not want it\n", n)
 	}
-	return nil
 }
 
-func (s *Script) cmdLose(a arguments) error {
+func (s *Script) cmdLose(a arguments) {
 	t, err := s.take(a.node(0))
-	if err == nil {
+	if !s.failed(err) {
 		s.cluster.Drop(t.Message)
 	}
-	return err
 }
 
-func (s *Script) cmdBegin(a arguments) error {
+func (s *Script) cmdBegin(a arguments) {
 	t, ok := s.arrived[a.node(0)]
 	if !ok {
-		return fmt.Errorf("nothing has arrived at %s", a.node(0))
+		s.mistake("nothing has arrived at %s", a.node(0))
+		return
 	}
 	if err := s.cluster.BeginInstall(t); err != nil {
 		fmt.Fprintf(&s.out, "%s refuses: %v\n", a.node(0), err)
 	}
-	return nil
 }
 
-func (s *Script) cmdInstalled(a arguments) error {
+func (s *Script) cmdInstall(a arguments) {
+	s.cmdBegin(a)
 	s.cluster.Installed(a.node(0))
-	return nil
-}
-
-func (s *Script) cmdInstall(a arguments) error {
-	if err := s.cmdBegin(a); err != nil {
-		return err
-	}
-	return s.cmdInstalled(a)
-}
-
-func (s *Script) cmdAbandon(a arguments) error {
-	s.cluster.AbandonInstall(a.node(0))
-	return nil
 }
 
 var reports = map[string]raft.SnapshotReport{
 	"progress": raft.SnapshotProgress, "sent": raft.SnapshotSent, "failed": raft.SnapshotFailed,
 }
 
-func (s *Script) cmdReport(a arguments) error {
+func (s *Script) cmdReport(a arguments) {
 	r, ok := reports[a.word(2)]
 	if !ok {
-		return fmt.Errorf("unknown report %q", a.word(2))
+		s.mistake("unknown report %q", a.word(2))
+		return
 	}
-	n := a.node(0)
-	s.cluster.ReportSnapshot(n, a.node(1), wire.Term(a.number("term", uint64(s.cluster.Status(n).Term))), r)
-	return nil
+	s.cluster.Call(a.node(0), func(c *raft.Core) {
+		c.ReportSnapshot(a.node(1), wire.Term(a.number("term", uint64(c.Status().Term))), r)
+	})
 }

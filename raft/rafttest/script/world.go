@@ -24,38 +24,35 @@ func (s *Script) selected(a arguments) []packet {
 	})
 }
 
-func (s *Script) cmdDeliver(a arguments) error {
+func (s *Script) cmdDeliver(a arguments) {
 	if s.deliver(s.selected(a)) == 0 {
-		return fmt.Errorf("no such message")
+		s.mistake("no such message")
 	}
-	return nil
 }
 
-func (s *Script) cmdDrop(a arguments) error {
+func (s *Script) cmdDrop(a arguments) {
 	packets := s.selected(a)
 	for i := range packets {
 		s.cluster.Drop(packets[i].m)
 	}
 	if len(packets) == 0 {
-		return fmt.Errorf("no such message")
+		s.mistake("no such message")
 	}
-	return nil
 }
 
 // cmdDup puts a copy of each selected packet behind everything else.
-func (s *Script) cmdDup(a arguments) error {
+func (s *Script) cmdDup(a arguments) {
 	match := a.matcher()
 	for _, p := range s.net {
 		if !p.held && match(&p) {
 			s.cluster.Duplicate(p.m)
-			s.Send(p.m)
+			s.send(p.m)
 		}
 	}
-	return nil
 }
 
 // cmdHold keeps packets back until release; deliver and settle pass them over.
-func (s *Script) cmdHold(a arguments) error {
+func (s *Script) cmdHold(a arguments) {
 	match, n := a.matcher(), 0
 	for i := range s.net {
 		if p := &s.net[i]; !p.held && match(p) {
@@ -65,22 +62,20 @@ func (s *Script) cmdHold(a arguments) error {
 		}
 	}
 	if n == 0 {
-		return fmt.Errorf("no such message")
+		s.mistake("no such message")
 	}
-	return nil
 }
 
-func (s *Script) cmdRelease(a arguments) error {
+func (s *Script) cmdRelease(a arguments) {
 	match := a.matcher()
 	for i := range s.net {
 		if p := &s.net[i]; p.held && match(p) {
 			p.held = false
 		}
 	}
-	return nil
 }
 
-func (s *Script) cmdNet(arguments) error {
+func (s *Script) cmdNet(arguments) {
 	for i := range s.net {
 		p := &s.net[i]
 		fmt.Fprintf(&s.out, "#%d %s", p.number, rafttest.FormatMessage(&p.m))
@@ -89,20 +84,18 @@ func (s *Script) cmdNet(arguments) error {
 		}
 		s.out.WriteString("\n")
 	}
-	return nil
 }
 
-func (s *Script) cmdStep(a arguments) error {
+func (s *Script) cmdStep(a arguments) {
 	if err := s.cluster.Deliver(a.message()); err != nil {
 		fmt.Fprintf(&s.out, "%d answers: %v\n", a.number("to", 0), err)
 	}
-	return nil
 }
 
-func (s *Script) cmdCut(a arguments) error {
+func (s *Script) cmdCut(a arguments) {
 	if from, to, ok := strings.Cut(a.word(0), "->"); ok {
 		s.cuts[route{wire.NodeID(parseNumber(from)), wire.NodeID(parseNumber(to))}] = true
-		return nil
+		return
 	}
 	n, others := a.node(0), s.cluster.Nodes()
 	if len(a.words()) > 1 {
@@ -111,57 +104,50 @@ func (s *Script) cmdCut(a arguments) error {
 	for _, o := range others {
 		s.cuts[route{n, o}], s.cuts[route{o, n}] = true, true
 	}
-	return nil
 }
 
-func (s *Script) cmdHeal(arguments) error {
+func (s *Script) cmdHeal(arguments) {
 	clear(s.cuts)
-	return nil
 }
 
-func (s *Script) cmdPersist(a arguments) error {
+func (s *Script) cmdPersist(a arguments) {
 	n := a.node(0)
 	for range a.count(1, 1<<30) {
 		if !s.cluster.Persist(n) {
 			break
 		}
 	}
-	return nil
 }
 
-func (s *Script) cmdSync(a arguments) error {
+func (s *Script) cmdSync(a arguments) {
 	token, ok := s.cluster.Sync(a.node(0))
 	if !ok {
-		return fmt.Errorf("nothing is queued")
+		s.mistake("nothing is queued")
+		return
 	}
 	s.synced[a.node(0)] = token
-	return nil
 }
 
-func (s *Script) cmdTold(a arguments) error {
-	s.cluster.Persisted(a.node(0), s.synced[a.node(0)])
-	return nil
+func (s *Script) cmdTold(a arguments) {
+	s.cluster.Call(a.node(0), func(c *raft.Core) { c.Persisted(s.synced[a.node(0)]) })
 }
 
-func (s *Script) cmdDisk(a arguments) error {
+func (s *Script) cmdDisk(a arguments) {
 	s.manual[a.node(0)] = a.word(1) == "manual"
-	return nil
 }
 
 // errUnreadable is what a broken disk answers.
 var errUnreadable = errors.New("unreadable sector")
 
-func (s *Script) cmdBreak(a arguments) error {
+func (s *Script) cmdBreak(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(errUnreadable)
-	return nil
 }
 
-func (s *Script) cmdMend(a arguments) error {
+func (s *Script) cmdMend(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(nil)
-	return nil
 }
 
-func (s *Script) cmdApply(a arguments) error {
+func (s *Script) cmdApply(a arguments) {
 	n := a.node(0)
 	switch w := a.word(1); w {
 	case "auto", "manual":
@@ -169,10 +155,9 @@ func (s *Script) cmdApply(a arguments) error {
 	default:
 		s.cluster.Apply(n, a.count(1, 1))
 	}
-	return nil
 }
 
-func (s *Script) cmdStatus(a arguments) error {
+func (s *Script) cmdStatus(a arguments) {
 	for _, n := range s.chosenNodes(a) {
 		if !s.cluster.Up(n) {
 			fmt.Fprintf(&s.out, "%s is down\n", n)
@@ -195,15 +180,14 @@ func (s *Script) cmdStatus(a arguments) error {
 			fmt.Fprintf(&s.out, "  promotable %v\n", p)
 		}
 	}
-	return nil
 }
 
-func (s *Script) cmdViolated(arguments) error {
+func (s *Script) cmdViolated(arguments) {
 	if s.cluster.Err() == nil {
-		return errors.New("no invariant is broken")
+		s.mistake("no invariant is broken")
+		return
 	}
 	s.expected = true
-	return nil
 }
 
 func (s *Script) chosenNodes(a arguments) []wire.NodeID {
@@ -213,7 +197,7 @@ func (s *Script) chosenNodes(a arguments) []wire.NodeID {
 	return s.cluster.Nodes()
 }
 
-func (s *Script) cmdLog(a arguments) error {
+func (s *Script) cmdLog(a arguments) {
 	for _, n := range s.chosenNodes(a) {
 		d := s.cluster.Disk(n)
 		fmt.Fprintf(&s.out, "%s: ", n)
@@ -222,8 +206,8 @@ func (s *Script) cmdLog(a arguments) error {
 			fmt.Fprintf(&s.out, "(to %d compacted) ", first-1)
 		}
 		entries, err := d.Entries(nil, first, last+1, 1<<30)
-		if err != nil {
-			return err
+		if s.failed(err) {
+			return
 		}
 		for i := range entries {
 			if i > 0 {
@@ -237,12 +221,10 @@ func (s *Script) cmdLog(a arguments) error {
 		}
 		s.out.WriteString("\n")
 	}
-	return nil
 }
 
-func (s *Script) cmdMachine(a arguments) error {
+func (s *Script) cmdMachine(a arguments) {
 	for _, n := range s.chosenNodes(a) {
 		fmt.Fprintf(&s.out, "%s applied: %s\n", n, rafttest.FormatEntries(s.cluster.Machine(n)))
 	}
-	return nil
 }

@@ -2,6 +2,7 @@ package machinetest
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -31,22 +32,20 @@ type Harness struct {
 
 // Run checks the machines of h against the contract.
 func Run(t *testing.T, h Harness) {
-	for _, c := range checks() {
+	for i, c := range checks() {
 		t.Run(c.name, func(t *testing.T) {
 			if c.onDisk && (h.Reopen == nil || h.Crash == nil) {
 				t.Skip("its state is not on disk")
 			}
-			if err := c.run(t, &h); err != nil {
-				t.Error(err)
-			}
+			c.run(h.trial(t, i))
 		})
 	}
 }
 
-// check is one demand of the contract. Its error says what the machine did; t is for the machines' cleanup.
+// check is one demand of the contract.
 type check struct {
 	name   string
-	run    func(t testing.TB, h *Harness) error
+	run    func(*trial)
 	onDisk bool
 }
 
@@ -65,23 +64,59 @@ func checks() []check {
 	}
 }
 
-// source makes up commands at rising indexes.
-type source struct {
+// trial is one run of a check. It makes up commands at rising indexes, and ends at the first violation.
+type trial struct {
+	testing.TB
+	*Harness
 	rng  *rand.Rand
-	make func(*rand.Rand) []byte
 	last wire.Index
 }
 
-func (h *Harness) source(seed uint64) *source {
-	return &source{rng: rand.New(rand.NewPCG(seed, 1)), make: h.Command}
+// trial begins the check with the given number, which seeds its commands.
+func (h *Harness) trial(t testing.TB, number int) *trial {
+	return &trial{TB: t, Harness: h, rng: rand.New(rand.NewPCG(uint64(number+1), 1))}
+}
+
+// must ends the check if err is not nil.
+func (t *trial) must(err error, format string, args ...any) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%s: %v", fmt.Sprintf(format, args...), err)
+	}
+}
+
+// machine returns a new machine that has applied cmds.
+func (t *trial) machine(cmds []multiraft.Command) multiraft.Snapshotter {
+	m := t.New(t.TB)
+	t.apply(m, cmds)
+	return m
+}
+
+// restored returns a new machine that has taken over state.
+func (t *trial) restored(state []byte) multiraft.Snapshotter {
+	m := t.machine(nil)
+	t.must(m.Restore(t.last, bytes.NewReader(state)), "restore %d bytes", len(state))
+	return m
+}
+
+func (t *trial) apply(m multiraft.StateMachine, cmds []multiraft.Command) [][]byte {
+	results, err := apply(m, cmds, batch)
+	t.must(err, "in batches of %d", batch)
+	return results
+}
+
+func (t *trial) freeze(m multiraft.Snapshotter) multiraft.Frozen {
+	f, err := m.Freeze()
+	t.must(err, "freeze")
+	return f
 }
 
 // next returns n commands. Indexes have gaps, as entries without a command are in the log too, and terms rise.
-func (s *source) next(n int) []multiraft.Command {
+func (t *trial) next(n int) []multiraft.Command {
 	batch := make([]multiraft.Command, n)
 	for i := range batch {
-		s.last += 1 + wire.Index(s.rng.IntN(3)/2)
-		batch[i] = multiraft.Command{Index: s.last, Term: 1 + wire.Term(s.last/100), Data: s.make(s.rng)}
+		t.last += 1 + wire.Index(t.rng.IntN(3)/2)
+		batch[i] = multiraft.Command{Index: t.last, Term: 1 + wire.Term(t.last/100), Data: t.Command(t.rng)}
 	}
 	return batch
 }
@@ -107,16 +142,11 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, most int) ([][]by
 }
 
 // stateOf returns the bytes of m's present state.
-func stateOf(m multiraft.Snapshotter) ([]byte, error) {
-	f, err := m.Freeze()
-	if err != nil {
-		return nil, fmt.Errorf("freeze: %w", err)
-	}
+func (t *trial) stateOf(m multiraft.Snapshotter) []byte {
 	var b bytes.Buffer
-	if err := write(f, &b); err != nil {
-		return nil, err
-	}
-	return b.Bytes(), f.Close()
+	f := t.freeze(m)
+	t.must(errors.Join(write(f, &b), f.Close()), "a frozen state")
+	return b.Bytes()
 }
 
 // write writes f to w and checks the byte count that WriteTo returns.
@@ -157,23 +187,16 @@ func sameResults(want, got [][]byte) error {
 	return nil
 }
 
-// isState returns how m's state differs from want.
-func isState(m multiraft.Snapshotter, want []byte) error {
-	got, err := stateOf(m)
-	if err != nil || bytes.Equal(want, got) {
-		return err
+// isState checks that m has the state want. The format says when.
+func (t *trial) isState(m multiraft.Snapshotter, want []byte, format string, args ...any) {
+	t.Helper()
+	got := t.stateOf(m)
+	if bytes.Equal(want, got) {
+		return
 	}
 	at := 0
 	for at < min(len(want), len(got)) && want[at] == got[at] {
 		at++
 	}
-	return fmt.Errorf("the state has %d bytes instead of %d, and differs from byte %d on", len(got), len(want), at)
-}
-
-// about wraps err, if there is one.
-func about(err error, format string, args ...any) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err)
+	t.Fatalf("%s: the state has %d bytes instead of %d, and differs from byte %d on", fmt.Sprintf(format, args...), len(got), len(want), at)
 }

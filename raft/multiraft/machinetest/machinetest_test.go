@@ -215,9 +215,9 @@ func TestFaultyMachines(t *testing.T) {
 	} {
 		t.Run(fault, func(t *testing.T) {
 			h := harness(fault)
-			for _, c := range checks() {
+			for i, c := range checks() {
 				if c.name == by {
-					if err := fails(func() error { return c.run(t, &h) }); err == nil {
+					if err := fails(func() { c.run(h.trial(panicking{t}, i)) }); err == nil {
 						t.Errorf("%q does not find it", by)
 					} else {
 						t.Log(err)
@@ -228,20 +228,26 @@ func TestFaultyMachines(t *testing.T) {
 	}
 }
 
+// panicking ends a check without failing the test.
+type panicking struct{ testing.TB }
+
+func (panicking) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+
 // fails turns a panic into an error.
-func fails(run func() error) (err error) {
+func fails(run func()) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	return run()
+	run()
+	return nil
 }
 
 // TestApplyThatWaits: the suite gives up on a machine that stands still while its state is being written.
 func TestApplyThatWaits(t *testing.T) {
 	h := harness("apply waits")
-	s := h.source(1)
+	s := h.trial(t, 0)
 	m := h.New(t)
 	f, err := m.Freeze()
 	if err != nil {

@@ -155,13 +155,6 @@ func (c *Cluster) Start(id int, env ...string) error {
 	if n.proc != nil {
 		return fmt.Errorf("node %d runs already", id)
 	}
-	var initial []string
-	for _, m := range c.nodes {
-		if slices.Contains(c.joins, m.id) {
-			continue
-		}
-		initial = append(initial, fmt.Sprintf("%d=%s", m.id, m.peer))
-	}
 	args := []string{
 		"serve", "--node-id", strconv.Itoa(id), "--data", c.DataDir(id), "--tls-dir", c.tlsDir(id),
 		"--listen", n.peer, "--http", n.http,
@@ -169,7 +162,7 @@ func (c *Cluster) Start(id int, env ...string) error {
 	switch {
 	case c.restored:
 	case !c.grows && !slices.Contains(c.joins, id):
-		args = append(args, "--initial-cluster", strings.Join(initial, ","))
+		args = append(args, "--initial-cluster", c.founders())
 	case c.grows && id == 1:
 		args = append(args, "--bootstrap")
 	default:
@@ -178,6 +171,17 @@ func (c *Cluster) Start(id int, env ...string) error {
 	proc, err := StartProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
 	n.proc = proc
 	return err
+}
+
+// founders returns the value of --initial-cluster.
+func (c *Cluster) founders() string {
+	var list []string
+	for _, n := range c.nodes {
+		if !slices.Contains(c.joins, n.id) {
+			list = append(list, fmt.Sprintf("%d=%s", n.id, n.peer))
+		}
+	}
+	return strings.Join(list, ",")
 }
 
 // StartAll runs every node that does not run, and waits until all are ready.
@@ -218,12 +222,10 @@ func (c *Cluster) Kill(ids ...int) error {
 
 // Stop is SIGTERM of one node; it returns the exit code.
 func (c *Cluster) Stop(ctx context.Context, id int) (int, error) {
-	n := c.nodes[id-1]
-	code, err := n.proc.Stop(ctx)
-	if err == nil {
-		n.proc = nil
+	if err := c.Signal(id, syscall.SIGTERM); err != nil {
+		return -1, err
 	}
-	return code, err
+	return c.Exited(ctx, id)
 }
 
 // Exited waits for node id to end by itself and returns its exit code, -1 for a signal.
@@ -252,17 +254,9 @@ func (c *Cluster) Signal(id int, sig syscall.Signal) error { return c.nodes[id-1
 
 // pick returns the running nodes among ids; no ids means all.
 func (c *Cluster) pick(ids []int) []*node {
-	var out []*node
-	for _, n := range c.nodes {
-		wanted := len(ids) == 0
-		for _, id := range ids {
-			wanted = wanted || id == n.id
-		}
-		if wanted && n.proc != nil {
-			out = append(out, n)
-		}
-	}
-	return out
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool {
+		return n.proc == nil || len(ids) > 0 && !slices.Contains(ids, n.id)
+	})
 }
 
 // Get fetches path from node id over HTTP.
@@ -313,7 +307,8 @@ func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error)
 	sum, found := 0.0, false
 	for line := range strings.Lines(body) {
 		rest, ok := strings.CutPrefix(line, name)
-		if !ok || (rest[0] != ' ' && rest[0] != '{') || !containsAll(line, labels) {
+		lacks := func(label string) bool { return !strings.Contains(line, label) }
+		if !ok || (rest[0] != ' ' && rest[0] != '{') || slices.ContainsFunc(labels, lacks) {
 			continue
 		}
 		v, err := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(strings.TrimSpace(line), ' ')+1:]), 64)
@@ -326,15 +321,6 @@ func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error)
 		return 0, fmt.Errorf("node %d has no metric %s %v", id, name, labels)
 	}
 	return sum, nil
-}
-
-func containsAll(line string, parts []string) bool {
-	for _, p := range parts {
-		if !strings.Contains(line, p) {
-			return false
-		}
-	}
-	return true
 }
 
 // allocated returns the bytes that a file takes on disk, which a sparse one has fewer of than its length.

@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,19 +96,12 @@ func (h *History) Check(limit time.Duration) porcupine.CheckResult {
 // registerModel is a register per key that starts empty.
 var registerModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
-		byKey := map[string]int{}
-		var parts [][]porcupine.Operation
+		byKey := map[string][]porcupine.Operation{}
 		for _, op := range history {
 			key := op.Input.(registerOp).key
-			at, ok := byKey[key]
-			if !ok {
-				at = len(parts)
-				byKey[key] = at
-				parts = append(parts, nil)
-			}
-			parts[at] = append(parts[at], op)
+			byKey[key] = append(byKey[key], op)
 		}
-		return parts
+		return slices.Collect(maps.Values(byKey))
 	},
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"flotilla/raft/wire"
 )
@@ -75,9 +78,6 @@ func (l *Ledger) TakeGap() time.Duration {
 	return gap
 }
 
-// LastAck is when the latest acknowledgement came.
-func (l *Ledger) LastAck() time.Time { return time.Unix(0, l.last.Load()) }
-
 func (l *Ledger) note(key string, revision uint64, o outcome) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,41 +122,24 @@ func (l *Ledger) Fill(ctx context.Context, stores []Store, clients int, prefix s
 // Verify reads every acknowledged key and returns an error that names the first lost or changed one.
 func (l *Ledger) Verify(ctx context.Context, store Store) error {
 	l.mu.Lock()
-	keys := make(chan string, len(l.mu.acked))
-	for key := range l.mu.acked {
-		keys <- key
-	}
+	acked := maps.Clone(l.mu.acked)
 	l.mu.Unlock()
-	close(keys)
-	errs := make(chan error, verifiers)
-	var wg sync.WaitGroup
-	for range verifiers {
-		wg.Go(func() {
-			for key := range keys {
-				if err := l.verifyKey(ctx, store, key); err != nil {
-					errs <- err
-					return
-				}
-			}
-		})
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(verifiers)
+	for key, revision := range acked {
+		reads.Go(func() error { return verifyKey(ctx, store, key, revision) })
 	}
-	wg.Wait()
-	close(errs)
-	return <-errs
+	return reads.Wait()
 }
 
 // verifiers is how many reads Verify has under way at once.
 const verifiers = 32
 
-func (l *Ledger) verifyKey(ctx context.Context, store Store, key string) error {
+func verifyKey(ctx context.Context, store Store, key string, want uint64) error {
 	value, revision, found, err := store.Get(ctx, key)
-	if err != nil {
-		return fmt.Errorf("read %s back: %w", key, err)
-	}
-	l.mu.Lock()
-	want := l.mu.acked[key]
-	l.mu.Unlock()
 	switch {
+	case err != nil:
+		return fmt.Errorf("read %s back: %w", key, err)
 	case !found:
 		return fmt.Errorf("acknowledged write lost: key %s is not there", key)
 	case string(value) != "v-"+key:

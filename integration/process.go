@@ -19,7 +19,7 @@ import (
 // Process is one running server. Its methods are safe for concurrent use.
 type Process struct {
 	cmd     *exec.Cmd
-	ready   chan string   // the ready line, once
+	ready   chan struct{} // closed at the ready line
 	done    chan struct{} // closed when the process is gone
 	exitErr error         // valid after done
 	logPath string
@@ -35,7 +35,7 @@ func StartProcess(bin, logPath string, env []string, args ...string) (*Process, 
 		return nil, err
 	}
 	defer log.Close()
-	p := &Process{cmd: exec.Command(bin, args...), ready: make(chan string, 1), done: make(chan struct{}), logPath: logPath}
+	p := &Process{cmd: exec.Command(bin, args...), ready: make(chan struct{}), done: make(chan struct{}), logPath: logPath}
 	p.cmd.Stderr, p.cmd.Env = log, append(os.Environ(), env...)
 	p.cmd.SysProcAttr = endWithParent
 	stdout, err := p.cmd.StdoutPipe()
@@ -53,8 +53,8 @@ func StartProcess(bin, logPath string, env []string, args ...string) (*Process, 
 func (p *Process) watch(stdout io.Reader) {
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
-		if line := lines.Text(); strings.HasPrefix(line, "ready ") {
-			p.ready <- line
+		if strings.HasPrefix(lines.Text(), "ready ") {
+			close(p.ready)
 			break
 		}
 	}
@@ -66,8 +66,7 @@ func (p *Process) watch(stdout io.Reader) {
 // WaitReady blocks until the ready line, the process's end, or ctx's.
 func (p *Process) WaitReady(ctx context.Context) error {
 	select {
-	case line := <-p.ready:
-		p.ready <- line // others may wait too
+	case <-p.ready:
 		return nil
 	case <-p.done:
 		return fmt.Errorf("%w: it ended (%v); last words: %s", ErrNotReady, p.exitErr, p.lastWords())
@@ -99,12 +98,7 @@ func (p *Process) Stop(ctx context.Context) (exitCode int, err error) {
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		return -1, err
 	}
-	select {
-	case <-p.done:
-		return p.cmd.ProcessState.ExitCode(), nil
-	case <-ctx.Done():
-		return -1, fmt.Errorf("stop: %w; last words: %s", ctx.Err(), p.lastWords())
-	}
+	return p.Exit(ctx)
 }
 
 // Exit waits until the process has ended by itself, and returns its exit code.

@@ -1,10 +1,6 @@
 package integration
 
-import (
-	"fmt"
-	"strconv"
-	"strings"
-)
+import "strconv"
 
 // Restored restores an archive as a cluster of n nodes below dir, with this cluster's certificate authority. The first nodes get
 // addrs; the others get new addresses.
@@ -18,13 +14,9 @@ func (c *Cluster) Restored(dir, file string, n int, addrs ...string) (*Cluster, 
 			r.nodes[id].peer = addrs[id]
 		}
 	}
-	var list []string
-	for _, m := range r.nodes {
-		list = append(list, fmt.Sprintf("%d=%s", m.id, m.peer))
-	}
 	for _, m := range r.nodes {
 		if _, err := run(r.bin, "snapshot", "restore", file, "--data", r.DataDir(m.id), "--node-id", strconv.Itoa(m.id),
-			"--initial-cluster", strings.Join(list, ","), "--tls-dir", r.tlsDir(m.id)); err != nil {
+			"--initial-cluster", r.founders(), "--tls-dir", r.tlsDir(m.id)); err != nil {
 			return nil, err
 		}
 	}

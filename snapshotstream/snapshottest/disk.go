@@ -1,10 +1,10 @@
 package snapshottest
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
@@ -244,17 +244,9 @@ func (f *fate) happened(n *node) bool {
 
 // allNames returns the synced and current names, sorted to keep runs deterministic.
 func allNames(n *node) []string {
-	var list []string
-	for name := range n.names {
-		list = append(list, name)
-	}
-	for name := range n.synced {
-		if n.names[name] == nil {
-			list = append(list, name)
-		}
-	}
-	slices.Sort(list)
-	return list
+	all := maps.Clone(n.synced)
+	maps.Copy(all, n.names)
+	return slices.Sorted(maps.Keys(all))
 }
 
 func survivingBytes(n *node, survives Survival) []byte {
@@ -444,14 +436,7 @@ func (f *file) ReadAt(p []byte, at int64) (int, error) {
 	if err := f.check(); err != nil {
 		return 0, err
 	}
-	if at >= int64(len(f.node.data)) {
-		return 0, io.EOF
-	}
-	n := copy(p, f.node.data[at:])
-	if n < len(p) {
-		return n, io.EOF
-	}
-	return n, nil
+	return bytes.NewReader(f.node.data).ReadAt(p, at)
 }
 
 func (f *file) WriteAt(p []byte, at int64) (int, error) {

@@ -73,10 +73,10 @@ func broad(p mutant.Proof) check {
 
 // outcome is what a check said of a mutant.
 type outcome struct {
-	killed bool
-	// how is the first thing that failed.
-	how     string
-	seconds float64
+	Killed bool `json:"found"`
+	// How is the first thing that failed.
+	How     string  `json:"how,omitempty"`
+	Seconds float64 `json:"seconds"`
 	// output is all that was said.
 	output string
 }
@@ -101,15 +101,15 @@ func (l *laboratory) run(c check, n mutant.Name) (outcome, error) {
 	cmd.WaitDelay = time.Second
 	began := time.Now()
 	err = cmd.Run()
-	o := outcome{seconds: time.Since(began).Seconds(), output: out.String()}
+	o := outcome{Seconds: time.Since(began).Seconds(), output: out.String()}
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil && c.broad:
-		o.how = fmt.Sprintf("no end within %v", patience)
+		o.How = fmt.Sprintf("no end within %v", patience)
 	case ctx.Err() != nil:
-		o.killed, o.how = true, fmt.Sprintf("no end within %v", patience)
+		o.Killed, o.How = true, fmt.Sprintf("no end within %v", patience)
 	case errors.As(err, &exit):
-		o.killed, o.how = true, firstFailure(o.output)
+		o.Killed, o.How = true, firstFailure(o.output)
 	case err != nil:
 		return o, fmt.Errorf("run %s: %w", c.name, err)
 	case !c.passed.MatchString(o.output):

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -35,14 +37,18 @@ func (l *laboratory) close() { _ = os.RemoveAll(l.scratch) }
 
 // row is one line of the report.
 type row struct {
-	mutant mutant.Mutant
-	// killed names the first check that found it, "" for none.
-	killed, how string
-	seconds     float64
-	// broad has what each broad proof said.
-	broad map[mutant.Proof]outcome
-	// missed are the checks named in the table that found nothing.
-	missed []string
+	mutant  mutant.Mutant
+	Name    mutant.Name `json:"mutant"`
+	Breaks  string      `json:"breaks"`
+	Package string      `json:"package"`
+	// Killed names the first check that found it, "" for none.
+	Killed  string  `json:"found_by"`
+	How     string  `json:"how"`
+	Seconds float64 `json:"seconds"`
+	// Broad has what each broad proof said.
+	Broad map[string]outcome `json:"broad,omitempty"`
+	// Missed are the checks named in the table that found nothing.
+	Missed []string `json:"missed,omitempty"`
 }
 
 // try shows that every check is green without a mutant, and then what each says of each.
@@ -91,20 +97,13 @@ func (l *laboratory) build(checks []check) error {
 	if err != nil {
 		return err
 	}
-	var sources []string
-	seen := map[string]bool{}
-	for _, c := range checks {
-		if !seen[c.source] {
-			seen[c.source] = true
-			sources = append(sources, c.source)
-		}
-	}
-	return l.each(len(sources), func(i int) error {
-		source := sources[i]
+	once := distinct(checks, func(c check) string { return c.source })
+	return l.each(len(once), func(i int) error {
+		source := once[i].source
 		pkg, tests := strings.CutSuffix(source, ".test")
-		args := []string{"build", "-overlay", overlay, "-o", l.binary(source), "."}
+		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
 		if tests {
-			args = []string{"test", "-c", "-vet=off", "-overlay", overlay, "-o", l.binary(source), "."}
+			args = []string{"test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
 		}
 		cmd := exec.Command("go", args...)
 		cmd.Dir = l.directory(pkg)
@@ -115,20 +114,19 @@ func (l *laboratory) build(checks []check) error {
 	})
 }
 
+// distinct returns one check for each key.
+func distinct(checks []check, key func(check) string) []check {
+	sorted := slices.SortedFunc(slices.Values(checks), func(a, b check) int { return cmp.Compare(key(a), key(b)) })
+	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
+}
+
 // baseline demands that every check is green on the code as it is: a red one would find whatever it is asked for.
 func (l *laboratory) baseline(checks []check) error {
-	var once []check
-	seen := map[string]bool{}
-	for _, c := range checks {
-		if !seen[c.name] {
-			seen[c.name] = true
-			once = append(once, c)
-		}
-	}
+	once := distinct(checks, func(c check) string { return c.name })
 	return l.each(len(once), func(i int) error {
 		o, err := l.run(once[i], "")
-		if err == nil && (o.killed || o.how != "") {
-			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.how, o.output)
+		if err == nil && (o.Killed || o.How != "") {
+			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.How, o.output)
 		}
 		return err
 	})
@@ -136,11 +134,11 @@ func (l *laboratory) baseline(checks []check) error {
 
 // judge tries one mutant.
 func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error) {
-	r := row{mutant: m, broad: map[mutant.Proof]outcome{}}
+	r := row{mutant: m, Name: m.Name, Breaks: m.Breaks, Package: m.Package(), Broad: map[string]outcome{}}
 	note := func(c check) (outcome, error) {
 		o, err := l.run(c, m.Name)
-		if o.killed && r.killed == "" {
-			r.killed, r.how, r.seconds = c.name, o.how, o.seconds
+		if o.Killed && r.Killed == "" {
+			r.Killed, r.How, r.Seconds = c.name, o.How, o.Seconds
 		}
 		return o, err
 	}
@@ -148,13 +146,13 @@ func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error
 	if err != nil {
 		return r, err
 	}
-	if !o.killed {
-		r.missed = append(r.missed, named.name)
+	if !o.Killed {
+		r.Missed = append(r.Missed, named.name)
 	}
 	if quick {
 		return r, nil
 	}
-	if !o.killed {
+	if !o.Killed {
 		if _, err := note(wholePackage(m.Package())); err != nil {
 			return r, err
 		}
@@ -164,9 +162,9 @@ func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error
 		if err != nil {
 			return r, err
 		}
-		r.broad[p] = o
-		if m.Also&p != 0 && !o.killed {
-			r.missed = append(r.missed, broad(p).name)
+		r.Broad[broad(p).name] = o
+		if m.Also&p != 0 && !o.Killed {
+			r.Missed = append(r.Missed, broad(p).name)
 		}
 	}
 	return r, nil

@@ -2,12 +2,18 @@ package hostsim
 
 import (
 	"errors"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
 
 	"flotilla/raft/rafttest/replay"
 )
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // as in cmd/sim
+	m.Run()
+}
 
 const maxSmokeSeeds = 30
 

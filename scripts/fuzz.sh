@@ -10,22 +10,28 @@ fuzztime=${FUZZTIME:-10s}
 pattern=${1:-.}
 usage() { sed -n '2,6p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
 case "$pattern" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
-said=$(mktemp)
-trap 'rm -f "$said"' EXIT
+work=$(mktemp -d)
+said=$work/said
+trap 'rm -rf "$work"' EXIT
 
-# Only this module is instrumented. With -fuzz, go would also compile the standard library and every dependency again.
+# A target is a package's directory, a blank and a name.
+mapfile -t targets < <(grep -rHoE '^func Fuzz\w+' --include='*_test.go' "./${pattern#./}" | sed -E 's|^\./\./|./|; s|/[^/]*:func||')
+[ "${#targets[@]}" -gt 0 ] || { echo "no fuzz target found under $pattern" >&2; exit 1; }
+
+# Each package is linked once. Only this module is instrumented: with -fuzz, go would compile every dependency again.
+go test -c -o "$work/" -gcflags='flotilla/...=-d=libfuzzer' -ldflags=-s "${targets[@]% *}"
+
 fuzz() { # fuzz NAME PACKAGE
-	go test "$2" -gcflags='flotilla/...=-d=libfuzzer' -timeout 0 -run '^$' -args -test.fuzz="^$1\$" -test.fuzztime="$fuzztime" \
-		-test.fuzzminimizetime=2s -test.fuzzcachedir="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz/$2" >"$said" 2>&1
+	(cd "$2" && "$work/$(basename "flotilla${2#.}").test" -test.paniconexit0 -test.run='^$' -test.fuzz="^$1\$" -test.fuzztime="$fuzztime" \
+		-test.fuzzminimizetime=2s -test.fuzzcachedir="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz/$2") >"$said" 2>&1
 }
 
 ran_out() { # the end of the time was all there was to tell
 	grep -q '^ *context deadline exceeded$' "$said" && ! grep -qE 'Failing input written|panic|fatal error|DATA RACE|_test\.go:' "$said"
 }
 
-count=0
-while IFS=: read -r file name; do
-	pkg=./$(dirname "$file")
+for target in "${targets[@]}"; do
+	pkg=${target% *} name=${target#* }
 	printf '%-40s %s\n' "$name" "$pkg"
 	again=3
 	until fuzz "$name" "$pkg"; do
@@ -34,7 +40,5 @@ while IFS=: read -r file name; do
 		again=$((again - 1))
 		echo "no finding, only the end of the time: again"
 	done
-	count=$((count + 1))
-done < <(grep -rnoE '^func Fuzz[A-Za-z0-9_]+' --include='*_test.go' "$pattern" | sed -E 's/:[0-9]+:func /:/')
-[ "$count" -gt 0 ] || { echo "no fuzz target found under $pattern" >&2; exit 1; }
-echo "$count fuzz targets, $fuzztime each: no failure"
+done
+echo "${#targets[@]} fuzz targets, $fuzztime each: no failure"

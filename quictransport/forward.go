@@ -27,6 +27,7 @@ type forwardLane struct {
 	// bytes counts what waits and what is being written.
 	bytes int
 	box   framing.Outbox
+	items int // in box
 	// written numbers the frames of this lane; sent keeps the latest for a refusal by the fence.
 	written uint64
 	sent    framing.Ring
@@ -92,15 +93,16 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 func (l *forwardLane) add(it framing.Item) {
 	before := l.box.Len()
 	l.box.AddItem(&it)
+	l.items++
 	l.bytes += l.box.Len() - before
 	signal(l.wake)
 }
 
-// queued returns the bytes that wait for the writer.
+// queued returns the number of items that wait for the writer.
 func (l *forwardLane) queued() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.box.Len()
+	return l.items
 }
 
 // settle removes a pending call and reports whether it existed; the lane's mutex is held.
@@ -176,7 +178,7 @@ func (c *conn) writeForwards() {
 	for c.await(l.wake) {
 		l.callers.Gather(l.queued)
 		l.mu.Lock()
-		out, l.box = l.box, out
+		out, l.box, l.items = l.box, out, 0
 		l.mu.Unlock()
 		for i := range out.Frames() {
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())

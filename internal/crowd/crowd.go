@@ -7,10 +7,16 @@ package crowd
 import (
 	"runtime"
 	"sync/atomic"
+	"time"
 )
 
-// maxYields bounds one Gather. The scheduler runs up to about sixty goroutines during a yield.
-const maxYields = 16
+const (
+	// patience is how long Gather waits for the next caller, which may be running on another processor.
+	patience = 20 * time.Microsecond
+	// maxWait bounds one Gather. So does maxYields, for tests whose clock stands still.
+	maxWait   = time.Millisecond
+	maxYields = 512
+)
 
 // Crowd counts the callers that were answered since the last Gather. The zero value is ready.
 type Crowd struct{ answered atomic.Int64 }
@@ -22,18 +28,30 @@ func (c *Crowd) Expect(n int) {
 	}
 }
 
-// Gather yields the processor for as long as that makes the queue grow. If at most one caller was answered, it returns at once.
+// Gather yields the processor for as long as the queue grows. queued returns its number of requests.
+// If it is empty, or at most one caller was answered, Gather returns at once.
 func (c *Crowd) Gather(queued func() int) {
-	if c.answered.Swap(0) < 2 {
+	if c.answered.Load() == 0 {
 		return
 	}
 	before := queued()
+	if before == 0 {
+		return
+	}
+	defer c.answered.Store(0)
+	if c.answered.Load() < 2 {
+		return
+	}
+	began, grew := time.Now(), time.Duration(0)
 	for range maxYields {
 		runtime.Gosched()
-		now := queued()
-		if now == before {
+		switch now, waited := queued(), time.Since(began); {
+		case waited > maxWait:
+			return
+		case now != before:
+			before, grew = now, waited
+		case int64(now) >= c.answered.Load() || waited-grew > patience:
 			return
 		}
-		before = now
 	}
 }

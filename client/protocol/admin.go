@@ -78,7 +78,7 @@ type Admin struct {
 func appendAdmin(dst []byte, a *Admin) []byte {
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(a.Op)), uint64(a.Node))
 	dst = wire.AppendString(wire.AppendUint(dst, uint64(a.Group)), cut(a.Text))
-	return appendNodes(dst, a.Voters)
+	return wire.AppendNodes(dst, a.Voters)
 }
 
 func readAdmin(r *wire.Reader) Admin {

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"fmt"
 
 	"flotilla/raft/wire"
@@ -89,19 +90,11 @@ var codeKinds = map[wire.Code]kindOfCode{
 }
 
 // ClassOf returns the class of a wire code; codes of a newer version count as internal.
-func ClassOf(code wire.Code) Class {
-	if k, ok := codeKinds[code]; ok {
-		return k.class
-	}
-	return ClassInternal
-}
+func ClassOf(code wire.Code) Class { return cmp.Or(codeKinds[code].class, ClassInternal) }
 
 // ProblemOf returns how callers see e.
 func ProblemOf(e *wire.Error) Problem {
-	k, ok := codeKinds[e.Code]
-	if !ok {
-		k = codeKinds[wire.CodeInternal]
-	}
+	k := cmp.Or(codeKinds[e.Code], codeKinds[wire.CodeInternal])
 	p := Problem{Code: k.name, Class: k.class, Message: e.Error(), Hint: k.hint}
 	if (k.class == ClassUsage || k.class == ClassAuth) && e.Detail != "" {
 		p.Message = e.Code.String() + ": " + e.Detail // the group is irrelevant to these errors

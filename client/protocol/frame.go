@@ -18,11 +18,7 @@ var ErrFrame = errors.New("frame length out of bounds")
 // AppendFrame appends a whole frame; body appends its content.
 func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 	from := len(dst)
-	return closeFrame(body(append(dst, 0, 0, 0, 0)), from)
-}
-
-// closeFrame writes the length of the frame that begins at from.
-func closeFrame(dst []byte, from int) []byte {
+	dst = body(append(dst, 0, 0, 0, 0))
 	sized.SetLength(dst[from:])
 	return dst
 }
@@ -42,9 +38,7 @@ func NewFrameReader(r io.Reader) *FrameReader {
 // Next returns the body of the next frame, valid until the next call. At the end of the stream between two frames
 // it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds ErrFrame.
 func (f *FrameReader) Next() ([]byte, error) {
-	if _, err := f.r.Discard(f.used); err != nil {
-		return nil, err // cannot happen: used bytes are buffered
-	}
+	_, _ = f.r.Discard(f.used) // cannot fail: used bytes are buffered
 	f.used = 0
 	header, err := f.r.Peek(headerBytes)
 	if err != nil {

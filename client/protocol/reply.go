@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"math"
 
 	"flotilla/raft/wire"
@@ -171,22 +172,16 @@ func readError(r *wire.Reader) *wire.Error {
 	e.Group, e.Leader = wire.GroupID(r.Uint()), wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
 	e.Detail = r.String(MaxTextBytes)
 	if _, known := codeKinds[e.Code]; !known {
-		e.Code = codeOfClass(class)
+		e.Code = cmp.Or(codeOfClass[class], wire.CodeInternal)
 	}
 	return e
 }
 
-// codeOfClass returns the code that stands for an unknown code of class c.
-func codeOfClass(c Class) wire.Code {
-	switch c {
-	case ClassUsage, ClassPrecondition:
-		return wire.CodeBadRequest
-	case ClassUnavailable:
-		return wire.CodeNotApplied
-	case ClassFenced:
-		return wire.CodeStaleEpoch
-	case ClassOutcomeUnknown:
-		return wire.CodeUnknownOutcome
-	}
-	return wire.CodeInternal
+// codeOfClass has the code that stands for an unknown code of a class.
+var codeOfClass = map[Class]wire.Code{
+	ClassUsage:          wire.CodeBadRequest,
+	ClassPrecondition:   wire.CodeBadRequest,
+	ClassUnavailable:    wire.CodeNotApplied,
+	ClassFenced:         wire.CodeStaleEpoch,
+	ClassOutcomeUnknown: wire.CodeUnknownOutcome,
 }

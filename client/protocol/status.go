@@ -1,8 +1,6 @@
 package protocol
 
-import (
-	"flotilla/raft/wire"
-)
+import "flotilla/raft/wire"
 
 // Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json"; slices are never null there.
 //
@@ -150,24 +148,21 @@ func appendStatus(dst []byte, s *Status) []byte {
 	dst = wire.AppendString(dst, cut(s.ClusterID))
 	dst = wire.AppendUint(dst, s.Epoch)
 	dst = wire.AppendUint(dst, uint64(s.Node))
-	dst = wire.AppendArray(dst, len(s.Nodes))
-	for _, n := range s.Nodes {
-		dst = wire.AppendUint(wire.AppendArray(dst, 6), uint64(n.ID))
+	dst = appendList(dst, s.Nodes, len(s.Nodes), 6, func(dst []byte, n *NodeStatus) []byte {
+		dst = wire.AppendUint(dst, uint64(n.ID))
 		dst = wire.AppendString(dst, cut(n.Address))
 		dst = wire.AppendString(wire.AppendString(dst, cut(n.State)), cut(n.Version))
-		dst = wire.AppendUint(wire.AppendUint(dst, uint64(max(n.Replicas, 0))), uint64(max(n.Leads, 0)))
-	}
-	dst = wire.AppendArray(dst, len(s.Groups))
-	for i := range s.Groups {
-		g := &s.Groups[i]
-		dst = wire.AppendUint(wire.AppendArray(dst, 12), uint64(g.ID))
+		return appendCounts(dst, int64(n.Replicas), int64(n.Leads))
+	})
+	dst = appendList(dst, s.Groups, len(s.Groups), 12, func(dst []byte, g *GroupStatus) []byte {
+		dst = wire.AppendUint(dst, uint64(g.ID))
 		dst = wire.AppendUint(dst, uint64(g.Leader))
 		dst = wire.AppendUint(dst, uint64(g.Term))
 		dst = wire.AppendUint(wire.AppendUint(dst, uint64(g.Commit)), uint64(g.Applied))
-		dst = wire.AppendString(appendNodes(appendNodes(dst, g.Voters), g.Learners), cut(g.Kind))
-		dst = wire.AppendUint(appendNodes(appendNodes(dst, g.WantedVoters), g.WantedLearners), uint64(g.Preferred))
-		dst = wire.AppendBool(dst, g.Moving)
-	}
+		dst = wire.AppendString(wire.AppendNodes(wire.AppendNodes(dst, g.Voters), g.Learners), cut(g.Kind))
+		dst = wire.AppendUint(wire.AppendNodes(wire.AppendNodes(dst, g.WantedVoters), g.WantedLearners), uint64(g.Preferred))
+		return wire.AppendBool(dst, g.Moving)
+	})
 	if size > 6 {
 		dst = appendList(dst, s.Transfers, MaxTransfers, 8, appendTransfer)
 	}
@@ -203,24 +198,19 @@ func readStatus(r *wire.Reader) *Status {
 		r.Fail("status", wire.ErrInvalid)
 	}
 	s := &Status{Cluster: r.String(MaxTextBytes), ClusterID: r.String(MaxTextBytes), Epoch: r.Uint(), Node: wire.NodeID(r.Uint())}
-	for range r.ArrayLen(MaxNodes) {
-		r.Array(6)
+	s.Nodes = readList(r, MaxNodes, 6, func() NodeStatus {
 		n := NodeStatus{ID: wire.NodeID(r.Uint()), Address: r.String(MaxTextBytes)}
 		n.State, n.Version = r.String(MaxTextBytes), r.String(MaxTextBytes)
 		n.Replicas, n.Leads = int(r.UintMax(2*MaxGroups)), int(r.UintMax(2*MaxGroups))
-		s.Nodes = append(s.Nodes, n)
-	}
-	for range r.ArrayLen(MaxGroups) {
-		if r.Err() != nil {
-			break
-		}
-		r.Array(12)
+		return n
+	})
+	s.Groups = readList(r, MaxGroups, 12, func() GroupStatus {
 		g := GroupStatus{ID: wire.GroupID(r.Uint()), Leader: wire.NodeID(r.Uint()), Term: wire.Term(r.Uint())}
 		g.Commit, g.Applied = wire.Index(r.Uint()), wire.Index(r.Uint())
 		g.Voters, g.Learners, g.Kind = readNodes(r), readNodes(r), r.String(MaxTextBytes)
 		g.WantedVoters, g.WantedLearners, g.Preferred, g.Moving = readNodes(r), readNodes(r), wire.NodeID(r.Uint()), r.Bool()
-		s.Groups = append(s.Groups, g)
-	}
+		return g
+	})
 	if size > 6 {
 		s.Transfers = readList(r, MaxTransfers, 8, func() TransferStatus { return readTransfer(r) })
 	}
@@ -239,14 +229,6 @@ func readTransfer(r *wire.Reader) TransferStatus {
 	x.Index, x.BytesDone, x.BytesBefore = wire.Index(r.Uint()), r.Uint(), r.Uint()
 	x.BytesTotal, x.ElapsedMS = r.Uint(), r.Uint()
 	return x
-}
-
-func appendNodes(dst []byte, ids []wire.NodeID) []byte {
-	dst = wire.AppendArray(dst, len(ids))
-	for _, id := range ids {
-		dst = wire.AppendUint(dst, uint64(id))
-	}
-	return dst
 }
 
 func readNodes(r *wire.Reader) []wire.NodeID {

@@ -49,29 +49,25 @@ func NewWriter(limitBytes int, timeout time.Duration) *Writer {
 
 // Request adds a frame with q. The slices of q are not kept.
 func (w *Writer) Request(q *Request) error {
-	w.mu.Lock()
-	if err := w.admit(); err != nil {
-		w.mu.Unlock()
-		return err
-	}
-	from := len(w.mu.pending)
-	w.mu.pending = closeFrame(AppendRequest(append(w.mu.pending, 0, 0, 0, 0), q), from)
-	w.mu.Unlock()
-	w.signal()
-	return nil
+	return w.add(func(dst []byte) []byte { return AppendRequest(dst, q) })
 }
 
 // Reply adds a frame with p. The slices of p are not kept.
 func (w *Writer) Reply(p *Reply) error {
+	return w.add(func(dst []byte) []byte { return AppendReply(dst, p) })
+}
+
+func (w *Writer) add(body func(dst []byte) []byte) error {
+	defer w.signal() // after the unlock
 	w.mu.Lock()
-	if err := w.admit(); err != nil {
-		w.mu.Unlock()
-		return err
+	defer w.mu.Unlock()
+	switch {
+	case w.mu.closed:
+		return ErrWriterClosed
+	case len(w.mu.pending)+w.mu.writing >= w.limit:
+		return ErrBacklog
 	}
-	from := len(w.mu.pending)
-	w.mu.pending = closeFrame(AppendReply(append(w.mu.pending, 0, 0, 0, 0), p), from)
-	w.mu.Unlock()
-	w.signal()
+	w.mu.pending = AppendFrame(w.mu.pending, body)
 	return nil
 }
 
@@ -114,16 +110,6 @@ func (w *Writer) tell() {
 		close(w.mu.moved)
 		w.mu.moved = nil
 	}
-}
-
-func (w *Writer) admit() error {
-	switch {
-	case w.mu.closed:
-		return ErrWriterClosed
-	case len(w.mu.pending)+w.mu.writing >= w.limit:
-		return ErrBacklog
-	}
-	return nil
 }
 
 func (w *Writer) signal() {

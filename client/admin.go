@@ -16,40 +16,34 @@ import (
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 }
 
 // RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused as unsafe when a group would lose its
 // majority.
 func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
 }
 
 // ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way does not regain it.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
 // DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command "member drain", it does not
 // check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
 
 // UndrainNode lets a node take replicas again. It also cancels an unfinished removal.
 func (c *Client) UndrainNode(ctx context.Context, id wire.NodeID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
 }
 
 // MoveNode tells the cluster where a node is dialled from now on.
 func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
@@ -57,19 +51,17 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	ask := protocol.Admin{Op: protocol.OpJoinToken}
 	r, err := c.Administer(ctx, ask)
-	if err == nil || !errors.Is(err, ErrUsage) {
+	if !errors.Is(err, ErrUsage) {
 		return r.Text, err
 	}
-	w := newCall()
-	defer w.release()
 	for _, addr := range c.routes.Load().every {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenPatience, noAnswer(tokenPatience))
-		s, refused := c.try(attempt, c.peer(addr), &protocol.Request{Kind: protocol.KindAdmin, Admin: ask}, w)
+		r, doubt, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
 		cancel()
-		if refused == nil && w.reply.Kind == protocol.ReplyAdmin {
-			return w.reply.Text, nil
+		if refused == nil && r.Kind == protocol.ReplyAdmin {
+			return r.Text, nil
 		}
-		if ambiguous(s, refused) && refused != nil {
+		if doubt {
 			err = uncertainChange(ask.Op.Action(), refused)
 		}
 	}
@@ -85,14 +77,12 @@ func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.Nod
 
 // DeleteGroup deletes a group for good. It fails while keys are routed to the group.
 func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 }
 
 // TransferLeader hands the leadership of a group to another of its voters.
 func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	_, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
-	return err
+	return c.order(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 }
 
 // Administer sends any administrative operation and retries until a node answers. The methods above are shorthands for it.
@@ -101,36 +91,31 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 // the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
-	return c.change(ctx, change{op: a.Op.Action(), request: q, reply: protocol.ReplyAdmin, repeatable: a.Op.Repeatable()})
+	return c.change(ctx, a.Op.Action(), &q, protocol.ReplyAdmin, a.Op.Repeatable())
 }
 
-// change is a request that changes the cluster, with the kind of reply that it expects.
-type change struct {
-	op         string
-	request    protocol.Request
-	reply      protocol.Kind
-	repeatable bool
+// order is Administer for an operation without a result.
+func (c *Client) order(ctx context.Context, a protocol.Admin) error {
+	_, err := c.Administer(ctx, a)
+	return err
 }
 
-// change sends a change by the rules of Administer.
-func (c *Client) change(ctx context.Context, a change) (protocol.Reply, error) {
-	op := a.op
-	w := newCall()
-	defer w.release()
+// change sends q by the rules of Administer, and expects a reply of the kind want.
+func (c *Client) change(ctx context.Context, op string, q *protocol.Request, want protocol.Kind, repeatable bool) (protocol.Reply, error) {
 	p := newBackoff()
 	var doubt error // the error of the first try that may have been carried out
 	for {
-		peer := c.adminPeer(&a.request.Admin)
-		s, err := c.try(ctx, peer, &a.request, w)
+		peer := c.adminPeer(&q.Admin)
+		r, unknown, err := c.try(ctx, peer, wire.MetadataGroup, q)
 		switch {
-		case err == nil && w.reply.Kind == a.reply:
+		case err == nil && r.Kind == want:
 			c.changedAt.Store(peer)
-			return w.reply, nil
+			return r, nil
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
-		case ambiguous(s, err) && !a.repeatable:
+		case unknown && !repeatable:
 			return protocol.Reply{}, uncertainChange(op, err)
-		case ambiguous(s, err) && doubt == nil:
+		case unknown && doubt == nil:
 			doubt = err
 		}
 		end := c.again(ctx, wire.MetadataGroup, &p, err)
@@ -155,8 +140,5 @@ func (c *Client) adminPeer(a *protocol.Admin) *peer {
 	if !a.Op.Local() {
 		return c.anyPeer()
 	}
-	if addr := c.routes.Load().addrs[a.Node]; addr != "" {
-		return c.peer(addr)
-	}
-	return nil
+	return c.peerOf(a.Node)
 }

@@ -84,9 +84,10 @@ func newClient(cfg Config) (*Client, error) {
 		}
 	}
 	c := &Client{
-		endpoints: cfg.Endpoints, tls: clientTLS(cfg.TLS), socket: socket, transport: &quic.Transport{Conn: socket},
+		endpoints: cfg.Endpoints, tls: cfg.TLS.Clone(), socket: socket, transport: &quic.Transport{Conn: socket},
 		stale: make(chan struct{}, 1), strangers: make(chan struct{}, 1),
 	}
+	c.tls.NextProtos = []string{protocol.ALPN}
 	c.life, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)
 	c.mu.sessions = make(map[wire.GroupID]*session)
@@ -101,8 +102,8 @@ func (c *Client) blame(w error) error {
 		return w
 	}
 	for _, addr := range c.endpoints {
-		if p := c.peer(addr); p != nil && (isAuth(p.failure()) || isCrowded(p.failure())) {
-			return fmt.Errorf("%w; %s refused: %w", w, addr, p.failure())
+		if why := c.failureAt(addr); isAuth(why) || isCrowded(why) {
+			return fmt.Errorf("%w; %s refused: %w", w, addr, why)
 		}
 	}
 	return w
@@ -110,10 +111,7 @@ func (c *Client) blame(w error) error {
 
 // refusedByAll reports whether the last attempt at every endpoint failed because of certificates.
 func (c *Client) refusedByAll() bool {
-	return !slices.ContainsFunc(c.endpoints, func(addr string) bool {
-		p := c.peer(addr)
-		return p == nil || !isAuth(p.failure())
-	})
+	return !slices.ContainsFunc(c.endpoints, func(addr string) bool { return !isAuth(c.failureAt(addr)) })
 }
 
 // spawn runs fn in a goroutine that Close joins; it refuses when the client is closed.
@@ -139,10 +137,7 @@ func (c *Client) Close() error {
 		c.mu.Unlock()
 		c.end(ErrClosed)
 		for _, p := range peers {
-			p.mu.Lock()
-			cn := p.live()
-			p.mu.Unlock()
-			if cn != nil {
+			if cn := p.connected(); cn != nil {
 				cn.fail(ErrClosed)
 			}
 		}

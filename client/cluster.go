@@ -55,10 +55,8 @@ func (c *Client) withConflict(err error) error {
 		return err
 	}
 	for _, addr := range c.routes.Load().every {
-		if p := c.peer(addr); p != nil {
-			if why := p.failure(); errors.Is(why, ErrOtherCluster) {
-				return fmt.Errorf("%w; %w", err, why)
-			}
+		if why := c.failureAt(addr); errors.Is(why, ErrOtherCluster) {
+			return fmt.Errorf("%w; %w", err, why)
 		}
 	}
 	return err
@@ -90,7 +88,7 @@ type sighting struct {
 // So a client never goes back to nodes that have outlived a restore.
 func (c *Client) successor() (next sighting) {
 	known := c.routes.Load()
-	if slices.ContainsFunc(known.every, c.connected) {
+	if slices.ContainsFunc(known.every, func(addr string) bool { return c.peer(addr).connected() != nil }) {
 		return sighting{}
 	}
 	seen := make([]sighting, len(known.every))
@@ -109,17 +107,6 @@ func (c *Client) successor() (next sighting) {
 		}
 	}
 	return next
-}
-
-// connected reports whether a connection to addr stands.
-func (c *Client) connected(addr string) bool {
-	p := c.peer(addr)
-	if p == nil {
-		return false
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.live() != nil
 }
 
 // sight asks addr on a connection of its own. If nobody answers, it returns the zero value.
@@ -150,19 +137,8 @@ func (l *link) identify(ctx context.Context) error {
 // ask makes one request on a link that nobody else reads. If ctx ends first, the link is closed.
 func (l *link) ask(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	defer context.AfterFunc(ctx, l.close)()
-	request := protocol.AppendFrame(nil, func(dst []byte) []byte {
-		return protocol.AppendRequest(dst, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout})
-	})
-	if _, err := l.stream.Write(request); err != nil {
+	if err := l.send(ctx, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}); err != nil {
 		return protocol.Reply{}, err
 	}
-	var r protocol.Reply
-	body, err := l.frames.Next()
-	if err == nil {
-		err = protocol.DecodeReply(body, &r)
-	}
-	if err != nil {
-		return protocol.Reply{}, err
-	}
-	return r, nil
+	return l.receive(ctx)
 }

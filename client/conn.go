@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -25,7 +23,7 @@ type call struct {
 	done  chan struct{}
 	reply protocol.Reply
 	err   error
-	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is the start of the current try.
+	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is the start of the call.
 	// Both are set before the call enters a connection's table; other goroutines read them only while it is there.
 	group wire.GroupID
 	since time.Time
@@ -33,22 +31,17 @@ type call struct {
 
 var callPool = sync.Pool{New: func() any { return &call{done: make(chan struct{}, 1)} }}
 
-func newCall() *call { return callPool.Get().(*call) }
-
 func (c *call) release() {
-	c.reply, c.err, c.group = protocol.Reply{}, nil, wire.MetadataGroup
+	c.reply, c.err = protocol.Reply{}, nil
 	callPool.Put(c)
 }
 
 // conn is one connection to one node. Its reader goroutine owns what is read, its Writer what is written.
 type conn struct {
-	addr    string
-	qc      *quic.Conn
-	version protocol.Version
-	node    wire.NodeID
-	cluster string
-	out     *protocol.Writer
-	done    chan struct{} // closed when the connection has failed
+	*link
+	addr string
+	out  *protocol.Writer
+	done chan struct{} // closed when the connection has failed
 	// silent is set while calls wait and no reply arrives. Other nodes are preferred then.
 	silent atomic.Bool
 	mu     struct {
@@ -62,16 +55,13 @@ type conn struct {
 	}
 }
 
-// handshake opens the stream on a fresh connection and exchanges hellos.
+// handshake opens the stream on a fresh connection and exchanges hellos. ctx must have a deadline.
 func (l *link) handshake(ctx context.Context) error {
 	stream, err := l.qc.OpenStreamSync(ctx)
 	if err != nil {
 		return err
 	}
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		deadline = time.Now().Add(dialTimeout)
-	}
+	deadline, _ := ctx.Deadline()
 	_ = stream.SetDeadline(deadline) // fails only on a dead stream, which the next call reports
 	hello := protocol.AppendFrame(nil, func(dst []byte) []byte {
 		return protocol.AppendHello(dst, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax})
@@ -96,26 +86,23 @@ func (l *link) handshake(ctx context.Context) error {
 }
 
 func newConn(addr string, l *link) *conn {
-	c := &conn{
-		addr: addr, qc: l.qc, version: l.version, node: l.node, cluster: l.cluster,
-		out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{}),
-	}
+	c := &conn{link: l, addr: addr, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
 	c.mu.calls = make(map[uint64]*call)
 	return c
 }
 
 // write runs the writing side until it ends.
-func (c *conn) write(stream *quic.Stream) {
-	if err := c.out.Run(stream); err != nil {
+func (c *conn) write() {
+	if err := c.out.Run(c.stream); err != nil {
 		c.fail(err)
 	}
 }
 
 // read takes in replies until the connection ends.
-func (c *conn) read(frames *protocol.FrameReader) {
+func (c *conn) read() {
 	var reply protocol.Reply
 	for {
-		body, err := frames.Next()
+		body, err := c.frames.Next()
 		if err == nil {
 			err = protocol.DecodeReply(body, &reply)
 		}
@@ -144,12 +131,9 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) error {
 	case protocol.ReplyPage:
 		err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
 		w.err = err
-	case protocol.ReplyValue:
-		w.reply = *reply
-		w.reply.Items, w.reply.Value = nil, bytes.Clone(reply.Value)
 	default:
 		w.reply = *reply
-		w.reply.Items = nil
+		w.reply.Items, w.reply.Value = nil, bytes.Clone(reply.Value)
 	}
 	w.done <- struct{}{} // from here on the caller owns w
 	return err
@@ -169,28 +153,22 @@ func (c *conn) fail(err error) {
 	c.mu.Unlock()
 	close(c.done)
 	c.out.Close()
-	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") // it is over either way
+	c.close()
 	for _, w := range calls {
 		w.err = fmt.Errorf("%w: %w", errLost, err)
 		w.done <- struct{}{}
 	}
 }
 
-// sent says whether a request may have left the client.
-type sent uint8
-
-const (
-	notSent sent = iota
-	maybeSent
-)
-
-// ask sends q and waits for the reply, which is in w when the error is nil.
-func (c *conn) ask(ctx context.Context, q *protocol.Request, w *call) (sent, error) {
-	w.reply, w.err, w.since = protocol.Reply{}, nil, time.Now() // w may have been through another try
+// call sends q and waits for the reply. g is the call's group. sent says whether q may have left the client.
+func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_ protocol.Reply, sent bool, _ error) {
+	w := callPool.Get().(*call)
+	defer w.release()
+	w.group, w.since = g, time.Now()
 	c.mu.Lock()
 	if err := c.mu.err; err != nil {
 		c.mu.Unlock()
-		return notSent, err
+		return protocol.Reply{}, false, err
 	}
 	c.mu.last++
 	q.ID = c.mu.last
@@ -198,17 +176,16 @@ func (c *conn) ask(ctx context.Context, q *protocol.Request, w *call) (sent, err
 	c.mu.Unlock()
 	if err := c.out.Request(q); err != nil {
 		c.abandon(q.ID, w)
-		return notSent, err
+		return protocol.Reply{}, false, err
 	}
 	select {
 	case <-w.done:
-		return maybeSent, w.err
 	case <-ctx.Done():
-		if c.abandon(q.ID, w) {
-			return maybeSent, w.err // the reply came at the same moment
+		if answered := c.abandon(q.ID, w); !answered {
+			return protocol.Reply{}, true, context.Cause(ctx)
 		}
-		return maybeSent, context.Cause(ctx)
 	}
+	return w.reply, true, w.err
 }
 
 // abandon removes w from the table and reports whether it was answered first. Afterwards no other goroutine touches w.

@@ -39,26 +39,19 @@ func (links exportLinks) close() {
 // export is Export over links. likely is a guess at the leader, or NoNode.
 func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, take func(io.Reader) error) error {
 	op := "export group " + g.String()
-	if err := c.hold(); err != nil {
+	ctx, heard, end, err := c.beginTransfer(ctx)
+	if err != nil {
 		return certain(op, nil, err)
 	}
-	defer c.tasks.Done()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(c.life, func() { cancel(ErrClosed) })()
-	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
-	defer quiet.Stop()
-	heard := func() { quiet.Reset(exportPatience) }
+	defer end()
 	p := newBackoff()
-	var err error
 	for begun := 0; ; {
 		moved, at := false, c.exporter(g, likely, err)
 		err = c.exportOnce(ctx, links, at, g, func() { moved = true; heard() }, take)
-		var own *takeError
-		switch {
+		switch own, ofTake := errors.AsType[*takeError](err); {
 		case err == nil:
 			return nil
-		case errors.As(err, &own):
+		case ofTake:
 			return own.err
 		case at != nil:
 			at.avoid()
@@ -79,29 +72,33 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 // exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
 // even if no connection to that node stands.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
-	var refused *wire.Error
-	if errors.As(last, &refused) && refused.Code == wire.CodeNotLeader {
-		if addr := c.routes.Load().addrs[refused.Leader]; addr != "" {
-			return c.peer(addr)
-		}
+	if refused, ok := errors.AsType[*wire.Error](last); ok && refused.Code == wire.CodeNotLeader && c.reaches(refused.Leader) {
+		return c.peerOf(refused.Leader)
 	}
-	if r := c.routes.Load(); last == nil && r.leaders[g] == wire.NoNode && r.addrs[likely] != "" {
-		if p := c.peer(r.addrs[likely]); c.warm(p) {
+	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
+		if p := c.peerOf(likely); c.warm(p) {
 			return p
 		}
 	}
 	return c.target(g)
 }
 
-// hold keeps Close waiting until tasks.Done; it refuses when the client is closed.
-func (c *Client) hold() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.closed {
-		return ErrClosed
+// beginTransfer returns the context for moving a file. It ends with the client, or if heard is not called for exportPatience.
+// Close waits until end is called.
+func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, end func(), _ error) {
+	ended := make(chan struct{})
+	if !c.spawn(func() { <-ended }) {
+		return nil, nil, nil, ErrClosed
 	}
-	c.tasks.Add(1)
-	return nil
+	ctx, cancel := context.WithCancelCause(ctx)
+	detach := context.AfterFunc(c.life, func() { cancel(ErrClosed) })
+	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
+	return ctx, func() { quiet.Reset(exportPatience) }, func() {
+		quiet.Stop()
+		detach()
+		cancel(nil)
+		close(ended)
+	}, nil
 }
 
 // takeError marks an error of Export's take function, which is returned unchanged.
@@ -126,20 +123,16 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 			l.close()
 		}
 	}()
-	request := requestFrame(nil, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g})
-	if _, err := l.stream.Write(request); err != nil {
-		return l.why(ctx, err)
+	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g}); err != nil {
+		return err
 	}
 	err = take(pieces)
 	if err == nil {
 		_, err = io.Copy(io.Discard, pieces) // take may have stopped before the end
-	} else if (pieces.err == nil || pieces.err == io.EOF) && !errors.Is(err, snapshotstream.ErrCorrupt) {
+	} else if pieces.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
 		return &takeError{err}
 	}
-	if pieces.err != nil && pieces.err != io.EOF {
-		return pieces.err // take's error is only a consequence
-	}
-	return err
+	return cmp.Or(pieces.err, err) // if the stream failed, take's error is only a consequence
 }
 
 // connectExport makes a new connection to p.
@@ -147,21 +140,11 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	if p == nil {
 		return nil, errors.New("no address to try")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, noAnswer(dialTimeout))
-	defer cancel()
 	l, err := c.connect(ctx, p.addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}
 	return l, nil
-}
-
-// why returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
-func (l *link) why(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
 }
 
 // pieces reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
@@ -171,20 +154,16 @@ type pieces struct {
 	heard func()
 	rest  []byte // of the present piece; aliases the frame
 	last  bool   // the node has sent its last reply
-	err   error  // why no more can be read
+	err   error  // why the stream failed
 }
 
 // Read implements io.Reader.
 func (p *pieces) Read(b []byte) (int, error) {
-	for len(p.rest) == 0 && p.err == nil {
-		if p.last {
-			p.err = io.EOF
-		} else {
-			p.err = p.next()
-		}
+	for len(p.rest) == 0 && p.err == nil && !p.last {
+		p.err = p.next()
 	}
 	if len(p.rest) == 0 {
-		return 0, p.err
+		return 0, cmp.Or(p.err, io.EOF)
 	}
 	n := copy(b, p.rest)
 	p.rest = p.rest[n:]
@@ -193,12 +172,8 @@ func (p *pieces) Read(b []byte) (int, error) {
 
 // next waits for the next piece.
 func (p *pieces) next() error {
-	body, err := p.link.frames.Next()
-	if err != nil {
-		return p.link.why(p.ctx, err)
-	}
-	var reply protocol.Reply
-	switch err := protocol.DecodeReply(body, &reply); {
+	reply, err := p.link.receive(p.ctx)
+	switch {
 	case err != nil:
 		return err
 	case reply.Kind == protocol.ReplyError:

@@ -18,16 +18,14 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID,
 // Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was acknowledged before the call.
 // It wakes no keyspace.
 func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, error) {
-	w := newCall()
-	defer w.release()
-	err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceList}}, w)
-	if err == nil && w.reply.Status == nil {
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceList}})
+	if err == nil && r.Status == nil {
 		err = errUnexpected
 	}
 	if err != nil {
 		return nil, aboutKeyspace("", certain("list keyspaces", nil, err))
 	}
-	return w.reply.Status.Keyspaces, nil
+	return r.Status.Keyspaces, nil
 }
 
 // DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error is ErrNotFound.
@@ -45,7 +43,7 @@ func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64)
 // changeKeyspace does not repeat a deletion of unknown outcome, because the name may belong to a new keyspace by then.
 func (c *Client) changeKeyspace(ctx context.Context, op string, k protocol.Keyspace) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k}
-	r, err := c.change(ctx, change{op: op, request: q, reply: protocol.ReplyKeyspace, repeatable: k.Op == protocol.KeyspaceQuota})
+	r, err := c.change(ctx, op, &q, protocol.ReplyKeyspace, k.Op == protocol.KeyspaceQuota)
 	if e, failed := errors.AsType[*Error](err); failed {
 		return r, aboutKeyspace(k.Name, e)
 	}

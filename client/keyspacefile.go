@@ -49,7 +49,7 @@ type move struct {
 	ask   protocol.Keyspace
 	from  io.Reader
 	to    io.Writer
-	reply protocol.Reply // the latest
+	reply protocol.Reply // the final one
 	begun bool           // from or to was used, so there is no other try
 	sent  bool           // the node may have all of from
 	own   error          // of from or to
@@ -57,18 +57,14 @@ type move struct {
 
 // moveFile tries nodes until one begins m.
 func (c *Client) moveFile(ctx context.Context, op string, m *move) error {
-	if err := c.hold(); err != nil {
+	ctx, heard, end, err := c.beginTransfer(ctx)
+	if err != nil {
 		return certain(op, nil, err)
 	}
-	defer c.tasks.Done()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(c.life, func() { cancel(ErrClosed) })()
-	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
-	defer quiet.Stop()
+	defer end()
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
-		err := c.moveOnce(ctx, at, m, func() { quiet.Reset(exportPatience) })
+		err := c.moveOnce(ctx, at, m, heard)
 		refusal, refused := errors.AsType[*wire.Error](err)
 		switch {
 		case m.own != nil:
@@ -102,24 +98,21 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 	if l.version < protocol.VersionKeyspaces {
 		return tooOld(p, 0)
 	}
-	if _, err := l.stream.Write(requestFrame(nil, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask})); err != nil {
-		return l.why(ctx, err)
+	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask}); err != nil {
+		return err
 	}
-	for r := &m.reply; ; heard() {
-		body, err := l.frames.Next()
-		if err != nil {
-			return l.why(ctx, err)
-		}
-		switch err := protocol.DecodeReply(body, r); {
+	for ; ; heard() {
+		switch r, err := l.receive(ctx); {
 		case err != nil:
 			return err
 		case r.Kind == protocol.ReplyError:
 			return r.Err
 		case r.Kind == protocol.ReplyKeyspace && !r.More:
+			m.reply = r
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && m.from != nil && !m.begun:
 			m.begun = true
-			sending.Go(func() { m.upload(l) })
+			sending.Go(func() { m.upload(ctx, l) })
 		case r.Kind != protocol.ReplyExport:
 			return errUnexpected
 		case len(r.Value) > 0:
@@ -133,12 +126,9 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 }
 
 // upload sends the file. If the connection fails, its reader reports that.
-func (m *move) upload(l *link) {
-	var frame []byte
+func (m *move) upload(ctx context.Context, l *link) {
 	send := func(piece []byte) error {
-		frame = requestFrame(frame[:0], &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: piece})
-		_, err := l.stream.Write(frame)
-		return err
+		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: piece})
 	}
 	for piece := make([]byte, protocol.MaxPieceBytes); ; {
 		switch n, err := m.from.Read(piece); {
@@ -154,8 +144,4 @@ func (m *move) upload(l *link) {
 			return
 		}
 	}
-}
-
-func requestFrame(dst []byte, q *protocol.Request) []byte {
-	return protocol.AppendFrame(dst, func(dst []byte) []byte { return protocol.AppendRequest(dst, q) })
 }

@@ -61,18 +61,16 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 	if err := checkKey("get", key); err != nil {
 		return Item{}, err
 	}
-	w := newCall()
-	defer w.release()
-	if err := c.read(ctx, key, &protocol.Request{Kind: protocol.KindGet, Key: key, Consistency: consistency}, w); err != nil {
-		return Item{}, certain("get", key, err)
-	}
+	r, err := c.read(ctx, key, &protocol.Request{Kind: protocol.KindGet, Key: key, Consistency: consistency})
 	switch {
-	case w.reply.Kind != protocol.ReplyValue:
+	case err != nil:
+		return Item{}, certain("get", key, err)
+	case r.Kind != protocol.ReplyValue:
 		return Item{}, certain("get", key, errUnexpected)
-	case w.reply.Outcome != protocol.OutcomeOK:
-		return Item{}, refused("get", key, w.reply.Outcome, 0, 0)
+	case r.Outcome != protocol.OutcomeOK:
+		return Item{}, refused("get", key, r.Outcome, 0, 0)
 	}
-	return Item{Key: key, Value: w.reply.Value, Revision: w.reply.Revision, Group: w.reply.Group}, nil
+	return Item{Key: key, Value: r.Value, Revision: r.Revision, Group: r.Group}, nil
 }
 
 func checkKey(op string, key []byte) error {
@@ -96,8 +94,6 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	if len(q.Value) > protocol.MaxValueBytes {
 		return Result{}, tooLarge(op, q.Key, fmt.Sprintf("value of %d bytes", len(q.Value)))
 	}
-	w := newCall()
-	defer w.release()
 	p := newBackoff()
 	for {
 		q.Group = c.groupOf(q.Key)
@@ -106,78 +102,51 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		if err != nil {
 			return Result{}, certain(op, q.Key, err) // a write not sent had no effect
 		}
-		end, err := c.writeOnce(ctx, s, t, &p, &q, w)
+		result, err := c.writeOnce(ctx, op, s, t, &p, &q)
 		s.finish(t)
-		switch {
-		case end == writeUnknown:
-			return Result{}, uncertain(op, q.Key, err)
-		case end == writeNot:
-			return Result{}, certain(op, q.Key, err)
-		case end == writeElsewhere:
-			continue
-		case w.reply.Outcome != protocol.OutcomeOK:
-			return Result{}, refused(op, q.Key, w.reply.Outcome, w.reply.Revision, q.Require)
+		if err != errNewTicket {
+			return result, err
 		}
-		return Result{Revision: w.reply.Revision, Group: w.reply.Group, Epoch: w.reply.Epoch}, nil
 	}
 }
 
-// writeEnd is how the tries under one ticket ended.
-type writeEnd uint8
-
-const (
-	// writeAnswered: the group's answer is in the call.
-	writeAnswered writeEnd = iota
-	// writeNot: the write had no effect and will have none.
-	writeNot
-	// writeUnknown: the write may have had an effect.
-	writeUnknown
-	// writeElsewhere: the write had no effect and needs a new ticket, because the session expired or the key moved.
-	writeElsewhere
-)
+// errNewTicket says that a write had no effect and needs a new ticket, because the session expired or the key moved.
+var errNewTicket = errors.New("the write needs a new ticket")
 
 // writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
 // applies at most once. After a try of unknown outcome, only the group's answer settles the matter; a later refusal does not.
-func (c *Client) writeOnce(ctx context.Context, s *session, t ticket, p *backoff, q *protocol.Request, w *call) (writeEnd, error) {
-	doubt := writeNot
+func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket, p *backoff, q *protocol.Request) (Result, error) {
+	unknown := false // some try may have been applied
 	for {
 		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.mark(t)
-		w.group = q.Group
-		sent, err := c.try(ctx, c.target(q.Group), q, w)
-		if err == nil {
-			switch {
-			case w.reply.Kind != protocol.ReplyWrite:
-				return writeUnknown, errUnexpected
-			case w.reply.Outcome == protocol.OutcomeSessionExpired, w.reply.Outcome == protocol.OutcomeAcknowledged,
-				w.reply.Outcome == protocol.OutcomeWindow: // the session is gone, or another client has it
-				s.expire(t)
-				if doubt == writeUnknown {
-					return writeUnknown, errors.New("the session expired meanwhile")
-				}
-				return writeElsewhere, nil
+		r, doubt, err := c.try(ctx, c.target(q.Group), q.Group, q)
+		switch {
+		case err != nil:
+			unknown = unknown || doubt
+		case r.Kind != protocol.ReplyWrite:
+			return Result{}, uncertain(op, q.Key, errUnexpected)
+		case r.Outcome == protocol.OutcomeOK:
+			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
+		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged, r.Outcome == protocol.OutcomeWindow:
+			s.expire(t) // the session is gone, or another client has it
+			if unknown {
+				return Result{}, uncertain(op, q.Key, errors.New("the session expired meanwhile"))
 			}
-			return writeAnswered, nil
-		}
-		if ambiguous(sent, err) {
-			doubt = writeUnknown
+			return Result{}, errNewTicket
+		default:
+			return Result{}, refused(op, q.Key, r.Outcome, r.Revision, q.Require)
 		}
 		if wire.CodeOf(err) == wire.CodeUnknownGroup {
 			c.wantRoutes()
-			if doubt == writeNot && c.groupOf(q.Key) != q.Group {
-				return writeElsewhere, nil
+			if !unknown && c.groupOf(q.Key) != q.Group {
+				return Result{}, errNewTicket
 			}
 		}
 		if err := c.again(ctx, q.Group, p, err); err != nil {
-			return doubt, err
+			if unknown {
+				return Result{}, uncertain(op, q.Key, err)
+			}
+			return Result{}, certain(op, q.Key, err)
 		}
 	}
-}
-
-// ambiguous reports whether a failed try may have been carried out.
-func ambiguous(s sent, err error) bool {
-	var w *wire.Error
-	if errors.As(err, &w) {
-		return w.Ambiguous() || w.Code == wire.CodeInternal // an internal error may have come after the effect
-	}
-	return s == maybeSent
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -94,11 +93,25 @@ func (c *Client) warm(p *peer) bool {
 	return false
 }
 
-// failure is how the last attempt to connect ended, nil if that succeeded or there was none.
-func (p *peer) failure() error {
+// failureAt is how the last attempt to connect to addr ended, nil if that succeeded or there was none.
+func (c *Client) failureAt(addr string) error {
+	p := c.peer(addr)
+	if p == nil {
+		return nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.failed
+}
+
+// connected returns the open connection, or nil. p may be nil.
+func (p *peer) connected() *conn {
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.live()
 }
 
 // live returns the open connection, or nil; p.mu is held.
@@ -182,21 +195,19 @@ func (c *Client) dial(p *peer) {
 
 // establish dials addr and starts the goroutines of the connection.
 func (c *Client) establish(addr string) (*conn, error) {
-	ctx, cancel := context.WithTimeoutCause(c.life, dialTimeout, noAnswer(dialTimeout))
-	defer cancel()
-	l, err := c.connect(ctx, addr)
+	l, err := c.connect(c.life, addr)
 	if err != nil {
 		return nil, asForbidden(err)
 	}
 	cn := newConn(addr, l)
-	if !c.spawn(func() { cn.read(l.frames) }) || !c.spawn(func() { cn.write(l.stream) }) {
+	if !c.spawn(cn.read) || !c.spawn(cn.write) {
 		cn.fail(ErrClosed)
 		return nil, ErrClosed
 	}
 	return cn, nil
 }
 
-// link is a fresh connection on which the hellos have been exchanged.
+// link is a connection on which the hellos have been exchanged.
 type link struct {
 	qc      *quic.Conn
 	stream  *quic.Stream
@@ -204,13 +215,45 @@ type link struct {
 	version protocol.Version
 	node    wire.NodeID
 	cluster string // its id; empty if unknown
+	frame   []byte // the buffer of send
 }
 
 // close ends the connection.
 func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
 
-// connect makes one connection within ctx, to whichever address of HOST:PORT answers first for the client's cluster.
+// send writes one request on a link that no conn uses.
+func (l *link) send(ctx context.Context, q *protocol.Request) error {
+	l.frame = protocol.AppendFrame(l.frame[:0], func(dst []byte) []byte { return protocol.AppendRequest(dst, q) })
+	if _, err := l.stream.Write(l.frame); err != nil {
+		return l.why(ctx, err)
+	}
+	return nil
+}
+
+// receive reads one reply on a link that no conn uses. Its bytes are valid until the next one.
+func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
+	body, err := l.frames.Next()
+	if err != nil {
+		return r, l.why(ctx, err)
+	}
+	if err := protocol.DecodeReply(body, &r); err != nil {
+		return protocol.Reply{}, err
+	}
+	return r, nil
+}
+
+// why returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
+func (l *link) why(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
+}
+
+// connect makes one connection within dialTimeout, to whichever address of HOST:PORT answers first for the client's cluster.
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, noAnswer(dialTimeout))
+	defer cancel()
 	return c.race(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
 		l, err := c.connectTo(ctx, to)
 		if err != nil {
@@ -251,13 +294,6 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 		return nil, err
 	}
 	return l, nil
-}
-
-// clientTLS returns conf for this protocol.
-func clientTLS(conf *tls.Config) *tls.Config {
-	conf = conf.Clone()
-	conf.NextProtos = []string{protocol.ALPN}
-	return conf
 }
 
 // jitter returns a duration between half of d and d, so that clients that failed together do not return together.

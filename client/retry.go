@@ -33,23 +33,25 @@ func (p *backoff) wait(ctx context.Context) error {
 }
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
-func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call) (sent, error) {
+// g is the group whose leader is wanted, or MetadataGroup if any node can answer. doubt says that the attempt failed, but may have
+// been carried out.
+func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.Request) (r protocol.Reply, doubt bool, err error) {
 	if p == nil {
-		return notSent, errors.New("no address to try")
+		return r, false, errors.New("no address to try")
 	}
 	if err := ctx.Err(); err != nil {
-		return notSent, context.Cause(ctx)
+		return r, false, context.Cause(ctx)
 	}
 	cn, err := c.connection(ctx, p)
 	if err != nil {
-		return notSent, err
+		return r, false, err
 	}
 	if err := c.admit(p.addr, cn.cluster); err != nil { // the client may have moved since the dial
 		cn.fail(err)
-		return notSent, err
+		return r, false, err
 	}
 	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) || q.Kind == protocol.KindKeyspace && cn.version < protocol.VersionKeyspaces {
-		return notSent, tooOld(p, q.Admin.Group)
+		return r, false, tooOld(p, q.Admin.Group)
 	}
 	q.Timeout = attemptTimeout
 	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete {
@@ -58,14 +60,14 @@ func (c *Client) try(ctx context.Context, p *peer, q *protocol.Request, w *call)
 	if deadline, ok := ctx.Deadline(); ok {
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))
 	}
-	s, err := cn.ask(ctx, q, w)
-	if err == nil && w.reply.Kind == protocol.ReplyError {
-		if passing(w.reply.Err) {
-			p.avoid()
-		}
-		return s, w.reply.Err
+	r, sent, err := cn.call(ctx, g, q)
+	if err != nil || r.Kind != protocol.ReplyError {
+		return r, sent && err != nil, err
 	}
-	return s, err
+	if passing(r.Err) {
+		p.avoid()
+	}
+	return r, r.Err.Ambiguous() || r.Err.Code == wire.CodeInternal, r.Err // an internal error may have come after the effect
 }
 
 func tooOld(p *peer, g wire.GroupID) error {
@@ -92,8 +94,8 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 	if errors.Is(err, errMoved) {
 		return nil // the new leader is known, and the call has waited already
 	}
-	var w *wire.Error
-	if errors.As(err, &w) {
+	w, refused := errors.AsType[*wire.Error](err)
+	if refused {
 		if !passing(w) {
 			return err
 		}
@@ -103,7 +105,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 			return nil
 		}
 	}
-	if w == nil || w.Code != wire.CodeOverloaded {
+	if !refused || w.Code != wire.CodeOverloaded {
 		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.wantRoutes()
 	}
@@ -131,7 +133,7 @@ func (noAnswer) Is(target error) bool { return target == context.DeadlineExceede
 
 // read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
 // because routes change. Otherwise it asks q.Group.
-func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request, w *call) error {
+func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (protocol.Reply, error) {
 	p := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
@@ -142,13 +144,12 @@ func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request, w *c
 		if q.Consistency == protocol.Stale && tries == 0 {
 			peer = c.anyPeer() // spreads the load
 		}
-		w.group = g
-		_, err := c.try(ctx, peer, q, w)
+		r, _, err := c.try(ctx, peer, g, q)
 		if err == nil {
-			return nil
+			return r, nil
 		}
 		if err := c.again(ctx, g, &p, err); err != nil {
-			return err
+			return r, err
 		}
 	}
 }

@@ -54,11 +54,7 @@ func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 		}
 		r := *old
 		r.leaders = maps.Clone(old.leaders)
-		if leader == wire.NoNode {
-			delete(r.leaders, g)
-		} else {
-			r.leaders[g] = leader
-		}
+		r.leaders[g] = leader
 		if c.routes.CompareAndSwap(old, &r) {
 			return
 		}
@@ -68,15 +64,18 @@ func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 // reaches reports whether the routes hold the address of node n.
 func (c *Client) reaches(n wire.NodeID) bool { return c.routes.Load().addrs[n] != "" }
 
+// peerOf returns the peer of node n, or nil if its address is not known.
+func (c *Client) peerOf(n wire.NodeID) *peer {
+	if addr := c.routes.Load().addrs[n]; addr != "" {
+		return c.peer(addr)
+	}
+	return nil
+}
+
 // leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is dialled in the background.
 // Other nodes serve meanwhile, so no call waits for a node that may be dead.
 func (c *Client) leaderPeer(g wire.GroupID) *peer {
-	r := c.routes.Load()
-	addr, ok := r.addrs[r.leaders[g]]
-	if !ok {
-		return nil
-	}
-	if p := c.peer(addr); c.warm(p) {
+	if p := c.peerOf(c.routes.Load().leaders[g]); c.warm(p) {
 		return p
 	}
 	return nil
@@ -171,9 +170,7 @@ func (c *Client) keepRoutes() {
 		case <-c.stale:
 		}
 		delay := gap.after(time.Since(idle))
-		ctx, cancel := context.WithTimeout(c.life, attemptTimeout)
-		_ = c.refresh(ctx) // the old routes stay; requests find their way by hints
-		cancel()
+		_ = c.refresh(attemptTimeout) // the old routes stay; requests find their way by hints
 		c.forgetPeers()
 		if pause.For(c.life, delay) != nil {
 			return
@@ -195,7 +192,9 @@ func (g *gap) after(idle time.Duration) time.Duration {
 }
 
 // refresh asks one node for routes and adopts them.
-func (c *Client) refresh(ctx context.Context) error {
+func (c *Client) refresh(patience time.Duration) error {
+	ctx, cancel := context.WithTimeout(c.life, patience)
+	defer cancel()
 	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
 	if err == nil {
 		c.adopt(newRoutes(r.Routes, c.endpoints))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"slices"
 
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -26,13 +27,13 @@ type Saving struct {
 // the call. If tell is not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the
 // caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
-	s := &saving{file: f, tell: tell, all: 1}
+	s := &saving{file: f, tell: tell, now: Saving{Of: 1}}
 	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
 	for g, more := f.Next(); more; g, more = f.Next() {
-		now := s.next()
-		now.Header.Group = g
-		s.say(now)
+		s.now = Saving{Nth: len(s.groups) + 1, Of: s.now.Of, Done: s.done}
+		s.now.Header.Group = g
+		s.say()
 		if err := fetch.export(ctx, f.Catalog(), g, s.take); err != nil {
 			return nil, err
 		}
@@ -48,8 +49,8 @@ type saving struct {
 	file   *archive.File
 	tell   func(Saving)
 	groups []snapshotstream.Header // already in the file
-	all    int
-	done   int64
+	done   int64                   // their bytes
+	now    Saving
 }
 
 // take streams the next group's snapshot into the file. The file discards an incomplete one.
@@ -59,46 +60,32 @@ func (s *saving) take(r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	now := s.next()
-	now.Header = d.Header()
+	now := &s.now
+	now.Header, now.Done = d.Header(), s.done
 	size := now.Header.FileSize()
 	now.Total = (s.done + size) * int64(now.Of) / int64(now.Nth) // assumes groups of similar size
-	h, err := s.file.Add(&watched{r: io.MultiReader(&lead, r), moved: func(n int) {
-		now.Done += int64(n)
-		s.say(now)
-	}})
+	h, err := s.file.Add(io.TeeReader(io.MultiReader(&lead, r), s))
 	if err != nil {
 		return err
 	}
 	s.groups, s.done = append(s.groups, h), s.done+size
 	if h.Group == wire.MetadataGroup {
-		for range s.file.Catalog().Live() {
-			s.all++
-		}
-		s.all-- // group 0 was counted already
+		now.Of = len(slices.Collect(s.file.Catalog().Live()))
 	}
-	now.Done, now.Of, now.Saved = s.done, s.all, true
-	s.say(now)
+	now.Done, now.Saved = s.done, true
+	s.say()
 	return nil
 }
 
-func (s *saving) next() Saving { return Saving{Nth: len(s.groups) + 1, Of: s.all, Done: s.done} }
-
-func (s *saving) say(now Saving) {
+func (s *saving) say() {
 	if s.tell != nil {
-		s.tell(now)
+		s.tell(s.now)
 	}
 }
 
-// watched reports the size of each read from r.
-type watched struct {
-	r     io.Reader
-	moved func(n int)
-}
-
-// Read implements io.Reader.
-func (w *watched) Read(p []byte) (int, error) {
-	n, err := w.r.Read(p)
-	w.moved(n)
-	return n, err
+// Write counts the bytes that have arrived.
+func (s *saving) Write(p []byte) (int, error) {
+	s.now.Done += int64(len(p))
+	s.say()
+	return len(p), nil
 }

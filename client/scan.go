@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"iter"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"flotilla/client/protocol"
-	"flotilla/raft/wire"
 )
 
 // ScanOptions narrow a scan. The zero value reads everything, linearizably for each page.
@@ -40,8 +40,8 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 			if least == nil {
 				return
 			}
-			it := least.page.Items[least.at]
-			if !yield(Item{Key: it.Key, Value: it.Value, Revision: it.Revision, Group: least.group}, nil) {
+			it := least.items[0]
+			if !yield(Item{Key: it.Key, Value: it.Value, Revision: it.Revision, Group: least.request.Group}, nil) {
 				return
 			}
 			if err := least.advance(ctx); err != nil {
@@ -56,10 +56,9 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 type cursor struct {
 	client  *Client
 	cluster string // in which the scan began
-	group   wire.GroupID
 	request protocol.Request
-	page    protocol.Reply
-	at      int
+	items   []protocol.Item // the rest of the present page
+	more    bool            // another page may follow
 	timeout time.Duration
 }
 
@@ -67,30 +66,16 @@ type cursor struct {
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var (
-		failed error
-		first  sync.Once
-	)
-	places := make(chan struct{}, firstPages)
-	var wg sync.WaitGroup
+	asking, ctx := errgroup.WithContext(ctx) // one failure ends all, or each remaining group would wait for a timeout of its own
+	asking.SetLimit(firstPages)
 	for i, g := range groups {
-		cursors[i] = &cursor{client: c, cluster: cluster, group: g, timeout: o.PageTimeout, request: protocol.Request{
+		cursors[i] = &cursor{client: c, cluster: cluster, timeout: o.PageTimeout, request: protocol.Request{
 			Kind: protocol.KindScan, Group: g, Consistency: o.Consistency, Key: prefix, After: o.After,
 			Limit: min(max(o.Limit, 0), protocol.MaxPageItems),
 		}}
-		places <- struct{}{}
-		wg.Go(func() {
-			if err := cursors[i].fetch(ctx); err != nil {
-				first.Do(func() { failed = err })
-				cancel() // or each remaining group would wait for a timeout of its own
-			}
-			<-places
-		})
+		asking.Go(func() error { return cursors[i].fetch(ctx) })
 	}
-	wg.Wait()
-	return cursors, failed
+	return cursors, asking.Wait()
 }
 
 // fetch gets the page after request.After.
@@ -100,28 +85,26 @@ func (k *cursor) fetch(ctx context.Context) error {
 		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, noAnswer(k.timeout))
 		defer cancel()
 	}
-	w := newCall()
-	defer w.release()
-	if err := k.client.read(ctx, nil, &k.request, w); err != nil {
+	r, err := k.client.read(ctx, nil, &k.request)
+	if err != nil {
 		return err
 	}
 	if err := k.client.stillIn(k.cluster); err != nil {
 		return err
 	}
-	if w.reply.Kind != protocol.ReplyPage || w.reply.More && len(w.reply.Items) == 0 {
+	if r.Kind != protocol.ReplyPage || r.More && len(r.Items) == 0 {
 		return errUnexpected
 	}
-	k.page, k.at = w.reply, 0
+	k.items, k.more = r.Items, r.More
 	return nil
 }
 
 // advance moves to the next item, fetching the next page at the end of one.
 func (k *cursor) advance(ctx context.Context) error {
-	k.at++
-	if k.at < len(k.page.Items) || !k.page.More {
+	k.request.After, k.items = k.items[0].Key, k.items[1:]
+	if len(k.items) > 0 || !k.more {
 		return nil
 	}
-	k.request.After = k.page.Items[len(k.page.Items)-1].Key
 	return k.fetch(ctx)
 }
 
@@ -129,10 +112,7 @@ func (k *cursor) advance(ctx context.Context) error {
 func leastOf(cursors []*cursor) *cursor {
 	var least *cursor
 	for _, k := range cursors {
-		if k.at >= len(k.page.Items) {
-			continue
-		}
-		if least == nil || bytes.Compare(k.page.Items[k.at].Key, least.page.Items[least.at].Key) < 0 {
+		if len(k.items) > 0 && (least == nil || bytes.Compare(k.items[0].Key, least.items[0].Key) < 0) {
 			least = k
 		}
 	}

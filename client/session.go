@@ -20,8 +20,8 @@ type session struct {
 		// The sequences in [low, next) have been issued; finished marks the completed ones.
 		low, next protocol.Sequence
 		finished  [window]bool
-		// opening is closed when the attempt to open the session ends. moved is closed when a full window gains room or the session expires.
-		opening chan struct{}
+		// opening is set during an attempt to open the session. moved is closed when that ends, a full window gains room or the session expires.
+		opening bool
 		moved   chan struct{}
 	}
 }
@@ -56,8 +56,8 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 			s.mu.Unlock()
 			return t, nil
 		}
-		if s.mu.id == protocol.NoSession && s.mu.opening == nil {
-			s.mu.opening = make(chan struct{})
+		if s.mu.id == protocol.NoSession && !s.mu.opening {
+			s.mu.opening = true
 			s.mu.Unlock()
 			if err := c.open(ctx, s); err != nil {
 				return ticket{}, err
@@ -65,9 +65,6 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 			continue
 		}
 		changed := s.mu.moved
-		if s.mu.id == protocol.NoSession {
-			changed = s.mu.opening
-		}
 		s.mu.Unlock()
 		select {
 		case <-changed:
@@ -85,21 +82,19 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 // hold. If two clients of session 7 both started at 1, each would get the stored results of the other's writes. With random
 // starts they are far apart, and the group refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
-	w := newCall()
-	defer w.release()
-	err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group}, w)
-	if err == nil && (w.reply.Outcome != protocol.OutcomeOK || w.reply.Session == protocol.NoSession) {
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group})
+	if err == nil && (r.Outcome != protocol.OutcomeOK || r.Session == protocol.NoSession) {
 		err = fmt.Errorf("open a session in group %d: %w", s.group, errUnexpected)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
 		first := 1 + protocol.Sequence(rand.Uint64N(maxFirstSequence))
-		s.mu.id, s.mu.low, s.mu.next = w.reply.Session, first, first
+		s.mu.id, s.mu.low, s.mu.next = r.Session, first, first
 		s.mu.finished = [window]bool{}
 	}
-	close(s.mu.opening)
-	s.mu.opening = nil
+	s.mu.opening = false
+	s.announce()
 	return err
 }
 
@@ -141,7 +136,7 @@ func (s *session) expire(t ticket) {
 	}
 }
 
-// announce wakes the writes that wait for room; s.mu is held.
+// announce wakes the writes that wait in enter; s.mu is held.
 func (s *session) announce() {
 	close(s.mu.moved)
 	s.mu.moved = make(chan struct{})
@@ -165,10 +160,8 @@ func (c *Client) closeSessions() {
 			continue
 		}
 		wg.Go(func() {
-			w := newCall()
-			defer w.release()
 			// If this fails, the group evicts the session eventually.
-			_, _ = c.try(ctx, p, &protocol.Request{Kind: protocol.KindCloseSession, Group: s.group, Session: id}, w)
+			_, _, _ = c.try(ctx, p, wire.MetadataGroup, &protocol.Request{Kind: protocol.KindCloseSession, Group: s.group, Session: id})
 		})
 	}
 	wg.Wait()

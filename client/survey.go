@@ -37,10 +37,7 @@ func (c *Client) surveyed(ctx context.Context, own *Status) Status {
 	defer cancel()
 	for _, addr := range c.endpoints {
 		p := c.peer(addr)
-		p.mu.Lock()
-		cn := p.live()
-		p.mu.Unlock()
-		if cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
+		if cn := p.connected(); cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {
 				return *whole
 			}
@@ -58,13 +55,6 @@ func (c *Client) statusAt(ctx context.Context, p *peer, kind protocol.Kind) (*St
 	if cn.version < protocol.VersionSurvey {
 		kind = protocol.KindStatus
 	}
-	w := newCall()
-	defer w.release()
-	if _, err := c.try(ctx, p, &protocol.Request{Kind: kind}, w); err != nil {
-		return nil, err
-	}
-	if w.reply.Status == nil {
-		return nil, errUnexpected
-	}
-	return w.reply.Status, nil
+	r, err := c.view(ctx, p, kind)
+	return r.Status, err
 }

@@ -45,20 +45,19 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	}
 }
 
-// view asks p once for a view of KindRoutes or KindStatus.
+// view asks p once for its routes, or for one of the kinds of status.
 func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protocol.Reply, error) {
-	w := newCall()
-	defer w.release()
-	if _, err := c.try(ctx, p, &protocol.Request{Kind: kind}, w); err != nil {
+	r, _, err := c.try(ctx, p, wire.MetadataGroup, &protocol.Request{Kind: kind})
+	if err != nil {
 		return protocol.Reply{}, err
 	}
-	if kind == protocol.KindRoutes && w.reply.Routes == nil || kind == protocol.KindStatus && w.reply.Status == nil {
+	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
 		return protocol.Reply{}, errUnexpected
 	}
-	if !led(&w.reply) {
+	if !led(&r) {
 		p.avoid()
 	}
-	return w.reply, nil
+	return r, nil
 }
 
 // led reports whether a view names a leader of group 0.

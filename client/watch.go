@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -40,10 +39,7 @@ func (c *Client) watch() {
 		}
 		pause = min(max(2*pause, watchEvery), maxBackoff)
 		next = now.Add(pause)
-		ctx, cancel := context.WithTimeout(c.life, slowAfter)
-		err := c.refresh(ctx)
-		cancel()
-		if err != nil {
+		if c.refresh(slowAfter) != nil {
 			continue
 		}
 		for _, cn := range conns {
@@ -59,10 +55,7 @@ func (c *Client) slowConns(now time.Time) []*conn {
 	c.mu.Unlock()
 	var slow []*conn
 	for _, p := range peers {
-		p.mu.Lock()
-		cn := p.live()
-		p.mu.Unlock()
-		if cn != nil && cn.slow(now) {
+		if cn := p.connected(); cn != nil && cn.slow(now) {
 			p.avoid() // so that the routes come from another node
 			slow = append(slow, cn)
 		}
@@ -72,28 +65,22 @@ func (c *Client) slowConns(now time.Time) []*conn {
 
 // moveCalls takes back the calls on cn whose group is now led by another, connected node.
 func (c *Client) moveCalls(cn *conn) {
-	elsewhere := make(map[wire.GroupID]bool)
-	for _, g := range cn.waitingGroups() {
-		if p := c.leaderPeer(g); p != nil && p.addr != cn.addr {
-			elsewhere[g] = true
-		}
+	elsewhere := cn.waitingGroups()
+	for g := range elsewhere {
+		p := c.leaderPeer(g)
+		elsewhere[g] = p != nil && p.addr != cn.addr
 	}
-	if len(elsewhere) > 0 {
-		cn.takeBack(elsewhere)
-	}
+	cn.takeBack(elsewhere)
 }
 
 // slow reports whether calls wait for too long, and notes whether the node has been silent meanwhile.
 func (c *conn) slow(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	oldest := now
+	slow := false
 	for _, w := range c.mu.calls {
-		if w.since.Before(oldest) {
-			oldest = w.since
-		}
+		slow = slow || now.Sub(w.since) >= slowAfter
 	}
-	slow := now.Sub(oldest) >= slowAfter
 	if c.mu.replies != c.mu.seen || !slow {
 		c.mu.seen, c.mu.quietSince = c.mu.replies, now
 	}
@@ -102,34 +89,27 @@ func (c *conn) slow(now time.Time) bool {
 }
 
 // waitingGroups returns the groups of the calls under way that only their leader serves.
-func (c *conn) waitingGroups() []wire.GroupID {
+func (c *conn) waitingGroups() map[wire.GroupID]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	seen := make(map[wire.GroupID]bool)
-	var groups []wire.GroupID
+	groups := make(map[wire.GroupID]bool)
 	for _, w := range c.mu.calls {
-		if w.group != wire.MetadataGroup && !seen[w.group] {
-			seen[w.group] = true
-			groups = append(groups, w.group)
-		}
+		groups[w.group] = true
 	}
+	delete(groups, wire.MetadataGroup)
 	return groups
 }
 
 // takeBack fails the slow calls of the given groups with errMoved. If the node is silent, all their calls count as slow.
 func (c *conn) takeBack(groups map[wire.GroupID]bool) {
 	limit := time.Now().Add(-slowAfter)
-	var moved []*call
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	for id, w := range c.mu.calls {
 		if groups[w.group] && (c.silent.Load() || w.since.Before(limit)) {
 			delete(c.mu.calls, id)
-			moved = append(moved, w)
+			w.err = errMoved
+			w.done <- struct{}{} // never blocks
 		}
-	}
-	c.mu.Unlock()
-	for _, w := range moved {
-		w.err = errMoved
-		w.done <- struct{}{}
 	}
 }

@@ -68,8 +68,7 @@ func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
 		return nil, err
 	})
-	var behind *epoch.BehindError
-	if errors.As(err, &behind) {
+	if behind, ok := errors.AsType[*epoch.BehindError](err); ok {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	}
 	if err != nil {

@@ -76,7 +76,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if displaced != nil {
 		displaced.close(&closing{protocol.CloseOverload, "idle, and the node needed room for another client"})
 	}
-	err := c.serve()
+	var helpers sync.WaitGroup
+	err := c.serve(&helpers)
 	why := &closing{code: protocol.CloseDone}
 	if s.life.Err() != nil {
 		why = &closing{protocol.CloseShutdown, "node is stopping"}
@@ -84,6 +85,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		errors.As(err, &why)
 	}
 	c.close(why)
+	c.out.Close()
+	helpers.Wait()
 }
 
 // close ends the connection for a reason; the first one counts.
@@ -91,41 +94,29 @@ func (c *clientConn) close(why *closing) {
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text) // what matters is that it is closed
 }
 
-// serve runs the connection to its end and joins what it started. It returns a *closing or what ended the connection.
-func (c *clientConn) serve() error {
+// serve runs the connection to its end. It returns a *closing or what ended the connection. The goroutines that it adds to
+// helpers end when the connection and its Writer are closed.
+func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	stream, frames, err := c.greet()
 	if err != nil {
 		return err
 	}
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
+	helpers.Go(func() {
 		if c.out.Run(stream) != nil {
 			c.close(&closing{protocol.CloseOverload, "replies are not read"})
 		}
-	}()
-	var extra sync.WaitGroup
-	extra.Go(func() {
+	})
+	helpers.Go(func() {
 		if _, err := c.qc.AcceptStream(c.ctx); err == nil {
 			c.close(&closing{protocol.CloseBadFrame, "one stream a connection"})
 		}
 	})
-	extra.Go(func() { // nobody reads these, so each would hold a window's worth of memory
+	helpers.Go(func() { // nobody reads these, so each would hold a window's worth of memory
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
 			c.close(&closing{protocol.CloseBadFrame, "one stream a connection"})
 		}
 	})
-	err = c.read(frames)
-	var why *closing
-	if errors.As(err, &why) {
-		c.close(why)
-	} else {
-		c.close(&closing{code: protocol.CloseDone}) // also ends the goroutines above
-	}
-	c.out.Close()
-	<-written
-	extra.Wait()
-	return err
+	return c.read(frames)
 }
 
 // greet accepts the client's stream and exchanges hellos.

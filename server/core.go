@@ -34,10 +34,7 @@ func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []b
 		return kv.Item{}, false, queryError(g, err)
 	}
 	it, ok, err := kv.DecodeValue(answer)
-	if err != nil {
-		return kv.Item{}, false, queryError(g, err)
-	}
-	return it, ok, nil
+	return it, ok, queryError(g, err)
 }
 
 // scan reads a page.
@@ -48,26 +45,21 @@ func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []
 		return kv.Page{}, queryError(g, err)
 	}
 	page, err := kv.DecodePage(answer)
-	if err != nil {
-		return kv.Page{}, queryError(g, err)
-	}
-	return page, nil
+	return page, queryError(g, err)
 }
 
 // commandError returns err as a *wire.Error. An untyped error becomes an unknown outcome, because the command may have been applied.
 func commandError(g wire.GroupID, err error) *wire.Error {
-	var e *wire.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
 	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "no answer in time", Cause: err}
 }
 
-// queryError returns err as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal error.
+// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal error.
 func queryError(g wire.GroupID, err error) *wire.Error {
-	var e *wire.Error
-	switch {
-	case errors.As(err, &e):
+	switch e, typed := errors.AsType[*wire.Error](err); {
+	case typed, err == nil:
 		return e
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, errClosed):
 		return &wire.Error{Code: wire.CodeTimeout, Group: g, Detail: "no answer in time", Cause: err}
@@ -77,8 +69,7 @@ func queryError(g wire.GroupID, err error) *wire.Error {
 
 // notServing returns the reason why the node does not serve as a *wire.Error.
 func notServing(err error) *wire.Error {
-	var e *wire.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
 	return &wire.Error{Code: wire.CodeNoLeader, Detail: "the node does not serve yet", Cause: err}

@@ -6,75 +6,52 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
-// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. The final reply
-// is the last piece or an error.
-func (t *task) export() {
+// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. A connection has
+// one place for an export, the node limits.exports. The last piece is returned instead of sent, so the places are free when the
+// client gets it and asks for the next snapshot.
+func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
-	err := c.enterExport(t.group)
+	if !c.exporting.CompareAndSwap(false, true) {
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "another snapshot is on its way on this connection"}
+	}
+	defer c.exporting.Store(false)
+	if !c.server.exports.TryAcquire(1) {
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "this node is busy with other snapshots for clients"}
+	}
+	defer c.server.exports.Release(1)
+	out, stop := t.startPieces()
+	defer stop()
+	err := c.server.host.Export(out.ctx, t.group, out)
 	if err == nil {
-		leave := sync.OnceFunc(c.leaveExport)
-		err = t.send(leave)
-		leave()
+		err = out.awaitRoom()
 	}
 	if err != nil {
-		_ = c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}) // on failure, reply closes the connection
+		return protocol.Reply{}, explained(queryError(t.group, err))
 	}
-	c.server.metrics.request(err)
+	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// send writes the snapshot to the client, and gives signs of life while it is being made. It calls leave before the last
-// piece goes out, because the client may then ask for the next snapshot at once.
-func (t *task) send(leave func()) *wire.Error {
-	c := t.conn
-	ctx, cancel := context.WithCancel(c.ctx)
-	out := &pieces{ctx: ctx, c: c, id: t.id, leave: leave}
-	quiet := make(chan struct{})
-	go func() {
-		defer close(quiet)
-		out.beat(c.server.limits.exportBeat)
-	}()
-	err := c.server.host.Export(ctx, t.group, out)
-	cancel()
-	<-quiet
-	if err == nil {
-		err = out.end(c.ctx)
-	}
-	if err != nil {
-		return explained(queryError(t.group, err))
-	}
-	return nil
-}
-
-// enterExport reserves a place for an export. A connection has one place, the node limits.exports.
-func (c *clientConn) enterExport(g wire.GroupID) *wire.Error {
-	switch {
-	case !c.exporting.CompareAndSwap(false, true):
-		return &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "another snapshot is on its way on this connection"}
-	case !c.server.exports.TryAcquire(1):
-		c.exporting.Store(false)
-		return &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "this node is busy with other snapshots for clients"}
-	}
-	return nil
-}
-
-func (c *clientConn) leaveExport() {
-	c.server.exports.Release(1)
-	c.exporting.Store(false)
+// startPieces returns the writer of t's pieces. It gives signs of life until stop, which also ends its context.
+func (t *task) startPieces() (out *pieces, stop func()) {
+	ctx, cancel := context.WithCancel(t.conn.ctx)
+	out = &pieces{ctx: ctx, c: t.conn, id: t.id}
+	var beating sync.WaitGroup
+	beating.Go(out.beat)
+	return out, func() { cancel(); beating.Wait() }
 }
 
 // pieces is an io.Writer whose bytes reach the client as replies. One goroutine writes; beat runs beside it.
 type pieces struct {
-	ctx   context.Context // of the one export
-	c     *clientConn
-	id    uint64
-	buf   []byte
-	leave func()
+	ctx context.Context // of the one export
+	c   *clientConn
+	id  uint64
+	buf []byte
 	// told is set when a piece is sent, which makes the next beat unnecessary.
 	told atomic.Bool
 }
@@ -86,23 +63,26 @@ func (p *pieces) Write(b []byte) (n int, err error) {
 		p.buf = append(p.buf, b[:k]...)
 		n, b = n+k, b[k:]
 		if len(p.buf) == protocol.MaxPieceBytes {
-			err = p.push(p.ctx, true)
+			err = p.push()
 		}
 	}
 	return n, err
 }
 
-// end sends what is left, as the last piece.
-func (p *pieces) end(ctx context.Context) error { return p.push(ctx, false) }
-
-func (p *pieces) push(ctx context.Context, more bool) error {
-	if err := p.c.out.Below(ctx, p.c.server.limits.exportBytes); err != nil {
+// awaitRoom waits until the client has taken enough of the earlier pieces.
+func (p *pieces) awaitRoom() error {
+	if err := p.c.out.Below(p.ctx, p.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
 	}
-	if !more {
-		p.leave()
+	return nil
+}
+
+// push sends what has been written, as a piece that is not the last reply.
+func (p *pieces) push() error {
+	if err := p.awaitRoom(); err != nil {
+		return err
 	}
-	err := p.c.out.Reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: more, Value: p.buf})
+	err := p.c.out.Reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true, Value: p.buf})
 	p.buf = p.buf[:0]
 	p.told.Store(true)
 	if err != nil && !errors.Is(err, protocol.ErrWriterClosed) {
@@ -113,16 +93,9 @@ func (p *pieces) push(ctx context.Context, more bool) error {
 
 // beat sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
 // the disk is busy.
-func (p *pieces) beat(every time.Duration) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
-		select {
-		case <-p.ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if !p.told.Swap(false) && p.c.out.Below(p.ctx, p.c.server.limits.exportBytes) == nil {
+func (p *pieces) beat() {
+	for pause.For(p.ctx, p.c.server.limits.exportBeat) == nil {
+		if !p.told.Swap(false) && p.awaitRoom() == nil {
 			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection
 		}
 	}

@@ -47,34 +47,10 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) ([]protoc
 // keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none of them.
 type keyspaceCollector func() []protocol.KeyspaceStatus
 
-var keyspaceDescs []*prometheus.Desc
-
-func keyspaceDesc(name, help string, labels ...string) *prometheus.Desc {
-	d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
-	keyspaceDescs = append(keyspaceDescs, d)
-	return d
-}
-
-var (
-	descKeyspaces  = keyspaceDesc("keyspaces", "Keyspaces of the cluster.")
-	descAllSize    = keyspaceDesc("keyspaces_size_bytes", "Size of all keyspaces with a replica here.")
-	descAllWrites  = keyspaceDesc("keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.")
-	descAllWatches = keyspaceDesc("keyspaces_watches", "Watches that clients have open at this node.")
-	descAlarms     = keyspaceDesc("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.")
-	descFullest    = keyspaceDesc("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.")
-	descSize       = keyspaceDesc("keyspace_size_bytes", "Size of one of the busiest keyspaces.", "keyspace")
-	descQuota      = keyspaceDesc("keyspace_quota_bytes", "Quota of one of the busiest keyspaces.", "keyspace")
-	descKeys       = keyspaceDesc("keyspace_keys", "Keys in one of the busiest keyspaces.", "keyspace")
-	descRevision   = keyspaceDesc("keyspace_revision", "Revision of one of the busiest keyspaces.", "keyspace")
-	descWrites     = keyspaceDesc("keyspace_writes_per_second", "New revisions of one of the busiest keyspaces, over ten seconds.", "keyspace")
-	descWatches    = keyspaceDesc("keyspace_watches", "Watches open at this node on one of the busiest keyspaces.", "keyspace")
-)
-
 // Describe implements prometheus.Collector.
 func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range keyspaceDescs {
-		ch <- d
-	}
+	example := func() []protocol.KeyspaceStatus { return []protocol.KeyspaceStatus{{Measured: true}} } // has every metric
+	prometheus.DescribeByCollect(keyspaceCollector(example), ch)
 }
 
 // Collect implements prometheus.Collector.
@@ -83,27 +59,28 @@ func (figures keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	if len(list) == 0 {
 		return
 	}
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	gauge := func(name, help string, value float64, keyspace ...string) {
+		d := prometheus.NewDesc("flotilla_"+name, help, []string{"keyspace"}[:len(keyspace)], nil)
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, keyspace...)
 	}
 	totals, fullest := survey.Totals(list), 0.0
 	for _, k := range list {
 		fullest = max(fullest, survey.QuotaUsed(k))
 	}
-	gauge(descKeyspaces, float64(totals.Count))
-	gauge(descAllSize, float64(totals.SizeBytes))
-	gauge(descAllWrites, totals.WritesPerSecond)
-	gauge(descAllWatches, float64(totals.Watches))
-	gauge(descAlarms, float64(totals.Alarms))
-	gauge(descFullest, fullest)
+	gauge("keyspaces", "Keyspaces of the cluster.", float64(totals.Count))
+	gauge("keyspaces_size_bytes", "Size of all keyspaces with a replica here.", float64(totals.SizeBytes))
+	gauge("keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.", totals.WritesPerSecond)
+	gauge("keyspaces_watches", "Watches that clients have open at this node.", float64(totals.Watches))
+	gauge("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
+	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.", fullest)
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
-		gauge(descWatches, float64(k.Watches), k.Name)
+		gauge("keyspace_watches", "Watches open at this node on one of the busiest keyspaces.", float64(k.Watches), k.Name)
 		if k.Measured {
-			gauge(descSize, float64(k.SizeBytes), k.Name)
-			gauge(descQuota, float64(k.QuotaBytes), k.Name)
-			gauge(descKeys, float64(k.Keys), k.Name)
-			gauge(descRevision, float64(k.Revision), k.Name)
-			gauge(descWrites, k.WritesPerSecond, k.Name)
+			gauge("keyspace_size_bytes", "Size of one of the busiest keyspaces.", float64(k.SizeBytes), k.Name)
+			gauge("keyspace_quota_bytes", "Quota of one of the busiest keyspaces.", float64(k.QuotaBytes), k.Name)
+			gauge("keyspace_keys", "Keys in one of the busiest keyspaces.", float64(k.Keys), k.Name)
+			gauge("keyspace_revision", "Revision of one of the busiest keyspaces.", float64(k.Revision), k.Name)
+			gauge("keyspace_writes_per_second", "New revisions of one of the busiest keyspaces, over ten seconds.", k.WritesPerSecond, k.Name)
 		}
 	}
 }

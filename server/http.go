@@ -30,7 +30,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /{$}", s.page)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.cfg.Version) })
-	mux.HandleFunc("GET /v1/status", s.status)
+	mux.HandleFunc("GET /v1/status", s.refusing(s.status))
 	if s.cfg.Metrics != nil {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{}))
 	}
@@ -41,25 +41,33 @@ func (s *Server) routes() http.Handler {
 		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
-	mux.HandleFunc("GET "+listPath, s.httpList)
+	mux.HandleFunc("GET "+listPath, s.refusing(s.httpList))
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
-	keys, rest := s.authorize(http.HandlerFunc(s.kv)), s.authorize(mux)
+	keys, token := s.refusing(s.kv), sha256.Sum256(s.cfg.Token)
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 		switch {
+		case !open(r) && !s.authorize(w, r, token): // refused
 		case strings.HasPrefix(r.URL.EscapedPath(), kvPrefix):
 			keys.ServeHTTP(w, r) // before the mux, which would clean the path: keys may hold "//" and ".." too
-		case open(r):
-			mux.ServeHTTP(w, r)
 		default:
-			rest.ServeHTTP(w, r)
+			mux.ServeHTTP(w, r)
 		}
 	})
 	return http.NewCrossOriginProtection().Handler(root) // a web page elsewhere must not write through a browser
+}
+
+// refusing makes a handler of serve, which either answers or returns the error to answer with.
+func (s *Server) refusing(serve func(http.ResponseWriter, *http.Request) *wire.Error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := serve(w, r); err != nil {
+			s.writeError(w, err)
+		}
+	}
 }
 
 // unrouted answers the requests for which mux has no route. It tells an unknown path from a wrong method.
@@ -97,44 +105,32 @@ func open(r *http.Request) bool {
 	return false
 }
 
-// authorize requires a bearer token, a client certificate or a local Host header, as configured.
-// A restricted certificate restricts its holder in every case.
-func (s *Server) authorize(next http.Handler) http.Handler {
-	want := sha256.Sum256(s.cfg.Token)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := permitHTTP(r); err != nil {
-			s.writeError(w, err)
-			return
-		}
-		var refusal protocol.Problem
-		switch {
-		case len(s.cfg.Token) > 0:
-			if bearer(r, want) {
-				break
-			}
+// authorize requires the bearer token of this hash, a client certificate or a local Host header, as configured.
+// A restricted certificate restricts its holder in every case. If authorize returns false, it has answered with a refusal.
+func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256.Size]byte) bool {
+	if err := permitHTTP(r); err != nil {
+		s.writeError(w, err)
+		return false
+	}
+	refuse := func(message, hint string) bool {
+		writeProblem(w, http.StatusUnauthorized, protocol.Problem{Code: "unauthorized", Class: protocol.ClassAuth, Message: message, Hint: hint})
+		return false
+	}
+	switch {
+	case len(s.cfg.Token) > 0:
+		if !bearer(r, token) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="flotilla"`)
-			refusal = protocol.Problem{
-				Code: "unauthorized", Message: "missing or wrong bearer token", Hint: "send the header: Authorization: Bearer TOKEN",
-			}
-		case s.cfg.ClientCerts:
-			if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-				refusal = protocol.Problem{
-					Code: "unauthorized", Message: "no client certificate", Hint: "show one: curl --cacert ca.crt --cert client.crt --key client.key",
-				}
-			}
-		case s.cfg.LocalNames && !plainHost(r.Host):
-			refusal = protocol.Problem{
-				Code: "unauthorized", Message: "without a token only an address or localhost is served, not " + strconv.Quote(r.Host),
-				Hint: "ask by address, or start the node with --http-token-file",
-			}
+			return refuse("missing or wrong bearer token", "send the header: Authorization: Bearer TOKEN")
 		}
-		if refusal.Code == "" {
-			next.ServeHTTP(w, r)
-			return
+	case s.cfg.ClientCerts:
+		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
+			return refuse("no client certificate", "show one: curl --cacert ca.crt --cert client.crt --key client.key")
 		}
-		refusal.Class = protocol.ClassAuth
-		writeProblem(w, http.StatusUnauthorized, refusal)
-	})
+	case s.cfg.LocalNames && !plainHost(r.Host):
+		return refuse("without a token only an address or localhost is served, not "+strconv.Quote(r.Host),
+			"ask by address, or start the node with --http-token-file")
+	}
+	return true
 }
 
 // bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the

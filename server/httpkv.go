@@ -26,31 +26,27 @@ type keyRequest struct {
 }
 
 // kv serves a request for one key.
-func (s *Server) kv(w http.ResponseWriter, r *http.Request) {
+func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	serve, parameter := s.httpGet, "consistency"
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
 	case http.MethodPut, http.MethodDelete:
 		if s.refuseHeaders(w, r) {
-			return
+			return nil
 		}
 		serve, parameter = s.httpWrite, "expect_revision"
 	default:
 		otherMethod(w, r, "GET, HEAD, PUT, DELETE, OPTIONS")
-		return
+		return nil
 	}
 	q, err := parseKeyRequest(r, parameter)
 	if err != nil {
-		s.writeError(w, err)
-		return
+		return err
 	}
 	if err := s.host.Serving(); err != nil {
-		s.writeError(w, notServing(err))
-		return
+		return notServing(err)
 	}
-	if err := serve(w, r, q); err != nil {
-		s.writeError(w, err)
-	}
+	return serve(w, r, q)
 }
 
 // working returns the context for the work on r. It ends after httpTimeout, or with the server.
@@ -87,11 +83,8 @@ func parseKey(r *http.Request) ([]byte, *wire.Error) {
 	if len(escaped) > maxPath {
 		return nil, checkKey(make([]byte, protocol.MaxKeyBytes+1))
 	}
-	key, err := url.PathUnescape(escaped)
-	if err != nil {
-		return nil, badRequest("key: " + err.Error())
-	}
-	return []byte(key), checkKey([]byte(key))
+	key := []byte(r.URL.Path[len(kvPrefix):])
+	return key, checkKey(key)
 }
 
 // parseQuery refuses parameters that are repeated or not known.

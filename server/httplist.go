@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -36,52 +37,36 @@ type listedKey struct {
 }
 
 // httpList answers with a page of keys, in order over all groups.
-func (s *Server) httpList(w http.ResponseWriter, r *http.Request) {
+func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
+	query, badQuery := parseQuery(r, "prefix", "after", "limit", "consistency")
+	scan, badScan := parseScan(query)
+	consistency, badConsistency := parseConsistency(query)
+	if err := cmp.Or(badQuery, badScan, badConsistency); err != nil {
+		return err
+	}
+	if err := s.host.Serving(); err != nil {
+		return notServing(err)
+	}
 	ctx, cancel := s.working(r)
 	defer cancel()
 	room := share{of: s.downloads}
 	defer room.release()
-	page, err := s.listPage(ctx, r, &room)
-	if err != nil {
-		s.writeError(w, err)
-		return
-	}
-	s.metrics.request(nil)
-	if page.Next != "" {
-		w.Header().Set("Link", "<"+page.Next+`>; rel="next"`)
-	}
-	writeJSON(w, http.StatusOK, page)
-}
-
-func (s *Server) listPage(ctx context.Context, r *http.Request, room *share) (*httpListing, *wire.Error) {
-	query, err := parseQuery(r, "prefix", "after", "limit", "consistency")
-	if err != nil {
-		return nil, err
-	}
-	scan, err := parseScan(query)
-	if err != nil {
-		return nil, err
-	}
-	consistency, err := parseConsistency(query)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.host.Serving(); err != nil {
-		return nil, notServing(err)
-	}
 	if err := room.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
-		return nil, err
+		return err
 	}
 	m, err := s.scanAll(ctx, scan, consistency)
 	if err != nil {
-		return nil, err
+		return err
 	}
+	s.metrics.request(nil)
 	page := &httpListing{Keys: m.keys}
 	if m.last != "" {
 		query.Set("after", m.last)
 		page.Next = listPath + "?" + query.Encode()
+		w.Header().Set("Link", "<"+page.Next+`>; rel="next"`)
 	}
-	return page, nil
+	writeJSON(w, http.StatusOK, page)
+	return nil
 }
 
 func parseScan(query url.Values) (kv.Scan, *wire.Error) {
@@ -121,10 +106,7 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 			return nil
 		})
 	}
-	if err := asking.Wait(); err != nil {
-		return nil, queryError(0, err)
-	}
-	return m, nil
+	return m, queryError(0, asking.Wait())
 }
 
 // keyMerger keeps the least keys of several groups' pages, without gaps.

@@ -10,23 +10,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// admin returns the administration of keyspaces, which only a Server made by New has.
-func (s *Server) admin() (*flotilla.Admin, *wire.Error) {
-	if n, ok := s.host.(node); ok {
-		return n.host.Admin(), nil
-	}
-	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "this node has no keyspaces"}
-}
-
-// manageKeyspace carries out an operation that moves no file, and waits out elections.
+// manageKeyspace carries out an operation on a keyspace, and waits out elections.
 func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s, k := t.conn.server, t.keyspace
-	admin, refusal := s.admin()
-	if refusal != nil {
-		return protocol.Reply{}, refusal
+	n, ok := s.host.(node) // only a Server made by New has keyspaces
+	if !ok {
+		return protocol.Reply{}, badRequest("this node has no keyspaces")
 	}
-	if k.Op == protocol.KeyspaceList {
+	admin := n.host.Admin()
+	switch k.Op {
+	case protocol.KeyspaceList:
 		return s.listKeyspaces(ctx, admin)
+	case protocol.KeyspaceImport, protocol.KeyspaceExport:
+		return t.moveFile(admin)
 	}
 	var reply protocol.Reply
 	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {

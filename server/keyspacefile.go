@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	"flotilla"
@@ -17,34 +16,21 @@ import (
 // uploadPatience is how long an import waits for the next piece of its file.
 const uploadPatience = time.Minute
 
-// movesFile reports whether t imports or exports a keyspace. Such a task has no timeout.
-func (t *task) movesFile() bool {
-	return t.keyspace.Op == protocol.KeyspaceImport || t.keyspace.Op == protocol.KeyspaceExport
-}
-
-// moveFile carries out an import or an export, and gives signs of life meanwhile. It returns the last reply.
-func (t *task) moveFile() (protocol.Reply, *wire.Error) {
+// moveFile carries out an import or an export, and gives signs of life meanwhile. It has no timeout. It returns the last reply.
+func (t *task) moveFile(admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
 	c := t.conn
-	admin, refusal := c.server.admin()
-	if refusal != nil {
-		return protocol.Reply{}, refusal
-	}
 	if !c.exporting.CompareAndSwap(false, true) {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
 	}
 	defer c.exporting.Store(false)
-	var beating sync.WaitGroup
-	defer beating.Wait()
-	ctx, cancel := context.WithCancel(c.ctx)
-	defer cancel()
-	out := &pieces{ctx: ctx, c: c, id: t.id}
-	beating.Go(func() { out.beat(c.server.limits.exportBeat) })
+	out, stop := t.startPieces()
+	defer stop()
 	if t.keyspace.Op == protocol.KeyspaceImport {
-		return t.importKeyspace(ctx, admin)
+		return t.importKeyspace(out.ctx, admin)
 	}
-	revision, err := admin.ExportKeyspace(ctx, t.keyspace.Name, out)
+	revision, err := admin.ExportKeyspace(out.ctx, t.keyspace.Name, out)
 	if err == nil {
-		err = out.push(ctx, true)
+		err = out.push()
 	}
 	return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
 }

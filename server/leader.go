@@ -30,10 +30,7 @@ func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error
 	for {
 		answer, err := ask()
 		left := time.Until(over)
-		if !leaderless(err, r) || left <= 0 {
-			return answer, err
-		}
-		if pause.For(ctx, min(delay, left)) != nil {
+		if !leaderless(err, r) || left <= 0 || pause.For(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
 		delay = min(2*delay, maxLeaderPause)

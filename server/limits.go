@@ -6,36 +6,10 @@ import (
 	"flotilla/client/protocol"
 )
 
-// Limits of a server, with the reason for each. Tests use smaller ones through the type limits.
+// Limits of a server, with the reason for each.
 const (
-	// defaultConns bounds native connections: each costs two goroutines and up to 16 MiB of replies not read.
-	defaultConns = 512
-	// defaultInFlight bounds the requests of one connection that are under way: twice a client's window.
-	defaultInFlight = 4096
-	// defaultRequestBytes bounds the commands of one connection that are under way; above it the connection is not
-	// read, so QUIC's flow control slows the client down.
-	defaultRequestBytes = 16 << 20
-	// defaultReplyBytes bounds a client's unread replies. Above it, gets and scans are refused as overload.
-	defaultReplyBytes = 8 << 20
-	// hardReplyBytes is the backlog at which a client is cut off, because it does not even read its refusals.
-	hardReplyBytes = 2 * defaultReplyBytes
-	// defaultExports bounds concurrent exports. Each writes a snapshot to disk and reads it back.
-	defaultExports = 2
-	// defaultExportBytes bounds the bytes of an export that wait to be sent.
-	defaultExportBytes = 4 * protocol.MaxPieceBytes
-	// defaultExportBeat is the interval between signs of life while an export has no data to send.
-	defaultExportBeat = time.Second
-	// defaultWorkers bounds the requests under way of all connections: a goroutine each, 8 KiB and a command.
-	defaultWorkers = 16_384
 	// idleWorkers is how many goroutines wait for the next request rather than end.
 	idleWorkers = 2048
-
-	// defaultHelloTimeout is how long a fresh connection may stay silent; it costs a goroutine until then.
-	defaultHelloTimeout = 5 * time.Second
-	// defaultWriteTimeout bounds one write to a client: one that takes nothing for so long is cut off.
-	defaultWriteTimeout = 10 * time.Second
-	// defaultLeaderWait is the default of Config.LeaderWait: three default election timeouts.
-	defaultLeaderWait = 3 * time.Second
 	// firstLeaderPause to maxLeaderPause is the pause between tries without a leader. A new leader is known within a heartbeat.
 	firstLeaderPause = 5 * time.Millisecond
 	maxLeaderPause   = 100 * time.Millisecond
@@ -58,7 +32,7 @@ const (
 	maxPath = 3 * protocol.MaxKeyBytes
 )
 
-// limits are the numbers of one Server.
+// limits are the limits of which tests use smaller ones. defaultLimits explains them.
 type limits struct {
 	conns, inFlight, workers   int
 	requestBytes               int64
@@ -72,9 +46,30 @@ type limits struct {
 
 func defaultLimits() limits {
 	return limits{
-		conns: defaultConns, inFlight: defaultInFlight, workers: defaultWorkers, requestBytes: defaultRequestBytes,
-		replyBytes: defaultReplyBytes, hardReply: hardReplyBytes, helloTimeout: defaultHelloTimeout, writeTimeout: defaultWriteTimeout,
-		leaderWait: defaultLeaderWait,
-		exports:    defaultExports, exportBytes: defaultExportBytes, exportBeat: defaultExportBeat,
+		// Native connections: each costs two goroutines and up to 16 MiB of replies not read.
+		conns: 512,
+		// The requests of one connection that are under way: twice a client's window.
+		inFlight: 4096,
+		// The requests under way of all connections: a goroutine each, 8 KiB and a command.
+		workers: 16_384,
+		// The commands of one connection that are under way. Above it the connection is not read, so QUIC's flow control slows
+		// the client down.
+		requestBytes: 16 << 20,
+		// A client's unread replies. Above it, gets and scans are refused as overload.
+		replyBytes: 8 << 20,
+		// The backlog at which a client is cut off, because it does not even read its refusals.
+		hardReply: 16 << 20,
+		// How long a fresh connection may stay silent; it costs a goroutine until then.
+		helloTimeout: 5 * time.Second,
+		// One write to a client: one that takes nothing for so long is cut off.
+		writeTimeout: 10 * time.Second,
+		// The default of Config.LeaderWait: three default election timeouts.
+		leaderWait: 3 * time.Second,
+		// Concurrent exports. Each writes a snapshot to disk and reads it back.
+		exports: 2,
+		// The bytes of an export that wait to be sent.
+		exportBytes: 4 * protocol.MaxPieceBytes,
+		// The interval between signs of life while an export has no data to send.
+		exportBeat: time.Second,
 	}
 }

@@ -11,19 +11,12 @@ type pool struct {
 	work    chan task
 	done    <-chan struct{}
 	max     int64
-	workers *atomic.Int64
-	idle    *atomic.Int64
-	wg      *sync.WaitGroup
+	workers atomic.Int64
+	idle    atomic.Int64
+	wg      sync.WaitGroup
 }
 
-func newPool(max int, done <-chan struct{}) pool {
-	return pool{
-		work: make(chan task), done: done, max: int64(max),
-		workers: new(atomic.Int64), idle: new(atomic.Int64), wg: new(sync.WaitGroup),
-	}
-}
-
-// run starts t at once, or returns false if all workers are busy. The server must join the calling goroutine before it calls wait.
+// run starts t at once, or returns false if all workers are busy. The server must join the calling goroutine before it waits for wg.
 func (p *pool) run(t task) bool {
 	select {
 	case p.work <- t:
@@ -54,6 +47,3 @@ func (p *pool) run(t task) bool {
 	})
 	return true
 }
-
-// wait joins the workers; done is closed by then and nobody calls run any more.
-func (p *pool) wait() { p.wg.Wait() }

@@ -63,10 +63,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 }
 
 func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
-	if err := checkKey(q.Key); err != nil {
-		return err
-	}
-	if err := checkValue(len(q.Value)); err != nil {
+	if err := cmp.Or(checkKey(q.Key), checkValue(len(q.Value))); err != nil {
 		return err
 	}
 	t.group = c.server.groupOf(q.Key)
@@ -90,10 +87,6 @@ func (t task) run() {
 		c.inFlight.Add(-1)
 		c.bytes.Release(t.cost)
 	}()
-	if t.kind == protocol.KindExport {
-		t.export()
-		return
-	}
 	var reply protocol.Reply
 	err := t.unread() // spares the group a read whose answer would be dropped
 	if err == nil {
@@ -141,12 +134,11 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	case protocol.KindScan:
 		page, err := s.scan(ctx, t.group, redirectsReturned, t.payload, t.consistency)
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
+	case protocol.KindExport:
+		return t.export() // without the timeout
 	case protocol.KindAdmin:
 		return t.administer(ctx)
 	case protocol.KindKeyspace:
-		if t.movesFile() {
-			return t.moveFile()
-		}
 		return t.manageKeyspace(ctx)
 	case protocol.KindReport:
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil

@@ -90,7 +90,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.exports = semaphore.NewWeighted(l.exports)
 	s.uploads, s.downloads = semaphore.NewWeighted(bodyBytes), semaphore.NewWeighted(bodyBytes)
 	s.born = time.Now()
-	s.pool = newPool(l.workers, s.life.Done())
+	s.pool = pool{work: make(chan task), done: s.life.Done(), max: int64(l.workers)}
 	s.identity = sync.OnceValue(func() protocol.Welcome {
 		status := host.Status()
 		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
@@ -117,7 +117,7 @@ func (s *Server) Close(ctx context.Context) error {
 	joined := make(chan struct{})
 	go func() {
 		s.tasks.Wait()
-		s.pool.wait()
+		s.pool.wg.Wait()
 		close(joined)
 	}()
 	select {

@@ -145,12 +145,11 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
 // ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
 // ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most troubled or busy ones.
-func (s *Server) status(w http.ResponseWriter, r *http.Request) {
+func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, view := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
 	if query.Has("groups") && err != nil {
-		s.writeError(w, &wire.Error{Code: wire.CodeBadRequest, Detail: "groups is the number of groups to list"})
-		return
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: "groups is the number of groups to list"}
 	}
 	if query.Has("local") {
 		view = s.plainStatus
@@ -164,8 +163,8 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	}
 	var refusal *wire.Error
 	if st.Keyspaces, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
-		s.writeError(w, refusal)
-		return
+		return refusal
 	}
 	writeJSON(w, http.StatusOK, st)
+	return nil
 }

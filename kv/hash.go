@@ -26,9 +26,7 @@ func (m *Machine) Hash() [sha256.Size]byte {
 			putNumbers(h, uint64(o.status), uint64(o.revision))
 		}
 	}
-	var sum [sha256.Size]byte
-	h.Sum(sum[:0])
-	return sum
+	return [sha256.Size]byte(h.Sum(nil))
 }
 
 func putNumbers(h hash.Hash, vs ...uint64) {

@@ -24,7 +24,7 @@ const (
 
 	// maxRecordBytes is the most one record of a state takes: the largest item and its array.
 	maxRecordBytes = 1 + MaxKeyBytes + MaxValueBytes + itemOverhead
-	// firstStateBytes is the initial buffer size for reading a state; flushBytes is the buffer size for writing one.
-	firstStateBytes = 64 << 10
-	flushBytes      = 64 << 10
+	// fillBytes is how much of a state is read at a time; flushBytes is the buffer size for writing one.
+	fillBytes  = 64 << 10
+	flushBytes = 64 << 10
 )

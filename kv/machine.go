@@ -7,7 +7,6 @@ import (
 
 	"flotilla/internal/assert"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/wire"
 )
 
 // item is what the tree holds under a key. The value is a string because strings cannot be changed: copies of
@@ -138,9 +137,4 @@ func (m *Machine) remove(c *Command) Result {
 	m.revision++
 	m.bytes -= uint64(len(key) + len(old.value))
 	return Result{Status: StatusOK, Revision: m.revision}
-}
-
-// badRequest refuses a query that cannot be understood; the group is fine.
-func badRequest(cause error) error {
-	return &wire.Error{Code: wire.CodeBadRequest, Detail: "query not understood", Cause: cause}
 }

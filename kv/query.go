@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"math"
 	"strings"
 
@@ -66,28 +67,21 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	if version := r.Uint(); r.Err() == nil && version != commandVersion {
 		r.Fail("query version", wire.ErrInvalid)
 	}
-	op := queryOp(r.UintMax(math.MaxUint8))
-	switch {
+	switch op := queryOp(r.UintMax(math.MaxUint8)); {
 	case op == queryGet && n == 3:
-		key := r.Bytes()
-		if err := r.Done(); err != nil {
-			return nil, badRequest(err)
+		if key := r.Bytes(); r.Done() == nil {
+			return m.get(key), nil
 		}
-		return m.get(key), nil
 	case op == queryScan && n == 5:
 		s := Scan{Prefix: r.Bytes(), After: r.Bytes(), Limit: int(min(r.Uint(), MaxPageItems))}
-		if err := r.Done(); err != nil {
-			return nil, badRequest(err)
+		if r.Done() == nil {
+			return m.scan(s), nil
 		}
-		return m.scan(s), nil
-	case op == queryStats && n == 2:
-		if err := r.Done(); err != nil {
-			return nil, badRequest(err)
-		}
+	case op == queryStats && n == 2 && r.Done() == nil:
 		return m.stats(), nil
 	}
-	r.Fail("query", wire.ErrInvalid)
-	return nil, badRequest(r.Err())
+	r.Fail("query", wire.ErrInvalid) // an earlier failure stays
+	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "query not understood", Cause: r.Err()}
 }
 
 // get answers [status, revision, value].
@@ -105,10 +99,7 @@ func (m *Machine) get(key []byte) []byte {
 
 // scan answers [more, key, value, revision, key, ...].
 func (m *Machine) scan(s Scan) []byte {
-	limit := s.Limit
-	if limit <= 0 || limit > MaxPageItems {
-		limit = MaxPageItems
-	}
+	limit := cmp.Or(s.Limit, MaxPageItems)
 	prefix := string(s.Prefix)
 	from := prefix
 	if len(s.After) > 0 {

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -107,29 +108,27 @@ func join(key, value []byte) (k, v string) {
 // stateReader reads records from a stream. Its buffer grows to fit the largest record.
 type stateReader struct {
 	src   io.Reader
-	buf   []byte // buf[from:to] is not decoded yet
-	from  int
-	to    int
-	ended bool  // src has nothing more
-	used  int64 // bytes decoded so far
+	buf   bytes.Buffer // read, and not decoded yet
+	ended bool         // src has nothing more
+	used  int64        // bytes decoded so far
 }
 
 // record decodes one record by calling read. If the record is incomplete, it fetches more input and calls read again from the
 // record's start.
 func (s *stateReader) record(read func(*wire.Reader)) error {
 	for {
-		r := wire.NewReader(s.buf[s.from:s.to])
+		r := wire.NewReader(s.buf.Bytes())
 		read(r)
 		err := r.Err()
 		if err == nil {
-			s.from += r.Offset()
+			s.buf.Next(r.Offset())
 			s.used += int64(r.Offset())
 			return nil
 		}
 		if s.ended || !errors.Is(err, wire.ErrShort) {
 			return s.placed(err)
 		}
-		if s.to-s.from >= maxRecordBytes {
+		if s.buf.Len() >= maxRecordBytes {
 			return s.placed(&wire.DecodeError{What: "record", Err: wire.ErrLimit})
 		}
 		if err := s.fill(); err != nil {
@@ -140,12 +139,12 @@ func (s *stateReader) record(read func(*wire.Reader)) error {
 
 // end checks that the stream ends here.
 func (s *stateReader) end() error {
-	for s.from == s.to && !s.ended {
+	for s.buf.Len() == 0 && !s.ended {
 		if err := s.fill(); err != nil {
 			return err
 		}
 	}
-	if s.from < s.to {
+	if s.buf.Len() > 0 {
 		return s.placed(&wire.DecodeError{What: "end of the state", Err: wire.ErrTrailing})
 	}
 	return nil
@@ -153,8 +152,7 @@ func (s *stateReader) end() error {
 
 // placed makes the offset in a decoding error relative to the stream.
 func (s *stateReader) placed(err error) error {
-	var bad *wire.DecodeError
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*wire.DecodeError](err); ok {
 		bad.Offset = int(min(s.used+int64(bad.Offset), math.MaxInt))
 	}
 	return err
@@ -162,18 +160,8 @@ func (s *stateReader) placed(err error) error {
 
 // fill reads more input, or sets ended.
 func (s *stateReader) fill() error {
-	if s.from > 0 {
-		s.to = copy(s.buf, s.buf[s.from:s.to])
-		s.from = 0
-	}
-	if s.to == len(s.buf) {
-		larger := make([]byte, max(firstStateBytes, 2*len(s.buf)))
-		copy(larger, s.buf)
-		s.buf = larger
-	}
-	assert.That(len(s.buf) <= 2*maxRecordBytes, "a buffer of %d bytes for records of %d", len(s.buf), maxRecordBytes)
-	n, err := io.ReadAtLeast(s.src, s.buf[s.to:], 1)
-	s.to += n
+	_, err := io.CopyN(&s.buf, s.src, fillBytes)
+	assert.That(s.buf.Len() <= 2*maxRecordBytes, "a buffer of %d bytes for records of %d", s.buf.Len(), maxRecordBytes)
 	if errors.Is(err, io.EOF) {
 		s.ended, err = true, nil
 	}

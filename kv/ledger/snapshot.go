@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -129,12 +130,10 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 		if _, err := io.ReadFull(r, items); err != nil {
 			return 0, cutOff(err)
 		}
-		for i := 0; i < len(items); i += stateItemSize {
-			account, balance := items[i:i+8], items[i+8:i+stateItemSize]
-			if i > 0 || left < count {
-				if string(account) <= string(last) {
-					return 0, errors.New("accounts are out of order")
-				}
+		for item := range slices.Chunk(items, stateItemSize) {
+			account, balance := item[:8], item[8:]
+			if string(account) <= string(last) { // the first one is above the empty string
+				return 0, errors.New("accounts are out of order")
 			}
 			if binary.BigEndian.Uint64(balance) == 0 {
 				return 0, errors.New("an account that has nothing")

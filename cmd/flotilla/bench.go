@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/client"
-
 	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
 )
 
 func benchCommand(sh *shell) *cli.Command {
@@ -33,7 +34,6 @@ func benchCommand(sh *shell) *cli.Command {
 					sh: sh, name: name, reads: reads, clients: int(s.number("clients", 1, 4096)), value: make([]byte, s.bytes("value-size", 0, 1<<20)),
 					duration: s.duration("duration", time.Millisecond, 24*time.Hour), keys: int(s.number("keys", 1, 1_000_000)), groups: s.groups(),
 				}
-				s.output(sh)
 				return withClient(ctx, sh, s, b.run)
 			}),
 		}
@@ -86,21 +86,19 @@ func (b *bench) run(_ context.Context, c connection) error {
 	}
 	ctx, cancel := context.WithTimeout(c.base, b.duration)
 	defer cancel()
-	stop := b.progress(ctx)
 	began := time.Now()
 	var all latencies
 	var wg sync.WaitGroup
+	if b.sh.terminal {
+		wg.Go(func() { b.progress(ctx) })
+	}
 	for i := range b.clients {
 		wg.Go(func() { b.work(ctx, c, pool, uint64(i), &all) })
 	}
 	wg.Wait()
 	took := time.Since(began)
-	stop()
 	interrupted := c.base.Err()
-	if err := b.report(c, &all, took); err != nil {
-		return err
-	}
-	return interrupted // what was measured until then is printed all the same
+	return cmp.Or(b.report(c, &all, took), interrupted) // what was measured until a signal is printed all the same
 }
 
 // prepare writes every key once, so that reads find something and the keys' groups are known.
@@ -184,30 +182,21 @@ func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint
 	}
 }
 
-// progress shows the rate once a second on a terminal; stop ends it.
-func (b *bench) progress(ctx context.Context) (stop func()) {
-	if !b.sh.terminal {
-		return func() {}
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		ticker := time.NewTicker(time.Second)
-		defer ticker.Stop()
-		for last, second := uint64(0), 1; ; second++ {
-			select {
-			case <-ctx.Done():
-				fmt.Fprint(b.sh.err, "\r\x1b[K")
-				return
-			case <-ticker.C:
-			}
-			now := b.ops.Load()
-			fmt.Fprintf(b.sh.err, "\r\x1b[K%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load())
-			last = now
+// progress shows the rate once a second until ctx ends.
+func (b *bench) progress(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for last, second := uint64(0), 1; ; second++ {
+		select {
+		case <-ctx.Done():
+			fmt.Fprint(b.sh.err, "\r\x1b[K")
+			return
+		case <-ticker.C:
 		}
-	}()
-	return func() { cancel(); <-done }
+		now := b.ops.Load()
+		fmt.Fprintf(b.sh.err, "\r\x1b[K%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load())
+		last = now
+	}
 }
 
 func (b *bench) report(c connection, h *latencies, took time.Duration) error {

@@ -50,7 +50,7 @@ func certCommand(sh *shell) *cli.Command {
 				Action: action(sh.certClient),
 			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
-				Flags: []cli.Flag{outputFlag()}, Action: action(sh.certInspect),
+				Flags: []cli.Flag{outputFlag()}, Action: action(sh.printing(sh.certInspect)),
 			},
 		},
 	}
@@ -68,9 +68,7 @@ func (s *settings) required(name string) string {
 // hosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
 func (s *settings) hosts(name string) []string {
 	x := s.find(name)
-	if s.required(name) == "" {
-		return nil
-	}
+	s.required(name)
 	list := s.items(x)
 	for _, h := range list {
 		if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/;") {
@@ -193,11 +191,7 @@ func wrote(sh *shell, mode, dir string, err error, files ...string) error {
 	}{dir, files})
 }
 
-func (sh *shell) certInspect(_ context.Context, s *settings) error {
-	mode := s.output(sh)
-	if err := s.err(); err != nil {
-		return err
-	}
+func (sh *shell) certInspect(s *settings, mode string) error {
 	if err := refuseDirectory(s.args[0]); err != nil {
 		return err
 	}

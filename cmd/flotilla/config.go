@@ -39,26 +39,19 @@ func printSettings(sh *shell, mode string, list []setting) error {
 		Where string `json:"where,omitempty"`
 	}
 	t := newTable(sh.out, "setting", "value", "from")
-	if mode == "json" {
-		for _, x := range list {
-			where := x.where
-			if x.origin == fromDefault {
-				where = ""
-			}
-			if err := printJSON(sh.out, line{x.name, x.value, x.origin, where}); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
+	var lines []line
 	for _, x := range list {
 		from := string(x.origin)
-		if x.origin == fromEnv || x.origin == fromFile {
+		switch x.origin {
+		case fromDefault:
+			x.where = ""
+		case fromEnv, fromFile:
 			from += " (" + x.where + ")"
 		}
+		lines = append(lines, line{x.name, x.value, x.origin, x.where})
 		t.row(x.name, orDash(x.value), from)
 	}
-	return t.flush()
+	return eachOr(sh, mode, lines, t.flush)
 }
 
 func orDash(s string) string { return cmp.Or(s, "-") }

@@ -61,7 +61,7 @@ func (c connection) operation() (context.Context, context.CancelFunc) {
 // withEndpoints runs fn within the timeout, with a connection that has no client yet. Faults of the settings found before it are
 // reported first. SIGINT and SIGTERM end the context.
 func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.Context, connection, client.Config) error) error {
-	c := connection{timeout: s.duration("timeout", time.Millisecond, time.Hour), mode: outputMode(s.text("output"), sh)}
+	c := connection{mode: s.output(sh), timeout: s.duration("timeout", time.Millisecond, time.Hour)}
 	endpoints, dir := s.addresses("endpoints"), s.text("tls-dir")
 	if err := s.err(); err != nil {
 		return err
@@ -74,7 +74,7 @@ func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.
 	if err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	ctx, stop := untilSignal(ctx)
 	defer stop()
 	c.base = ctx
 	timed, cancel := c.operation()
@@ -88,6 +88,11 @@ func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.
 		return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), interruptedHint(err))
 	}
 	return err
+}
+
+// untilSignal returns a context that SIGINT and SIGTERM end.
+func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
 
 // noAnswer is context.DeadlineExceeded in the user's words.

@@ -109,11 +109,13 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	for _, n := range d.nodes {
 		file.HTTP = append(file.HTTP, n.http.addr())
 	}
-	remove, holder, err := file.write()
+	holder, err := file.write()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, remove()) }()
+	if holder == 0 {
+		defer func() { err = errors.Join(err, removeDevFile()) }()
+	}
 	d.welcome(holder)
 	return d.live(signals)
 }
@@ -238,28 +240,23 @@ func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 }
 
 // stop closes all nodes at once.
-func (d *devCluster) stop(signals <-chan os.Signal) error {
+func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
 	defer cancel()
-	done := make(chan error, 1)
-	go func() {
-		var errs []error
-		results := make(chan error, len(d.nodes))
-		for _, n := range d.nodes {
-			go func() { results <- n.close(ctx) }()
-		}
-		for range d.nodes {
-			errs = append(errs, <-results)
-		}
-		done <- errors.Join(errs...)
-	}()
-	select {
-	case err := <-done:
-		if errors.Is(err, context.DeadlineExceeded) {
-			return nil
-		}
-		return err
-	case sig := <-signals:
-		return fail(exitInterrupted, fmt.Errorf("second %v: stopped at once", sig), "")
+	results := make(chan error, len(d.nodes))
+	for _, n := range d.nodes {
+		go func() { results <- n.close(ctx) }()
 	}
+	for range d.nodes {
+		select {
+		case result := <-results:
+			err = errors.Join(err, result)
+		case sig := <-signals:
+			return fail(exitInterrupted, fmt.Errorf("second %v: stopped at once", sig), "")
+		}
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil
+	}
+	return err
 }

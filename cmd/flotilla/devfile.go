@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"syscall"
 
 	"flotilla/cmd/flotilla/internal/textfile"
@@ -58,28 +57,22 @@ func (d devFile) running() bool {
 }
 
 // write stores d atomically. If another dev runs in this directory, its file stays and holder is its process id.
-func (d devFile) write() (remove func() error, holder int, err error) {
-	if other, found, err := readDevFile(); err == nil && found && other.PID > 0 {
-		return func() error { return nil }, other.PID, nil
+func (d devFile) write() (holder int, err error) {
+	if other, found, _ := readDevFile(); found && other.PID > 0 {
+		return other.PID, nil
 	}
 	d.PID = os.Getpid()
 	raw, err := json.MarshalIndent(d, "", "  ")
 	if err != nil {
-		return nil, 0, err
+		return 0, err
 	}
-	if err := atomicfile.WriteMode(devFileName, append(raw, '\n'), 0o600); err != nil {
-		return nil, 0, err
-	}
-	path, err := filepath.Abs(devFileName)
-	return func() error { return d.removeFrom(path) }, 0, err
+	return 0, atomicfile.WriteMode(devFileName, append(raw, '\n'), 0o600)
 }
 
-// removeFrom removes the file unless another dev has replaced it.
-func (d devFile) removeFrom(path string) error {
-	var now devFile
-	raw, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(raw, &now) != nil || now.PID != d.PID {
+// removeDevFile removes the file if it names this process. Another dev may have replaced it.
+func removeDevFile() error {
+	if now, found, _ := readDevFile(); !found || now.PID != os.Getpid() {
 		return nil
 	}
-	return os.Remove(path)
+	return os.Remove(devFileName)
 }

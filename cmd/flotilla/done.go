@@ -19,13 +19,7 @@ func (sh *shell) done(said string, show func() error) error {
 
 // doneAs is done with result as the JSON form and said as the form for people.
 func (sh *shell) doneAs(mode, said string, result any) error {
-	return sh.done(said, func() error {
-		if mode == "json" {
-			return printJSON(sh.out, result)
-		}
-		_, err := fmt.Fprintln(sh.out, said)
-		return err
-	})
+	return sh.done(said, func() error { return sh.show(mode, said, result) })
 }
 
 // surviveBrokenPipes makes a write to a closed stdout or stderr an error instead of the end of the process, until stop is called.

@@ -39,15 +39,8 @@ const (
 
 // className returns the JSON name of an exit code's class.
 func className(code int) string {
-	switch code {
-	case exitCorrupt:
-		return "corrupt"
-	case exitRemoved:
-		return "removed"
-	case exitInterrupted:
-		return "interrupted"
-	}
-	return protocol.Class(code).String()
+	own := map[int]string{exitCorrupt: "corrupt", exitRemoved: "removed", exitInterrupted: "interrupted"}
+	return cmp.Or(own[code], protocol.Class(code).String())
 }
 
 // exitError is an error that knows the process's exit code and the operator's next step.
@@ -93,21 +86,16 @@ func (e *exitError) print(w io.Writer, asJSON bool) {
 	}
 }
 
+// is reports whether err has a cause of type E.
+func is[E error](err error) bool { return errors.As(err, new(E)) }
+
 // classify gives any error its exit code and its next step.
 func classify(err error) *exitError {
 	var (
-		known      *exitError
-		cert       *pki.Error
-		asked      *client.Error
-		remote     *flotilla.Error
-		contradict *flotilla.ContradictionError
-		config     *flotilla.ConfigError
-		unsafe     *flotilla.UnsafeError
-		corruptLog *logstore.CorruptionError
-		corruptCat *catalog.CorruptionError
-		format     *logstore.FormatError
-		opErr      *net.OpError
-		path       *fs.PathError
+		known  *exitError
+		cert   *pki.Error
+		asked  *client.Error
+		remote *flotilla.Error
 	)
 	switch {
 	case errors.As(err, &known):
@@ -116,13 +104,13 @@ func classify(err error) *exitError {
 		return certificateFault(err, cert)
 	case errors.As(err, &asked):
 		return askedFault(err, asked)
-	case errors.As(err, &contradict):
+	case is[*flotilla.ContradictionError](err):
 		return &exitError{exitUsage, "contradiction", err, "a data directory that has an identity restarts from it: leave such flags away"}
 	case errors.Is(err, flotilla.ErrNotBorn):
 		return fail(exitUsage, err, "a first start needs --node-id N with --bootstrap, or --initial-cluster 1=h:p,2=h:p,3=h:p, or --join h:p; after a lost disk, use --join; to try it out: flotilla dev")
-	case errors.As(err, &config):
+	case is[*flotilla.ConfigError](err):
 		return fail(exitUsage, err, "see: flotilla serve --help; to try it out: flotilla dev")
-	case errors.As(err, &unsafe):
+	case is[*flotilla.UnsafeError](err):
 		return &exitError{exitRefused, "unsafe", err, ""}
 	case errors.Is(err, flotilla.ErrUnfinished):
 		return &exitError{exitRefused, "unfinished", err, "run the same 'flotilla snapshot restore' again, then start the node"}
@@ -130,16 +118,17 @@ func classify(err error) *exitError {
 		return &exitError{exitUnavailable, "in_use", err, "stop the process that holds it, or choose another --data"}
 	case errors.Is(err, catalog.ErrNewerFormat):
 		return &exitError{exitRefused, "newer_format", err, "start it with the flotilla version that wrote it, or a newer one"}
-	case errors.As(err, &format):
+	case is[*logstore.FormatError](err):
 		return &exitError{exitRefused, "format", err, "start it with the flotilla version that wrote it, or a newer one"}
 	case errors.Is(err, flotilla.ErrRemoved):
 		return fail(exitRemoved, err, "a removed node does not come back: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !diskspace.Full(err):
 		return &exitError{exitUnhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again"}
-	case errors.As(err, &corruptLog), errors.As(err, &corruptCat):
+	case is[*logstore.CorruptionError](err), is[*catalog.CorruptionError](err):
 		return fail(exitCorrupt, err, "look closer with: flotilla offline verify --data DIR")
 	case errors.As(err, &remote):
-		return remoteFault(err, remote)
+		p := protocol.ProblemOf(remote)
+		return &exitError{p.Class.ExitCode(), p.Code, err, p.Hint}
 	case errors.Is(err, context.Canceled):
 		return fail(exitInterrupted, err, "")
 	case errors.Is(err, context.DeadlineExceeded):
@@ -148,9 +137,9 @@ func classify(err error) *exitError {
 		return &exitError{exitUnhealthy, "no_space", err, "make room on that disk or raise the quota, then start it again"}
 	case errors.Is(err, syscall.EADDRINUSE):
 		return &exitError{exitUnavailable, "port_busy", err, "another process listens there: stop it, or choose another port"}
-	case errors.As(err, &opErr):
+	case is[*net.OpError](err):
 		return &exitError{exitUnavailable, "network", err, "check the address"}
-	case errors.As(err, &path):
+	case is[*fs.PathError](err):
 		return &exitError{exitUnavailable, "file", err, "check the path, its owner and its permissions"}
 	}
 	return fail(exitInternal, err, "this looks like a fault of flotilla: please report it with the command line")
@@ -168,12 +157,6 @@ func askedFault(err error, e *client.Error) *exitError {
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
 	}
 	return &exitError{e.ExitCode(), e.Code, err, hint}
-}
-
-// remoteFault converts an error that a node returned.
-func remoteFault(err error, e *flotilla.Error) *exitError {
-	p := protocol.ProblemOf(e)
-	return &exitError{p.Class.ExitCode(), p.Code, err, p.Hint}
 }
 
 // certificateFlags replaces some hints of package pki by ones that name flags.

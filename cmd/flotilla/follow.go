@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -19,8 +20,6 @@ const followEvery = 200 * time.Millisecond
 // because stdout has the result.
 func (c connection) follow(ctx context.Context, sh *shell, look func(client.Status) (said string, done bool)) error {
 	defer surviveBrokenPipes()()
-	every := time.NewTicker(followEvery)
-	defer every.Stop()
 	last := ""
 	for {
 		st, err := c.Status(ctx)
@@ -35,10 +34,8 @@ func (c connection) follow(ctx context.Context, sh *shell, look func(client.Stat
 		if done {
 			return nil
 		}
-		select {
-		case <-every.C:
-		case <-ctx.Done():
-			return unfinished(last, context.Cause(ctx))
+		if err := pause.For(ctx, followEvery); err != nil {
+			return unfinished(last, err)
 		}
 	}
 }

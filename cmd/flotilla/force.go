@@ -9,23 +9,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// dare prints the consequences of a forced removal and, unless yes is set, asks for confirmation. It returns a context with a
-// fresh timeout.
-func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes bool) (context.Context, context.CancelFunc, error) {
+// dare prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
+func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
 	st, err := c.Status(ctx)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	for _, line := range losses(st, id) {
 		fmt.Fprintln(sh.err, line)
 	}
-	if !yes {
-		if err := sh.confirm(c.base, fmt.Sprintf("remove node %d by force?", id)); err != nil {
-			return nil, nil, err
-		}
+	if yes {
+		return nil
 	}
-	ctx, cancel := c.operation()
-	return ctx, cancel, nil
+	return sh.confirm(c.base, fmt.Sprintf("remove node %d by force?", id))
 }
 
 // losses says, a line for each group, what the removal of a node by force costs it.

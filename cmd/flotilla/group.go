@@ -22,7 +22,7 @@ func groupCommand(sh *shell) *cli.Command {
 			{
 				Name: "list", Usage: "list the groups, and where those that move are going", Flags: clientFlags(),
 				Action: action(statusAction(sh, func(c connection, st client.Status) error {
-					return eachOr(sh, c, st.Groups, func() error { return printGroups(sh, st.Node, st.Groups) })
+					return eachOr(sh, c.mode, st.Groups, func() error { return printGroups(sh, st.Node, st.Groups) })
 				})),
 			},
 			{
@@ -55,7 +55,6 @@ func (s *settings) groupID(arg int) wire.GroupID {
 
 func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
 	group, node := s.groupID(0), s.nodeID(1)
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.TransferLeader(ctx, group, node); err != nil {
 			return c.unknownGroup(group, err)
@@ -86,7 +85,6 @@ func noSuchGroup(id wire.GroupID) error {
 
 func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
 	kind, voters := s.text("kind"), s.nodes("voters")
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		group, err := c.CreateGroup(ctx, kind, voters)
 		if err != nil {
@@ -99,9 +97,6 @@ func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
 // nodes reads a list of node ids.
 func (s *settings) nodes(name string) (ids []wire.NodeID) {
 	x := s.find(name)
-	if x.value == "" {
-		return nil
-	}
 	for _, part := range s.items(x) {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
@@ -119,7 +114,6 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 
 func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
 	group := s.groupID(0)
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.DeleteGroup(ctx, group); err != nil {
 			return err
@@ -134,7 +128,6 @@ func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
 // groupSnapshot asks every replica, even after one has failed.
 func (sh *shell) groupSnapshot(ctx context.Context, s *settings) error {
 	group := s.groupID(0)
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		st, err := c.Status(ctx)
 		if err != nil {

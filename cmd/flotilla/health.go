@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -77,11 +76,7 @@ func (sh *shell) health(ctx context.Context, s *settings) error {
 	if err != nil {
 		return err
 	}
-	if mode == "json" {
-		err = printJSON(sh.out, h)
-	} else {
-		_, err = fmt.Fprintln(sh.out, strings.Join(h.Checks, "\n"))
-	}
+	err = sh.show(mode, strings.Join(h.Checks, "\n"), h)
 	if h.Healthy {
 		return err
 	}
@@ -102,7 +97,7 @@ func newHealthProbe(s *settings) (*healthProbe, error) {
 	if err := s.err(); err != nil {
 		return nil, err
 	}
-	if host, port, _ := net.SplitHostPort(addr); host == "" || net.ParseIP(host).IsUnspecified() {
+	if _, port, _ := net.SplitHostPort(addr); dialableHost(addr) == "" {
 		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
 	}
 	token, err := readHTTPToken(s.text("http-token-file"))
@@ -149,7 +144,7 @@ func (p *healthProbe) ask(ctx context.Context, live bool) (nodeHealth, error) {
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !live { // only the list of checks needs authorization
 		code, body, err = p.get(ctx, "/readyz")
 	}
-	if _, refused := errors.AsType[*pki.Error](err); refused {
+	if is[*pki.Error](err) {
 		return nodeHealth{}, err
 	}
 	if err != nil {

@@ -66,9 +66,6 @@ func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handl
 
 // close finishes what is under way until ctx ends, and joins the serving goroutine.
 func (h *httpServer) close(ctx context.Context) error {
-	if h.server.Handler == nil { // bound, never served
-		return h.listener.Close()
-	}
 	err := h.server.Shutdown(ctx)
 	if err != nil {
 		err = errors.Join(err, h.server.Close())

@@ -153,9 +153,8 @@ func condensed(failures []error) (kept []error) {
 
 // gravity ranks the failures of eachKeyspace.
 func gravity(err error) int {
-	var refusal *wire.Error // a conflict of this type is about the cluster, not the name
 	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !errors.As(err, &refusal):
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !is[*wire.Error](err): // that type is about the cluster, not the name
 		return 0
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return 2
@@ -171,7 +170,6 @@ func (sh *shell) keyspaceCreate(ctx context.Context, s *settings) error {
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
 		s.faults = append(s.faults, fmt.Errorf("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i]))
 	}
-	s.output(sh)
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
 			if r.Group, err = c.CreateKeyspace(ctx, r.Name); err != nil || quota == 0 {
@@ -196,19 +194,17 @@ func quotaUnset(name string, err error) error {
 }
 
 func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		all, err := c.Keyspaces(ctx)
 		if err != nil {
 			return err
 		}
-		return eachOr(sh, c, all, func() error { return printKeyspaces(sh.out, all) })
+		return eachOr(sh, c.mode, all, func() error { return printKeyspaces(sh.out, all) })
 	})
 }
 
 func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
 	names, yes := s.keyspaceNames(len(s.args)), s.on("yes")
-	s.output(sh)
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		if !yes {
 			if err := sh.confirm(c.base, "Delete "+list(names)+", with all keys, for good?"); err != nil {
@@ -228,7 +224,6 @@ func (sh *shell) keyspaceQuota(ctx context.Context, s *settings) error {
 	if !ok || quota < minQuota || quota > maxQuota {
 		s.faults = append(s.faults, fmt.Errorf("%q is not a size from %s to %s (like 8GiB)", s.args[1], units.FormatSize(minQuota), units.FormatSize(maxQuota)))
 	}
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
 			return err

@@ -16,16 +16,25 @@ type meter struct {
 	p           *progress.Progress
 	what        string
 	done, total int64
+	then        string // what is waited for after the last byte, if anything
 }
 
 // Write implements io.Writer.
 func (m *meter) Write(b []byte) (int, error) {
 	m.done += int64(len(b))
 	m.p.Moved(m.what, m.done, m.total)
-	if m.done == m.total {
-		m.p.Waits("the cluster checks and replicates it")
+	if m.done == m.total && m.then != "" {
+		m.p.Waits(m.then)
 	}
 	return len(b), nil
+}
+
+// sizeOf returns the size of f, or 0 if that is unknown.
+func sizeOf(f *os.File) int64 {
+	if info, err := f.Stat(); err == nil {
+		return info.Size()
+	}
+	return 0
 }
 
 func (sh *shell) keyspaceImport(ctx context.Context, s *settings) error {
@@ -34,17 +43,14 @@ func (sh *shell) keyspaceImport(ctx context.Context, s *settings) error {
 	if err := s.err(); err != nil {
 		return err
 	}
-	in, sent := sh.in, &meter{p: sh.progress(), what: "sent"}
+	in, sent := sh.in, &meter{p: sh.progress(), what: "sent", then: "the cluster checks and replicates it"}
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		if info, err := f.Stat(); err == nil {
-			sent.total = info.Size()
-		}
-		in = f
+		in, sent.total = f, sizeOf(f)
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		made, err := c.ImportKeyspace(c.base, name, io.TeeReader(interruptible(c.base, in), sent), quota)
@@ -75,7 +81,6 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 
 func (sh *shell) keyspaceExport(ctx context.Context, s *settings) error {
 	name, path, force := s.keyspaceNames(1)[0], s.args[1], s.on("force")
-	s.output(sh)
 	if path == "-" && sh.terminal {
 		s.faults = append(s.faults, errors.New("standard output is a terminal: name a FILE, or use a pipe"))
 	}

@@ -67,7 +67,6 @@ func (s *settings) value(sh *shell) []byte {
 func (sh *shell) kvPut(ctx context.Context, s *settings) error {
 	key, value := s.key(), s.value(sh)
 	revision, only := s.expected()
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		var r client.Result
 		var err error
@@ -91,7 +90,6 @@ func (sh *shell) kvPut(ctx context.Context, s *settings) error {
 
 func (sh *shell) kvGet(ctx context.Context, s *settings) error {
 	key, stale := s.key(), s.oneOf("consistency", "linearizable", "stale") == "stale"
-	s.output(sh, "raw")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		read := c.Get
 		if stale {
@@ -101,22 +99,17 @@ func (sh *shell) kvGet(ctx context.Context, s *settings) error {
 		if err != nil {
 			return err
 		}
-		switch c.mode {
-		case "json":
-			return printJSON(sh.out, itemJSON(item))
-		case "raw":
+		if c.mode == "raw" {
 			_, err = sh.binary().Write(item.Value)
-		default:
-			_, err = fmt.Fprintf(sh.out, "%s\n", printable(item.Value))
+			return err
 		}
-		return err
+		return sh.show(c.mode, printable(item.Value), itemJSON(item))
 	})
 }
 
 func (sh *shell) kvDel(ctx context.Context, s *settings) error {
 	key := s.key()
 	revision, only := s.expected()
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		var r client.Result
 		var err error
@@ -142,7 +135,6 @@ func (sh *shell) kvScan(ctx context.Context, s *settings) error {
 	if s.oneOf("consistency", "linearizable", "stale") == "stale" {
 		o.Consistency = protocol.Stale
 	}
-	s.output(sh)
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		o.PageTimeout = c.timeout
 		t := newTable(sh.out, "key", "value", "revision", "group")

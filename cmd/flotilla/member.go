@@ -26,15 +26,17 @@ func memberCommand(sh *shell) *cli.Command {
 			{
 				Name: "list", Usage: "list the nodes", Flags: clientFlags(),
 				Action: action(statusAction(sh, func(c connection, st client.Status) error {
-					return eachOr(sh, c, st.Nodes, func() error { return printNodes(sh, st.Nodes) })
+					return eachOr(sh, c.mode, st.Nodes, func() error { return printNodes(sh, st.Nodes) })
 				})),
 			},
-			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement", memberAdd(sh)),
+			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
+				sh.memberAddress((*client.Client).AddNode, "node %d may join from %s")),
 			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
 				toggle("undo", "let the node have replicas again"), toggle("force", "although groups are left with fewer replicas than wanted"), wait()),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
 				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait()),
-			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on", memberMove(sh)),
+			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
+				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
 		},
 	}
@@ -45,38 +47,24 @@ func (s *settings) nodeID(arg int) wire.NodeID {
 	return wire.NodeID(s.argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
 
-func memberAdd(sh *shell) func(context.Context, *settings) error {
-	return withAddress(sh, func(ctx context.Context, c connection, id wire.NodeID, addr string) (string, error) {
-		return fmt.Sprintf("node %d may join from %s", id, addr), c.AddNode(ctx, id, addr)
-	})
-}
-
-func memberMove(sh *shell) func(context.Context, *settings) error {
-	return withAddress(sh, func(ctx context.Context, c connection, id wire.NodeID, addr string) (string, error) {
-		return fmt.Sprintf("node %d is dialled at %s from now on; start it with --advertise %s, or --listen there", id, addr, addr), c.MoveNode(ctx, id, addr)
-	})
-}
-
-func withAddress(sh *shell, do func(context.Context, connection, wire.NodeID, string) (string, error)) func(context.Context, *settings) error {
+// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. said formats them for people.
+func (sh *shell) memberAddress(do func(*client.Client, context.Context, wire.NodeID, string) error, said string) func(context.Context, *settings) error {
 	return func(ctx context.Context, s *settings) error {
 		id, addr := s.nodeID(0), s.args[1]
 		if err := checkAddress(addr); err != nil {
 			s.faults = append(s.faults, err)
 		}
-		s.output(sh)
 		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-			said, err := do(ctx, c, id, addr)
-			if err != nil {
+			if err := do(c.Client, ctx, id, addr); err != nil {
 				return err
 			}
-			return c.printNode(ctx, sh, id, said)
+			return c.printNode(ctx, sh, id, fmt.Sprintf(said, id, addr))
 		})
 	}
 }
 
 func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
 	id, undo, force, wait := s.nodeID(0), s.on("undo"), s.on("force"), s.on("wait")
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if undo {
 			if err := c.UndrainNode(ctx, id); err != nil {
@@ -84,16 +72,14 @@ func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
 			}
 			return c.printNode(ctx, sh, id, fmt.Sprintf("node %d takes replicas again", id))
 		}
+		said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
 		err := c.drain(ctx, id, force)
 		if err == nil && wait {
+			said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
 			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return drained(st, id) })
 		}
 		if err != nil {
 			return err
-		}
-		said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
-		if wait {
-			said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
 		}
 		return c.printNode(ctx, sh, id, said)
 	})
@@ -121,14 +107,13 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 
 func (sh *shell) memberRemove(ctx context.Context, s *settings) error {
 	id, force, yes, wait := s.nodeID(0), s.on("unsafe-force"), s.on("yes"), s.on("wait")
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
 		if force {
-			again, cancel, err := c.dare(ctx, sh, id, yes)
-			if err != nil {
+			if err := c.dare(ctx, sh, id, yes); err != nil {
 				return err
 			}
+			again, cancel := c.operation() // the time to think does not count
 			defer cancel()
 			ctx, remove, said = again, c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
 		}
@@ -167,19 +152,12 @@ func holds(g client.GroupStatus, id wire.NodeID) bool {
 }
 
 func (sh *shell) memberToken(ctx context.Context, s *settings) error {
-	s.output(sh)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		token, err := c.JoinToken(ctx)
 		if err != nil {
 			return err
 		}
 		keepPrivate(sh.out)
-		if c.mode == "json" {
-			return printJSON(sh.out, struct {
-				Token string `json:"token"`
-			}{token})
-		}
-		_, err = fmt.Fprintln(sh.out, strings.TrimSpace(token))
-		return err
+		return sh.show(c.mode, strings.TrimSpace(token), map[string]string{"token": token})
 	})
 }

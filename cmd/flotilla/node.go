@@ -11,19 +11,18 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/quic-go/quic-go"
+
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/kv"
 	"flotilla/mvcc"
-	"flotilla/quictransport/pki"
 	"flotilla/server"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 	"flotilla/server/metrics"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/quic-go/quic-go"
 )
 
 // node is one running node with its listeners: what serve runs once and dev several times.
@@ -31,7 +30,6 @@ type node struct {
 	host    *flotilla.Host
 	clients *server.Server
 	http    *httpServer
-	tls     *pki.Source
 	cluster string
 
 	keyspaces *keyspaces.Node
@@ -99,7 +97,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	}
 	n.keyspaces.Start(n.host)
 	n.keyspaces.AutoCompact(o.etcd.retention)
-	n.tls, n.cluster = n.host.TLS(), n.host.Status().Cluster
+	n.cluster = n.host.Status().Cluster
 	registry.MustRegister(metrics.New(n.host))
 	n.clients = server.New(n.host, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
@@ -107,7 +105,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		LeaderWait: 3 * c.ElectionTimeout, Keyspaces: n.keyspaces.Figures,
 	})
 	clients.Store(n.clients)
-	n.http.serve(o.http, n.tls, n.clients.Handler())
+	n.http.serve(o.http, n.host.TLS(), n.clients.Handler())
 	return nil
 }
 

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,25 +8,30 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/autopsy"
-
-	"github.com/urfave/cli/v2"
+	"flotilla/raft/wire"
 )
 
 func offlineCommand(sh *shell) *cli.Command {
-	data := func() cli.Flag { return text("data", "./flotilla-data", "data `DIR` of a node that is stopped") }
+	look := func(name, usage string, run func(mode, dir string) error) *cli.Command {
+		return &cli.Command{
+			Name: name, Usage: usage, Flags: []cli.Flag{text("data", "./flotilla-data", "data `DIR` of a node that is stopped"), outputFlag()},
+			Action: action(sh.printing(func(s *settings, mode string) error {
+				if err := checkDataDir(s.text("data")); err != nil {
+					return err
+				}
+				return run(mode, s.text("data"))
+			})),
+		}
+	}
 	return &cli.Command{
 		Name: "offline", Usage: "look into the data directory of a stopped node; never writes to it",
 		Subcommands: []*cli.Command{
-			{
-				Name: "verify", Usage: "read every record of every file and list what is wrong",
-				Flags: []cli.Flag{data(), outputFlag()}, Action: action(sh.offlineVerify),
-			},
-			{
-				Name: "dump", Usage: "print what the catalog holds",
-				Flags: []cli.Flag{data(), outputFlag()}, Action: action(sh.offlineDump),
-			},
+			look("verify", "read every record of every file and list what is wrong", sh.offlineVerify),
+			look("dump", "print what the catalog holds", sh.offlineDump),
 			offlineSaveCommand(sh),
 		},
 	}
@@ -36,24 +40,13 @@ func offlineCommand(sh *shell) *cli.Command {
 // offlineLock is how long an offline command waits for the lock on a data directory.
 const offlineLock = 200 * time.Millisecond
 
-func (sh *shell) offlineVerify(_ context.Context, s *settings) error {
-	mode, dir := s.output(sh), s.text("data")
-	if err := s.err(); err != nil {
-		return err
-	}
-	if err := checkDataDir(dir); err != nil {
-		return err
-	}
+func (sh *shell) offlineVerify(mode, dir string) error {
 	bad := 0
 	report := func(f autopsy.Finding) {
 		if !f.Harmless {
 			bad++
 		}
-		if mode == "json" {
-			_ = printJSON(sh.out, f) // fails only if the reader is gone
-			return
-		}
-		fmt.Fprintln(sh.out, f)
+		_ = sh.show(mode, f.String(), f) // fails only if the reader is gone
 	}
 	if err := autopsy.Verify(dir, offlineLock, report); err != nil {
 		return err
@@ -80,14 +73,7 @@ func checkDataDir(dir string) error {
 	return err
 }
 
-func (sh *shell) offlineDump(_ context.Context, s *settings) error {
-	mode, dir := s.output(sh), s.text("data")
-	if err := s.err(); err != nil {
-		return err
-	}
-	if err := checkDataDir(dir); err != nil {
-		return err
-	}
+func (sh *shell) offlineDump(mode, dir string) error {
 	v, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), offlineLock)
 	if err != nil {
 		return err
@@ -106,16 +92,16 @@ func (sh *shell) offlineDump(_ context.Context, s *settings) error {
 	}
 	groups := newTable(sh.out, lastIf(v.UsesKeyspaces, "keyspace", "group", "voters", "learners", "shards")...)
 	for _, g := range v.Groups {
-		groups.row(lastIf[any](v.UsesKeyspaces, orDash(g.Name), g.ID, list(g.Voters), list(g.Learners), shardsOf(v, uint64(g.ID)))...)
+		groups.row(lastIf[any](v.UsesKeyspaces, orDash(g.Name), g.ID, list(g.Voters), list(g.Learners), shardsOf(v, g.ID))...)
 	}
 	err = nodes.flush()
 	fmt.Fprintln(sh.out)
 	return errors.Join(err, groups.flush())
 }
 
-func shardsOf(v *catalog.View, group uint64) (n int) {
+func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
 	for _, g := range v.Routing.Shards {
-		if uint64(g) == group {
+		if g == group {
 			n++
 		}
 	}
@@ -125,18 +111,15 @@ func shardsOf(v *catalog.View, group uint64) (n int) {
 // dumpJSON writes one object with everything.
 func dumpJSON(sh *shell, v *catalog.View) error {
 	type node struct {
-		ID         uint64 `json:"id"`
-		Address    string `json:"address"`
-		HTTP       string `json:"http"`
-		State      string `json:"state"`
+		nodeJSON
 		Generation uint64 `json:"generation"`
 	}
 	type group struct {
-		ID       uint64   `json:"id"`
-		Voters   []uint64 `json:"voters"`
-		Learners []uint64 `json:"learners"`
-		Shards   int      `json:"shards"`
-		Name     string   `json:"keyspace,omitempty"`
+		ID       uint64        `json:"id"`
+		Voters   []wire.NodeID `json:"voters"`
+		Learners []wire.NodeID `json:"learners"`
+		Shards   int           `json:"shards"`
+		Name     string        `json:"keyspace,omitempty"`
 	}
 	out := struct {
 		Format          uint64  `json:"format"`
@@ -158,19 +141,11 @@ func dumpJSON(sh *shell, v *catalog.View) error {
 		TopologyVersion: v.Topology.Version, RoutingVersion: v.Routing.Version, Digest: fmt.Sprintf("%08x", v.Digest()),
 	}
 	for _, n := range v.Topology.Nodes {
-		out.Nodes = append(out.Nodes, node{uint64(n.ID), n.Addr, n.HTTP, n.State.String(), uint64(n.Generation)})
+		out.Nodes = append(out.Nodes, node{nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()}, uint64(n.Generation)})
 	}
 	for _, g := range v.Groups {
-		out.Groups = append(out.Groups, group{uint64(g.ID), numbers(g.Voters), numbers(g.Learners), shardsOf(v, uint64(g.ID)), g.Name})
+		voters, learners := append([]wire.NodeID{}, g.Voters...), append([]wire.NodeID{}, g.Learners...) // [], never null
+		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(v, g.ID), g.Name})
 	}
 	return printJSON(sh.out, out)
-}
-
-// numbers is never nil, so that JSON has [] and never null.
-func numbers[T ~uint64](ids []T) []uint64 {
-	out := make([]uint64, 0, len(ids))
-	for _, id := range ids {
-		out = append(out, uint64(id))
-	}
-	return out
 }

@@ -5,20 +5,17 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
+
+	"github.com/urfave/cli/v2"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/salvage"
-
-	"github.com/urfave/cli/v2"
 )
 
 func offlineSaveCommand(sh *shell) *cli.Command {
@@ -55,7 +52,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 			return err
 		}
 	}
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	ctx, stop := untilSignal(ctx)
 	defer stop()
 	p := sh.progress()
 	cfg.Progress = func(g salvage.Group) { p.Step(fmt.Sprintf("group %d: saved at index %d", g.ID, g.Index)) }
@@ -91,16 +88,12 @@ func consentFlags(err error) (flags string) {
 }
 
 func salvageFault(err error) error {
-	var (
-		config  *flotilla.ConfigError
-		corrupt *catalog.CorruptionError
-	)
 	switch {
 	case errors.Is(err, salvage.ErrMismatch):
 		return &exitError{exitRefused, "mismatch", err, "leave one of the two out of --data"}
-	case errors.As(err, &config):
+	case is[*flotilla.ConfigError](err):
 		return fail(exitUsage, err, "see: flotilla offline save --help")
-	case errors.As(err, &corrupt):
+	case is[*catalog.CorruptionError](err):
 		return fail(exitCorrupt, err, "a directory cannot be used without its catalog: leave it out of --data")
 	case classify(fileFault(err)).code == exitInternal:
 		return fail(exitInternal, err, "if a program with its own state machine wrote the directories, call salvage.Save from that program")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,11 +31,35 @@ func outputMode(asked string, sh *shell) string {
 }
 
 // output reads -o.
-func (s *settings) output(sh *shell, extra ...string) string {
+func (s *settings) output(sh *shell) string {
+	formats := []string{"table", "json"}
+	if s.command == "kv get" {
+		formats = append(formats, "raw")
+	}
 	if s.given("output") {
-		s.oneOf("output", append([]string{"table", "json"}, extra...)...)
+		s.oneOf("output", formats...)
 	}
 	return outputMode(s.text("output"), sh)
+}
+
+// printing adapts a command that has no setting to check but -o.
+func (sh *shell) printing(fn func(s *settings, mode string) error) func(context.Context, *settings) error {
+	return func(_ context.Context, s *settings) error {
+		mode := s.output(sh)
+		if err := s.err(); err != nil {
+			return err
+		}
+		return fn(s, mode)
+	}
+}
+
+// show prints result as JSON, or else the line said.
+func (sh *shell) show(mode, said string, result any) error {
+	if mode == "json" {
+		return printJSON(sh.out, result)
+	}
+	_, err := fmt.Fprintln(sh.out, said)
+	return err
 }
 
 // errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the

@@ -19,14 +19,8 @@ import (
 func serveCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "serve", Usage: "run one node of a cluster",
-		Flags: serveFlags(),
-		Action: action(func(ctx context.Context, s *settings) error {
-			o := readServe(s)
-			if err := s.err(); err != nil {
-				return err
-			}
-			return serve(ctx, sh, s, o)
-		}),
+		Flags:  serveFlags(),
+		Action: action(sh.serve),
 	}
 }
 
@@ -37,7 +31,11 @@ const (
 )
 
 // serve runs a node until a signal or its failure.
-func serve(ctx context.Context, sh *shell, s *settings, o serveOptions) (err error) {
+func (sh *shell) serve(ctx context.Context, s *settings) (err error) {
+	o := readServe(s)
+	if err := s.err(); err != nil {
+		return err
+	}
 	outliveReaders()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
@@ -102,7 +100,7 @@ func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
 
 // startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
 func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	ctx, stop := untilSignal(ctx)
 	defer stop()
 	n, err := startNode(ctx, o, log)
 	if err != nil && ctx.Err() != nil {
@@ -113,14 +111,15 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 
 // reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
 func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
-	certErr := n.tls.Reload()
+	certErr := n.host.TLS().Reload()
 	if certErr != nil {
 		log.Error("certificates not reloaded, the old ones stay", "error", certErr)
 	} else {
-		log.Info("certificates reloaded", "expires", n.tls.Current().Expires())
+		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
 	}
-	x, err := s.again("log-level")
+	fresh, err := resolve(s.context) // the file may have changed
 	if err == nil {
+		x := fresh.find("log-level")
 		var l slog.Level
 		if err = l.UnmarshalText([]byte(x.value)); err == nil {
 			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it

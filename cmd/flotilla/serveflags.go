@@ -55,7 +55,6 @@ func serveFlags() []cli.Flag {
 // serveOptions are serve's settings, parsed.
 type serveOptions struct {
 	node      flotilla.Config
-	cluster   string
 	http      httpOptions
 	etcd      etcdOptions
 	drain     time.Duration
@@ -76,12 +75,11 @@ func readServe(s *settings) serveOptions {
 		drain:     s.duration("drain-timeout", 0, time.Hour),
 		logFormat: s.oneOf("log-format", "text", "json"),
 	}
-	o.cluster, o.etcd = s.cluster(), s.etcd()
+	s.cluster()
+	o.etcd = s.etcd()
 	s.birthOnly(&o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	if err := o.logLevel.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error"))); err != nil {
-		o.logLevel = slog.LevelInfo
-	}
+	_ = o.logLevel.UnmarshalText([]byte(s.oneOf("log-level", flagWords["log-level"]...))) // oneOf has noted any fault
 	o.http = httpOptions{
 		addr: o.node.HTTPAddr, tls: s.on("http-tls"), debug: s.on("debug"), tokenFile: s.text("http-token-file"),
 	}
@@ -160,11 +158,7 @@ func (s *settings) initialCluster() map[flotilla.NodeID]string {
 
 // refuseWildcard refuses to bootstrap a node without an address that others can dial.
 func (s *settings) refuseWildcard(c flotilla.Config) {
-	host, _, err := net.SplitHostPort(c.Listen)
-	if err != nil || !c.Bootstrap || c.Advertise != "" {
-		return
-	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if _, _, err := net.SplitHostPort(c.Listen); err == nil && c.Bootstrap && c.Advertise == "" && dialableHost(c.Listen) == "" {
 		s.fault(s.find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
 	}
 }
@@ -182,10 +176,6 @@ func (s *settings) refuseExposedHTTP(h httpOptions) {
 }
 
 func isLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	host := dialableHost(addr)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

@@ -105,15 +105,6 @@ type runError struct {
 // Unwrap returns the command's error.
 func (e *runError) Unwrap() error { return e.error }
 
-// again resolves one setting anew: the file may have changed since.
-func (s *settings) again(name string) (setting, error) {
-	fresh, err := resolve(s.context)
-	if err != nil {
-		return setting{}, err
-	}
-	return fresh.find(name), nil
-}
-
 func resolve(c *cli.Context) (*settings, error) {
 	s := &settings{command: strings.TrimPrefix(c.Command.HelpName, "flotilla "), args: c.Args().Slice(), context: c}
 	if err := checkArgs(s.command, c.Command.ArgsUsage, s.args); err != nil {
@@ -151,18 +142,12 @@ func valueOf(c *cli.Context, f cli.Flag, given []string, file configFile) settin
 	return setting{name, fmt.Sprint(c.Value(name)), fromDefault, "--" + name}
 }
 
-// checkArgs counts args against a usage like "KEY VALUE" or "PREFIX [END]".
+// checkArgs counts args against a usage like "KEY VALUE" or "NAME...".
 func checkArgs(command, usage string, args []string) error {
 	words := strings.Fields(usage)
-	need := 0
-	for _, w := range words {
-		if !strings.HasPrefix(w, "[") {
-			need++
-		}
-	}
 	call := strings.TrimSpace("flotilla " + command + " " + usage)
 	switch {
-	case len(args) < need:
+	case len(args) < len(words):
 		return usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
 	case len(args) > len(words) && !strings.HasSuffix(usage, "..."):
 		return usagef("usage: %s", call)("unexpected argument %q", args[len(words)])

@@ -27,7 +27,7 @@ func snapshotCommand(sh *shell) *cli.Command {
 				Action: onFile(sh.snapshotSave),
 			}, {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
-				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onArchive(sh.snapshotInspect),
+				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onArchive(sh.printing(sh.snapshotInspect)),
 			}, {
 				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
 				Flags: []cli.Flag{
@@ -78,24 +78,18 @@ func isBoltFile(path string) bool {
 }
 
 func fileFault(err error) error {
-	var (
-		asked    *client.Error
-		config   *flotilla.ConfigError
-		notEmpty *flotilla.NotEmptyError
-		newer    *snapshotstream.VersionError
-	)
 	switch {
-	case errors.As(err, &asked):
+	case is[*client.Error](err):
 		return err // an error of the cluster, not of the file
-	case errors.As(err, &config):
+	case is[*flotilla.ConfigError](err):
 		return fail(exitUsage, err, "see: flotilla snapshot restore --help")
-	case errors.As(err, &notEmpty):
+	case is[*flotilla.NotEmptyError](err):
 		return &exitError{exitRefused, "not_empty", err, "what is there is left alone: choose another --data, or move it away"}
 	case errors.Is(err, restore.ErrInUse):
 		return &exitError{exitUnavailable, "in_use", err, "wait for it, or choose another --data"}
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		return fail(exitCorrupt, err, "nothing was made of it: use another copy of the file, or save again")
-	case errors.As(err, &newer):
+	case is[*snapshotstream.VersionError](err):
 		return &exitError{exitRefused, "format", err, "use the flotilla version that wrote it, or a newer one"}
 	case errors.Is(err, fs.ErrExist):
 		return &exitError{exitPrecondition, "exists", err, "choose another name, or replace it with --force"}

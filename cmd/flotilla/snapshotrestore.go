@@ -4,10 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"os"
-	"os/signal"
 	"path/filepath"
-	"syscall"
 
 	"flotilla"
 	"flotilla/catalog/restore"
@@ -26,14 +23,12 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 		cfg.Cluster = s.cluster()
 	}
 	for _, name := range []string{"data", "node-id", "initial-cluster"} {
-		if s.text(name) == "" {
-			s.faults = append(s.faults, fmt.Errorf("--%s is missing", name))
-		}
+		s.required(name)
 	}
 	if err := s.err(); err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	ctx, stop := untilSignal(ctx)
 	defer stop()
 	p := sh.progress()
 	defer p.End()
@@ -75,15 +70,10 @@ func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *floti
 	}
 	fmt.Fprintf(sh.out, "%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	_, err := fmt.Fprintf(sh.out, "%s\n", startHint(cfg))
-	return err
-}
-
-// startHint says how to start the restored node.
-func startHint(cfg *flotilla.RestoreConfig) string {
 	hint := fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", cfg.Dir, cfg.Nodes[cfg.NodeID])
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
 		hint += " --tls-dir " + cfg.TLSDir
 	}
-	return hint
+	_, err := fmt.Fprintln(sh.out, hint)
+	return err
 }

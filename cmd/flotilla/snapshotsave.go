@@ -15,7 +15,6 @@ import (
 )
 
 func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
-	s.output(sh)
 	policy := archive.Fresh
 	if s.on("force") {
 		policy = archive.Replace

@@ -29,7 +29,6 @@ func statusCommand(sh *shell) *cli.Command {
 // statusAction returns an action that fetches the status and passes it to show.
 func statusAction(sh *shell, show func(connection, client.Status) error) func(context.Context, *settings) error {
 	return func(ctx context.Context, s *settings) error {
-		s.output(sh)
 		return withEndpoints(ctx, sh, s, func(ctx context.Context, c connection, cfg client.Config) error {
 			st, err := client.StatusOf(ctx, cfg)
 			if err != nil {
@@ -44,8 +43,8 @@ func statusAction(sh *shell, show func(connection, client.Status) error) func(co
 }
 
 // eachOr prints one JSON object a line, or what table prints.
-func eachOr[T any](sh *shell, c connection, rows []T, table func() error) error {
-	if c.mode != "json" {
+func eachOr[T any](sh *shell, mode string, rows []T, table func() error) error {
+	if mode != "json" {
 		return table()
 	}
 	for _, r := range rows {

@@ -33,10 +33,7 @@ func (s *settings) items(x setting) []string {
 // address returns a setting of the form HOST:PORT, or "" if it is empty.
 func (s *settings) address(name string) string {
 	x := s.find(name)
-	if x.value == "" {
-		return ""
-	}
-	if err := checkAddress(x.value); err != nil {
+	if err := checkAddress(x.value); err != nil && x.value != "" {
 		s.fault(x, "%v", err)
 	}
 	return x.value
@@ -45,9 +42,6 @@ func (s *settings) address(name string) string {
 // addresses returns a list of HOST:PORT separated by commas.
 func (s *settings) addresses(name string) []string {
 	x := s.find(name)
-	if x.value == "" {
-		return nil
-	}
 	list := s.items(x)
 	for _, a := range list {
 		if err := checkAddress(a); err != nil {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"runtime"
 	"runtime/debug"
@@ -20,18 +19,10 @@ func versionCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "version", Usage: "say which build this is and which wire versions it speaks",
 		Flags: []cli.Flag{outputFlag()},
-		Action: action(func(_ context.Context, s *settings) error {
-			mode := s.output(sh)
-			if err := s.err(); err != nil {
-				return err
-			}
+		Action: action(sh.printing(func(_ *settings, mode string) error {
 			v := versionInfo()
-			if mode == "json" {
-				return printJSON(sh.out, v)
-			}
-			_, err := fmt.Fprintf(sh.out, "flotilla %s (commit %s, %s, wire %d to %d)\n", v.Version, v.Commit, v.Go, v.WireMin, v.WireMax)
-			return err
-		}),
+			return sh.show(mode, fmt.Sprintf("flotilla %s (commit %s, %s, wire %d to %d)", v.Version, v.Commit, v.Go, v.WireMin, v.WireMax), v)
+		})),
 	}
 }
 

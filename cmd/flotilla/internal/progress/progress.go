@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -32,52 +31,43 @@ const (
 	Live Mode = true
 )
 
-// Progress reports on a transfer. It is safe for concurrent use.
+// Progress reports on a transfer. One goroutine at a time uses it.
 type Progress struct {
 	w    io.Writer
 	mode Mode
 	now  func() time.Time
 
-	mu struct {
-		sync.Mutex
-		told time.Time
-		// The rate is measured for the current item, what. It began at the time since, when from bytes were done.
-		what  string
-		since time.Time
-		from  int64
-		width int // of the line on the terminal
-	}
+	told time.Time
+	// The rate is measured for the current item, what. It began at the time since, when from bytes were done.
+	what  string
+	since time.Time
+	from  int64
+	width int // of the line on the terminal
 }
 
 // New returns a Progress that writes to w and ignores write errors.
 func New(w io.Writer, mode Mode) *Progress {
-	p := &Progress{w: w, mode: mode, now: time.Now}
-	p.mu.told = p.now()
-	return p
+	return &Progress{w: w, mode: mode, now: time.Now, told: time.Now()}
 }
 
 // Moved reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
 func (p *Progress) Moved(what string, done, total int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	now, every := p.now(), linesEvery
-	if what != p.mu.what {
-		p.mu.what, p.mu.since, p.mu.from = what, now, done
+	if what != p.what {
+		p.what, p.since, p.from = what, now, done
 	}
 	if p.mode == Live {
 		every = liveEvery
 	}
-	if now.Sub(p.mu.told) < every {
+	if now.Sub(p.told) < every {
 		return
 	}
-	p.mu.told = now
-	p.say(what + ": " + pace(done, total, " of about ", done-p.mu.from, now.Sub(p.mu.since)))
+	p.told = now
+	p.say(what + ": " + pace(done, total, " of about ", done-p.from, now.Sub(p.since)))
 }
 
 // Waits shows what the transfer is waiting for, on a terminal only.
 func (p *Progress) Waits(text string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	if p.mode == Live {
 		p.say(text)
 	}
@@ -85,35 +75,27 @@ func (p *Progress) Waits(text string) {
 
 // Step prints a permanent line at once.
 func (p *Progress) Step(text string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.clear()
+	p.End()
 	fmt.Fprintln(p.w, text)
-	p.mu.told = p.now()
+	p.told = p.now()
 }
 
 // End clears the line on a terminal.
 func (p *Progress) End() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.clear()
+	if p.width > 0 {
+		fmt.Fprintf(p.w, "\r%*s\r", p.width, "")
+		p.width = 0
+	}
 }
 
-// say writes text, which replaces the previous line on a terminal; p.mu is held.
+// say writes text, which replaces the previous line on a terminal.
 func (p *Progress) say(text string) {
 	if p.mode == Lines {
 		fmt.Fprintln(p.w, text)
 		return
 	}
-	fmt.Fprintf(p.w, "\r%-*s", p.mu.width, text)
-	p.mu.width = len(text)
-}
-
-func (p *Progress) clear() {
-	if p.mode == Live && p.mu.width > 0 {
-		fmt.Fprintf(p.w, "\r%*s\r", p.mu.width, "")
-		p.mu.width = 0
-	}
+	fmt.Fprintf(p.w, "\r%-*s", p.width, text)
+	p.width = len(text)
 }
 
 // barWidth is the width of a bar in characters.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strings"
 	"sync"
@@ -49,7 +48,7 @@ type move struct {
 	ask   protocol.Keyspace
 	from  io.Reader
 	to    io.Writer
-	reply protocol.Reply // the final one
+	reply protocol.Reply // the latest
 	begun bool           // from or to was used, so there is no other try
 	sent  bool           // the node may have all of from
 	own   error          // of from or to
@@ -65,13 +64,13 @@ func (c *Client) moveFile(ctx context.Context, op string, m *move) error {
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
 		err := c.moveOnce(ctx, at, m, heard)
-		refusal, refused := errors.AsType[*wire.Error](err)
+		refusal := m.reply.Err // not taken from err: the cause of ctx may be the refusal of another call
 		switch {
 		case m.own != nil:
 			return m.own
 		case err == nil:
 			return keyspaceOutcome(op, m.ask.Name, &m.reply)
-		case m.sent && (!refused || refusal.Ambiguous()):
+		case m.sent && (refusal == nil || refusal.Ambiguous()):
 			return aboutKeyspace(m.ask.Name, uncertainChange(op, err))
 		case at != nil:
 			at.avoid()
@@ -102,13 +101,13 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 		return err
 	}
 	for ; ; heard() {
-		switch r, err := l.receive(ctx); {
+		m.reply, err = l.receive(ctx)
+		switch r := &m.reply; {
 		case err != nil:
 			return err
 		case r.Kind == protocol.ReplyError:
 			return r.Err
 		case r.Kind == protocol.ReplyKeyspace && !r.More:
-			m.reply = r
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && m.from != nil && !m.begun:
 			m.begun = true

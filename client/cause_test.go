@@ -1,0 +1,48 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// An errgroup cancels its context with the error of the first call that fails. That refusal says nothing about the other calls.
+func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *Client) error{
+		"change": func(ctx context.Context, c *Client) error { return c.DrainNode(ctx, 2) },
+		"put": func(ctx context.Context, c *Client) error {
+			_, err := c.Put(ctx, []byte("k"), nil)
+			return err
+		},
+		"import": func(ctx context.Context, c *Client) error {
+			_, err := c.ImportKeyspace(ctx, "a", strings.NewReader(""), 0)
+			return err
+		},
+	} {
+		var cancel context.CancelCauseFunc
+		answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+			switch q.Kind {
+			case protocol.KindOpenSession:
+				return &protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.OutcomeOK, Session: 1}
+			case protocol.KindKeyspace:
+				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK, More: true}
+			case protocol.KindPut, protocol.KindAdmin, protocol.KindPiece:
+				cancel(certain("another call", nil, &wire.Error{Code: wire.CodeBadRequest}))
+				return nil
+			}
+			return success(node, 1, q)
+		}
+		staged(t, name, 1, answer, func(s *stage) {
+			var ctx context.Context
+			ctx, cancel = context.WithCancelCause(s.Context())
+			defer cancel(nil)
+			if err := call(ctx, s.dial(1)); !errors.Is(err, ErrOutcomeUnknown) {
+				s.Errorf("the node has the request, but the outcome is said to be known: %v", err)
+			}
+		})
+	}
+}

@@ -16,6 +16,7 @@ func (s *settings) bytes(name string, lo, hi int64) int64 {
 	v, ok := units.Size(strings.TrimSuffix(x.value, "/s"))
 	if !ok || v < lo || v > hi {
 		s.fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.value, units.FormatSize(lo), units.FormatSize(hi))
+		return lo
 	}
 	return v
 }

@@ -100,13 +100,14 @@ var storeys = map[string]int{
 	"server":                      7,
 	"server/keyspaces":            7,
 
-	"cmd/flotilla/internal/autopsy":   7,
-	"cmd/flotilla/internal/progress":  7,
-	"cmd/flotilla/internal/escape":    7,
-	"cmd/flotilla/internal/textfile":  7,
-	"cmd/flotilla/internal/units":     7,
-	"cmd/flotilla/internal/yamlflags": 7,
-	"cmd/flotilla/internal/typo":      7,
+	"cmd/flotilla/internal/autopsy":    7,
+	"cmd/flotilla/internal/progress":   7,
+	"cmd/flotilla/internal/escape":     7,
+	"cmd/flotilla/internal/textfile":   7,
+	"cmd/flotilla/internal/timerslack": 7,
+	"cmd/flotilla/internal/units":      7,
+	"cmd/flotilla/internal/yamlflags":  7,
+	"cmd/flotilla/internal/typo":       7,
 
 	"raft/rafttest/hostsim": 8,
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/timerslack"
 
 	"github.com/urfave/cli/v2"
 )
@@ -37,6 +38,7 @@ func (sh *shell) serve(ctx context.Context, s *settings) (err error) {
 		return err
 	}
 	outliveReaders()
+	timerslack.Widen()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
 	log := newLogger(sh.err, o.logFormat, level)

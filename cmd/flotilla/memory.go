@@ -17,6 +17,8 @@ const (
 	restBytes  = 1 << 20
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
+	// againLooks after a return comes a second one. By then resting groups have given up their recent writes, which allocates little.
+	againLooks = 100
 )
 
 // returnMemory gives unused memory to the system whenever the process comes to rest, until ctx ends. By itself the runtime keeps
@@ -36,6 +38,7 @@ func returnMemory(ctx context.Context) {
 type restWatch struct {
 	looked, returned uint64 // bytes ever allocated, as of the last look and the last return
 	quiet            int    // looks in a row
+	looks, again     int    // all looks so far, and the one from which the second return is due, or 0
 }
 
 // due takes one look. A collection costs in proportion to the live heap, so half as much must have been allocated since the last.
@@ -44,7 +47,15 @@ func (w *restWatch) due(allocated, live uint64) bool {
 		w.quiet = 0
 	}
 	w.looked = allocated
-	if w.quiet < restLooks || allocated-w.returned < max(minGarbage, live/2) {
+	w.looks++
+	switch {
+	case w.quiet < restLooks:
+		return false
+	case allocated-w.returned >= max(minGarbage, live/2):
+		w.again = w.looks + againLooks
+	case w.again != 0 && w.looks >= w.again:
+		w.again = 0
+	default:
 		return false
 	}
 	w.returned = allocated

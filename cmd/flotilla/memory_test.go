@@ -5,13 +5,14 @@ import (
 	"testing"
 )
 
-func TestMemoryIsReturnedOnceAfterWork(t *testing.T) {
+func TestMemoryIsReturnedAfterWork(t *testing.T) {
 	for name, c := range map[string]struct {
 		live      uint64   // MiB
 		allocated []uint64 // MiB, at each look
 		want      []int
 	}{
 		"two bursts":   {40, []uint64{100, 100, 100, 100, 200, 200, 200, 200}, []int{2, 6}},
+		"a long rest":  {40, slices.Repeat([]uint64{100}, 400), []int{2, 102}},
 		"short pauses": {40, []uint64{100, 100, 102, 102, 104}, nil},
 		"little work":  {4, []uint64{10, 10, 10}, nil},
 		"large heap":   {4000, []uint64{100, 100, 100}, nil},

@@ -172,6 +172,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 		}
 		if q.Kind == protocol.KindPiece {
 			c.takePiece(&q)
+			frames.Reuse(body)
 		} else if err := c.take(&q); err != nil {
 			return err
 		}

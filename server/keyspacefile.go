@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -54,6 +53,10 @@ type upload struct {
 	pieces chan []byte
 	rest   []byte
 	err    error
+
+	// One buffer is being read, one waits in pieces, and takePiece fills that of its turn.
+	buffers [3][]byte
+	turn    int
 }
 
 // Read implements io.Reader. The first call asks the client for the file, so a client that is refused earlier can try elsewhere.
@@ -81,8 +84,10 @@ func (u *upload) Read(b []byte) (int, error) {
 // takePiece hands a piece to its import, and blocks while that is behind. It drops a piece whose import has ended.
 func (c *clientConn) takePiece(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
+		u.buffers[u.turn] = append(u.buffers[u.turn][:0], q.Value...)
 		select {
-		case u.pieces <- bytes.Clone(q.Value):
+		case u.pieces <- u.buffers[u.turn]:
+			u.turn = (u.turn + 1) % len(u.buffers)
 		case <-u.ctx.Done():
 		}
 	}

@@ -28,6 +28,8 @@ type FrameReader struct {
 	r *bufio.Reader
 	// used is the number of buffered bytes that the last body aliases.
 	used int
+	// spare is memory for the next frame, from Reuse.
+	spare []byte
 }
 
 // NewFrameReader returns a FrameReader of r.
@@ -39,7 +41,8 @@ func NewFrameReader(r io.Reader) *FrameReader {
 // it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds ErrFrame.
 func (f *FrameReader) Next() ([]byte, error) {
 	_, _ = f.r.Discard(f.used) // cannot fail: used bytes are buffered
-	f.used = 0
+	spare := f.spare
+	f.used, f.spare = 0, nil
 	header, err := f.r.Peek(headerBytes)
 	if err != nil {
 		return nil, within(err, len(header))
@@ -50,7 +53,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	if int(n)+headerBytes > readBufferBytes {
 		_, _ = f.r.Discard(headerBytes)
-		body, err := sized.ReadBody(f.r, nil, int(n), growBytes)
+		body, err := sized.ReadBody(f.r, spare, int(n), growBytes)
 		if err != nil {
 			return nil, within(err, headerBytes)
 		}
@@ -62,6 +65,13 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	f.used = len(whole)
 	return whole[headerBytes:], nil
+}
+
+// Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more large frames follow.
+func (f *FrameReader) Reuse(body []byte) {
+	if f.used == 0 {
+		f.spare = body
+	}
 }
 
 // within turns an end of the stream into an unexpected one when part of a frame has been seen.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 
+	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/internal/atomicfile"
 )
@@ -73,7 +74,8 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { to.CloseWithError(ctx.Err()) })
 	go func() { // may block until the process exits
-		_, err := io.Copy(to, r)
+		// The wrapper hides the WriteTo of a file, which would cut it into small pieces.
+		_, err := io.CopyBuffer(to, struct{ io.Reader }{r}, make([]byte, protocol.MaxPieceBytes))
 		to.CloseWithError(err)
 	}()
 	return from

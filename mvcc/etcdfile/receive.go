@@ -48,6 +48,7 @@ type copied struct {
 	ctx            context.Context // of the one import
 	size, pageSize int64
 	summed         bool // whether it came with a checksum
+	ahead          readAhead
 }
 
 // ReadAt fails once the import has ended, which stops every walk through the database.
@@ -55,7 +56,7 @@ func (c *copied) ReadAt(b []byte, off int64) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return c.File.ReadAt(b, off)
+	return c.ahead.readAt(c.File, b, off)
 }
 
 // receive reads r to its end, and keeps the pages in use.

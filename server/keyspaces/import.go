@@ -1,6 +1,7 @@
 package keyspaces
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -21,6 +22,8 @@ const (
 	// An import that has its file may take importPatience, and a second for each slowestImport bytes.
 	importPatience = 2 * time.Minute
 	slowestImport  = 1 << 20
+	// handOverBytes is buffered at each end of the pipe between converting and staging, so that both work at the same time.
+	handOverBytes = 512 << 10
 )
 
 // Import implements flotilla.EtcdFiles. Programs call Admin.ImportKeyspace.
@@ -37,14 +40,17 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 	)
 	from, to := io.Pipe()
 	converting.Go(func() {
-		summary, fault = etcdfile.ToState(ctx, to, r, n.files.dir, quota)
+		buffered := bufio.NewWriterSize(to, handOverBytes)
+		if summary, fault = etcdfile.ToState(ctx, buffered, r, n.files.dir, quota); fault == nil {
+			fault = buffered.Flush()
+		}
 		to.CloseWithError(fault)
 		if fault == nil {
 			n.awaitStall(ctx, name, summary.Size)
 			cancel()
 		}
 	})
-	id, err := n.Host().Admin().ImportKeyspaceState(ctx, name, from)
+	id, err := n.Host().Admin().ImportKeyspaceState(ctx, name, bufio.NewReaderSize(from, handOverBytes))
 	cancel()
 	from.CloseWithError(context.Canceled)
 	converting.Wait()

@@ -15,9 +15,9 @@ type Walker struct {
 	Own []byte
 	// buf holds the leaf being visited, inner the page of a blob that has one of its own.
 	buf, inner []byte
-	// Use gets each key, its value, valid during the call, and the value's place. Its error ends the walk.
+	// Use gets each key and its value, both valid during the call, and the value's place. Its error ends the walk.
 	Use func(key, value []byte, at Place) error
-	// Note is called if Use is nil. It gets only the places, so no value is read.
+	// Note is called if Use is nil. It gets only the places, so no value is read. The key is valid during the call.
 	Note func(key []byte, at Place)
 	// Bad is called for each damaged place; the subtree below is skipped. Its error ends the walk.
 	Bad func(*Damage) error
@@ -41,11 +41,13 @@ func (w *Walker) walk(pg Page, depth int) error {
 	if !pg.branch {
 		return w.leaf(pg)
 	}
+	var spare []byte // the buffer of the previous child
 	for i := range pg.count {
 		e, err := pg.element(i)
 		if err == nil {
 			var child Page
-			if child, err = pg.p.page(e.child, nil); err == nil {
+			if child, err = pg.p.page(e.child, spare); err == nil {
+				spare = child.buf
 				if err := w.walk(child, depth+1); err != nil {
 					return err
 				}

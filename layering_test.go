@@ -20,6 +20,7 @@ import (
 var storeys = map[string]int{
 	"internal/gobuild":    -1,
 	"internal/crashpoint": -1,
+	"internal/writeback":  -1,
 	"internal/pause":      -1,
 
 	"internal/assert":     0,

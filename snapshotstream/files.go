@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/writeback"
 )
 
 // Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest has one in memory that
@@ -41,6 +42,10 @@ type File interface {
 type osFiles struct{}
 
 type osFile struct{ *os.File }
+
+func (f osFile) WriteAt(b []byte, offset int64) (int, error) {
+	return writeback.WriteAt(f.File, b, offset)
+}
 
 func (f osFile) Size() (int64, error) {
 	info, err := f.Stat()

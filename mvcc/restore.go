@@ -52,12 +52,20 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 // loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer.
 type loader struct {
 	draft
-	store   *Store
-	records tree.Batch
+	store    *Store
+	records  tree.Batch
+	unsynced int64 // bytes of records
 }
 
 // layerShare is how many times more of the layer than of records a loader gathers. Each merge of it may rewrite the whole index.
 const layerShare = 8
+
+// Records are written in steps, so that the disk works while the next are read. Each merge rewrites the last leaf, so a step needs
+// many records.
+const (
+	recordsStep    = 1 << 20
+	minStepRecords = 128
+)
 
 func (l *loader) addLease(lease Lease) error {
 	l.leases++
@@ -99,12 +107,17 @@ func (l *loader) spill(limit int64) (err error) {
 		}
 		l.data = tree.Reader{Map: tree.Map{Stored: stored}}
 	}
-	if size := l.records.Bytes(); size > limit {
+	if size := l.records.Bytes(); size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
 		if l.data.Stored, err = l.store.merge(l.data.Stored, l.records.Entries, size); err != nil {
 			return err
 		}
 		l.records.Reset()
-		return l.data.Stored.File.Sync() // one sync of it all would hold up the log's
+		l.unsynced += size
 	}
-	return nil
+	if l.unsynced > l.store.options.FlushBytes {
+		err = l.data.Stored.File.Sync()      // one sync of it all would hold up the log's
+		l.data.Stored.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
+		l.unsynced = 0
+	}
+	return err
 }

@@ -27,6 +27,8 @@ const (
 
 	// reserveBytes is the room on the disk that keyspaces leave to others.
 	reserveBytes = 64 << 20
+	// cacheBytes bounds the cached nodes of all files. It holds the latest versions of two million short keys.
+	cacheBytes = 128 << 20
 )
 
 // Options tune a Store. The zero value serves. None of them changes an answer.
@@ -88,6 +90,8 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), (*os.File).Sync
+	s.pool.MaxCached = cacheBytes
+	s.pool.Hot = func(key []byte) bool { return key[0] == tableKeys } // every write reads this table
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}

@@ -21,9 +21,10 @@ func (d *draft) checkPut(p *putRequest) error {
 // busyBytes is the size of recent changes from which a keyspace counts as busy.
 const busyBytes = 512 << 10
 
-// replaced is latest for a put. Only a busy keyspace caches the leaf: those of many quiet ones would push the branches out.
+// replaced is latest for a put. If the cache is full, only a busy keyspace caches the leaf: those of many quiet ones would push
+// the branches out.
 func (d *draft) replaced(key []byte) version {
-	if d.data.Recent.Bytes >= busyBytes {
+	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasRoom() {
 		return d.latest(key)
 	}
 	return readVersion(d.borrow(latestKey(d.key[:0], key)))

@@ -10,6 +10,8 @@ import (
 	"os"
 	"sync"
 	"syscall"
+
+	"flotilla/internal/writeback"
 )
 
 // A file begins with two headers, which commits write in turn. Each has a page to itself, so that a torn write spares the other.
@@ -27,7 +29,7 @@ var ErrDamaged = errors.New("damaged file")
 // File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
 type File struct {
 	pool    *Pool
-	id      uint64
+	cache   cache
 	end     int64 // where the next node goes
 	kept    int64 // no header refers to anything from here on
 	commits uint64
@@ -61,7 +63,7 @@ func (p *Pool) Create(path string) (Version, error) {
 		return Version{}, err
 	}
 	p.open.Add(1)
-	return Version{File: &File{pool: p, id: p.ids.Add(1), path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
+	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
 }
 
 // Load returns the newest commit of a file whose header is intact, with its note. It leaves the file closed.
@@ -71,7 +73,7 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		return v, nil, err
 	}
 	defer fd.Close()
-	f := &File{pool: p, id: p.ids.Add(1), path: path}
+	f := &File{pool: p, path: path}
 	if f.end, err = fd.Seek(0, io.SeekEnd); err != nil {
 		return v, nil, err
 	}
@@ -130,10 +132,14 @@ func (f *File) Sync() error {
 	return err
 }
 
+// Evict takes the last n bytes out of the system's page cache. They must be synced.
+func (f *File) Evict(n int64) { writeback.Evict(f.fd, max(f.end-n, 0)) }
+
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {
 	f.end = f.kept
 	_ = f.fd.Truncate(f.end) // only to give the room back
+	f.pool.forgetAll(&f.cache)
 }
 
 // next returns where a merge begins. After a commit that is a new page, so that a torn write spares the committed nodes.
@@ -184,8 +190,14 @@ func (f *File) Release() {
 	})
 }
 
-// Rest closes the file unless it is held, and reports whether it is closed.
-func (f *File) Rest() bool { return f.closeIf(func() bool { return true }) }
+// Rest closes the file and empties its cache unless it is held, and reports whether it is closed.
+func (f *File) Rest() bool {
+	closed := f.closeIf(func() bool { return true })
+	if closed && f != nil {
+		f.pool.forgetAll(&f.cache)
+	}
+	return closed
+}
 
 // Retire closes the file when its last holder has left. Hold must not be called afterwards.
 func (f *File) Retire() {
@@ -204,18 +216,18 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	if wanted() && f.holders == 0 && f.fd != nil {
 		_ = f.fd.Close() // Commit has synced all that counts
 		f.fd = nil
-		if f.pool.open.Add(-1) == 0 {
-			f.pool.cache.Store(nil)
-		}
+		f.pool.open.Add(-1)
+	}
+	if f.retired && f.fd == nil {
+		f.pool.forgetAll(&f.cache)
 	}
 	return f.fd == nil
 }
 
 // read returns a verified node. If buffer is not nil, a node that is not in the cache goes there instead.
 func (f *File) read(r ref, buffer *window) (node, error) {
-	slot := f.pool.slot(f.id, r)
-	if c := slot.Load(); c != nil && c.file == f.id && c.ref == r {
-		return c.node, nil
+	if n := f.cache.get(r); n != nil {
+		return n, nil
 	}
 	n, err := cmp.Or(buffer, new(window)).read(f.fd, r)
 	if err != nil {
@@ -225,7 +237,7 @@ func (f *File) read(r ref, buffer *window) (node, error) {
 		return nil, f.damage(r.offset, "the checksum differs")
 	}
 	if len(n) <= maxCacheNode && buffer == nil {
-		slot.Store(&cached{f.id, r, n})
+		f.pool.remember(&f.cache, r, n)
 	}
 	return n, nil
 }

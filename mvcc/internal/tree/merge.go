@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"sync"
+
+	"flotilla/internal/writeback"
 )
 
 const writeBytes = 256 << 10
@@ -27,6 +29,7 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	root := b.finish()
 	if b.write(); b.err != nil {
 		_ = v.File.fd.Truncate(v.File.end) // only to give the room back
+		v.File.pool.forgetAll(&v.File.cache)
 		return v, b.err
 	}
 	v.File.end = b.at
@@ -59,6 +62,7 @@ func (b *builder) merge(r ref, changes []Entry) {
 		return
 	}
 	b.live -= int64(r.size)
+	b.file.pool.forget(&b.file.cache, r)
 	if n.level() == 0 {
 		b.mergeLeaf(n, changes)
 		return
@@ -140,6 +144,7 @@ func (b *builder) emit(level, n int) {
 	b.out = appendNode(b.out, level, p.entries[:n])
 	r := ref{b.at + int64(start), uint32(len(b.out) - start), checksum(b.out[start:])}
 	b.live += int64(r.size)
+	b.cacheIfHot(r, b.out[start:])
 	parent := Entry{p.entries[0].Key, r.append(make([]byte, 0, refBytes))}
 	for _, e := range p.entries[:n] {
 		p.bytes -= e.size()
@@ -151,9 +156,17 @@ func (b *builder) emit(level, n int) {
 	b.add(level+1, parent)
 }
 
+// cacheIfHot spares the next writes a read of what this merge has just written.
+func (b *builder) cacheIfHot(r ref, n node) {
+	p := b.file.pool
+	if p.Hot != nil && len(n) <= maxCacheNode && (n.level() > 0 || p.Hot(n.key(0))) && b.file.CacheHasRoom() {
+		p.remember(&b.file.cache, r, slices.Clone(n))
+	}
+}
+
 func (b *builder) write() {
 	if b.err == nil {
-		_, b.err = b.file.fd.WriteAt(b.out, b.at)
+		_, b.err = writeback.WriteAt(b.file.fd, b.out, b.at)
 	}
 	b.at, b.out = b.at+int64(len(b.out)), b.out[:0]
 }

@@ -53,6 +53,7 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 		return fmt.Sprintf("%04d%s", i, strings.Repeat("k", 9000*(i%200/197)+i%150))
 	}
 	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{Sync: func(*os.File) error { return nil }}, filepath.Join(t.TempDir(), "f")
+	pool.MaxCached, pool.Hot = 64<<10, func(key []byte) bool { return key[3]%2 == 0 }
 	empty, err := pool.Create(path)
 	must(t, err)
 	defer empty.File.Release()

@@ -1,0 +1,87 @@
+package tree
+
+import (
+	"math/rand/v2"
+	"sync"
+)
+
+const (
+	maxCacheNode = 8 << 10
+	// cacheOverhead is the memory of a cached node besides its bytes.
+	cacheOverhead = 64
+)
+
+// cache has verified nodes of one file. It is emptied when the file rests.
+type cache struct {
+	mu    sync.RWMutex
+	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
+	place int          // in Pool.caches
+}
+
+func (c *cache) get(r ref) node {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.nodes[r]
+}
+
+func (n node) memory() int64 { return int64(cap(n)) + cacheOverhead }
+
+// CacheHasRoom reports whether another node can be cached without pushing one out. It is false for a nil File.
+func (f *File) CacheHasRoom() bool {
+	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
+}
+
+// remember caches n. If room is short, it takes random nodes from the larger of c and a random cache. So a large keyspace cannot
+// push the small ones out.
+func (p *Pool) remember(c *cache, r ref, n node) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetLocked(c, r)
+	c.mu.Lock()
+	if c.nodes == nil {
+		c.nodes, c.place = map[ref]node{}, len(p.caches)
+		p.caches = append(p.caches, c)
+	}
+	c.nodes[r] = n
+	c.mu.Unlock()
+	for p.cached.Add(n.memory()); p.cached.Load() > p.MaxCached; {
+		larger := p.caches[rand.IntN(len(p.caches))]
+		if len(c.nodes) > len(larger.nodes) {
+			larger = c
+		}
+		for random := range larger.nodes {
+			p.forgetLocked(larger, random)
+			break
+		}
+	}
+}
+
+func (p *Pool) forget(c *cache, r ref) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetLocked(c, r)
+}
+
+func (p *Pool) forgetAll(c *cache) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r := range c.nodes {
+		p.forgetLocked(c, r)
+	}
+}
+
+func (p *Pool) forgetLocked(c *cache, r ref) {
+	n := c.nodes[r]
+	if n == nil {
+		return
+	}
+	p.cached.Add(-n.memory())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if delete(c.nodes, r); len(c.nodes) == 0 {
+		last := len(p.caches) - 1
+		p.caches[c.place] = p.caches[last]
+		p.caches[c.place].place = c.place
+		c.nodes, p.caches = nil, p.caches[:last]
+	}
+}

@@ -1,0 +1,60 @@
+package tree
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+)
+
+func hotPool() *Pool { return &Pool{MaxCached: 256 << 10, Hot: func([]byte) bool { return true }} }
+
+func withKeys(t *testing.T, v Version, keys int) Version {
+	var b Batch
+	for i := range keys {
+		b.Add(fmt.Appendf(nil, "%06d", i), make([]byte, 100))
+	}
+	v, err := v.Merge(b.Entries)
+	must(t, err)
+	return v
+}
+
+func fileWithKeys(t *testing.T, p *Pool, keys int) Version {
+	v, err := p.Create(filepath.Join(t.TempDir(), "f"))
+	must(t, err)
+	return withKeys(t, v, keys)
+}
+
+func readAll(v Version) error {
+	r := Reader{Map: Map{Stored: v}}
+	r.Scan(nil, []byte{0xff}, func(_, _ []byte) bool { return true })
+	return r.Err
+}
+
+func TestAMergeLeavesItsNodesInTheCache(t *testing.T) {
+	p := hotPool()
+	v := fileWithKeys(t, p, 300)
+	defer v.File.Release()
+	before := p.cached.Load()
+	if v = withKeys(t, v, 300); p.cached.Load() != before {
+		t.Errorf("the same content has grown the cache from %d to %d bytes", before, p.cached.Load())
+	}
+	must(t, v.File.fd.Truncate(0))
+	must(t, readAll(v))
+}
+
+func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
+	p := hotPool()
+	small, large := fileWithKeys(t, p, 300), fileWithKeys(t, p, 20_000)
+	before := len(small.File.cache.nodes)
+	must(t, readAll(large))
+	if all, kept := p.cached.Load(), len(small.File.cache.nodes); all > p.MaxCached || kept != before {
+		t.Errorf("%d bytes are cached, and the small file keeps %d of %d nodes", all, kept, before)
+	}
+	small.File.Release()
+	small.File.Rest()
+	large.File.Retire()
+	large.File.Release()
+	if p.cached.Load() != 0 || len(p.caches) != 0 {
+		t.Errorf("%d bytes are left in %d caches", p.cached.Load(), len(p.caches))
+	}
+}

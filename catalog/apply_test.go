@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"errors"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -218,8 +219,8 @@ func TestRefusals(t *testing.T) {
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{
-		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), maxKindOfChange+1),
-		"reserved kind":         header(nil, 0, kindReserved),
+		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), slices.Max(slices.Collect(maps.Keys(readers)))+1),
+		"reserved kind":         {0x92, commandVersion, kindReserved},
 		"kind 0":                wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), 0),
 		"version of the future": append([]byte{0x93, commandVersion + 1}, bump[2:]...),
 		"one field more":        append(append([]byte{0x94}, bump[1:]...), 0),

@@ -19,10 +19,7 @@ type ReplicaBroken struct {
 }
 
 // Append implements Change.
-func (c ReplicaBroken) Append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendUint(header(dst, 4, kindReplicaBroken), uint64(c.ID)), uint64(c.Node))
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Since))
-}
+func (c ReplicaBroken) Append(dst []byte) []byte { return appendChange(dst, kindReplicaBroken, &c) }
 
 func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
@@ -51,7 +48,7 @@ func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 type ReplaceNode struct{ AdmitNode }
 
 // Append implements Change.
-func (c ReplaceNode) Append(dst []byte) []byte { return c.appendAs(dst, kindReplaceNode) }
+func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNode, &c) }
 
 func (c ReplaceNode) apply(s *draft, term wire.Term) Result {
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"flotilla/catalog/internal/layout"
+	"flotilla/internal/assert"
 	"flotilla/raft/wire"
 )
 
@@ -38,9 +40,18 @@ const (
 
 	kindCreateKeyspace = 20
 	kindImportKeyspace = 21
-
-	maxKindOfChange = kindImportKeyspace
 )
+
+// readers has the type of each kind.
+var readers = map[uint64]func(*wire.Reader, uint64) (Change, int){
+	kindEpochBump: read[EpochBump], kindAssignShards: read[AssignShards],
+	kindListNode: read[ListNode], kindRegisterNode: read[RegisterNode], kindSetNodeState: read[SetNodeState],
+	kindAdmitNode: read[AdmitNode], kindReplaceNode: read[ReplaceNode], kindMoveNode: read[MoveNode],
+	kindCreateGroup: read[CreateGroup], kindCreateKeyspace: read[CreateGroup], kindDeleteGroup: read[DeleteGroup], kindPlaceGroup: read[PlaceGroup],
+	kindReportMembers: read[ReportMembers], kindReplicaEnded: read[ReplicaEnded], kindReplicaBroken: read[ReplicaBroken],
+	kindPutToken: read[PutToken], kindSpendToken: read[SpendToken],
+	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
+}
 
 // Change is one metadata command, a type of this package.
 type Change interface {
@@ -55,14 +66,8 @@ type Change interface {
 // term. Result.Value is the epoch after it.
 type EpochBump struct{ Term wire.Term }
 
-func header(dst []byte, fields int, kind uint64) []byte {
-	return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 2+fields), commandVersion), kind)
-}
-
 // Append implements Change.
-func (c EpochBump) Append(dst []byte) []byte {
-	return wire.AppendUint(header(dst, 1, kindEpochBump), uint64(c.Term))
-}
+func (c EpochBump) Append(dst []byte) []byte { return appendChange(dst, kindEpochBump, &c) }
 
 // Encode returns c's encoding, or an error if ParseChange would reject it. An unreadable command in the log stops group 0, so
 // check every command with Encode or ParseChange before proposing it.
@@ -88,10 +93,13 @@ func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)
 	version, kind := r.Uint(), r.Uint()
-	if r.Err() == nil && (version != commandVersion || kind == 0 || kind == kindReserved || kind > maxKindOfChange) {
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	if version != commandVersion || readers[kind] == nil {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
-	change, want := readChange(r, kind)
+	change, want := readers[kind](r, kind)
 	if err := r.Done(); err != nil {
 		return nil, err
 	}
@@ -101,53 +109,71 @@ func ParseChange(b []byte) (Change, error) {
 	return change, nil
 }
 
-// readChange reads the fields of a kind and returns how many they are.
-func readChange(r *wire.Reader, kind uint64) (Change, int) {
-	node := func() wire.NodeID { return wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))) }
-	group := func() wire.GroupID { return wire.GroupID(r.UintMax(wire.MaxNumber)) }
-	switch kind {
-	case kindEpochBump:
-		return EpochBump{Term: wire.Term(r.UintMax(wire.MaxNumber))}, 1
-	case kindRegisterNode:
-		return RegisterNode{
-			ID: node(), Generation: wire.Generation(r.Uint()),
-			Addr: r.String(wire.MaxEntryData), HTTP: r.String(wire.MaxEntryData), Version: r.String(wire.MaxEntryData),
-		}, 5
-	case kindListNode:
-		return ListNode{ID: node(), Addr: r.String(wire.MaxEntryData)}, 2
-	case kindSetNodeState:
-		return SetNodeState{ID: node(), State: NodeState(r.UintMax(0xff)), IfVersion: r.Uint()}, 3
-	case kindAssignShards:
-		return AssignShards{Claims: readClaims(r), IfVersion: r.Uint()}, 2
-	case kindAdmitNode, kindReplaceNode:
-		c := AdmitNode{
-			ID: node(), Generation: wire.Generation(r.Uint()), Old: wire.Generation(r.Uint()),
-			Addr: r.String(wire.MaxEntryData), HTTP: r.String(wire.MaxEntryData), Version: r.String(wire.MaxEntryData),
-		}
-		if kind == kindReplaceNode {
-			return ReplaceNode{c}, 6
-		}
-		return c, 6
-	case kindCreateGroup, kindCreateKeyspace:
-		c := CreateGroup{ID: group(), Kind: r.String(wire.MaxEntryData), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node()}
-		c.Name = readName(r, kind == kindCreateKeyspace)
-		return c, withName(5, c.Name)
-	case kindDeleteGroup:
-		return DeleteGroup{ID: group()}, 1
-	case kindPlaceGroup:
-		return PlaceGroup{ID: group(), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r), Leader: node(), IfVersion: r.Uint()}, 5
-	case kindReportMembers:
-		return ReportMembers{ID: group(), Members: wire.ReadMembership(r)}, 2
-	case kindReplicaEnded:
-		return ReplicaEnded{ID: group(), Node: node(), Generation: wire.Generation(r.Uint()), Index: wire.Index(r.UintMax(wire.MaxNumber))}, 4
-	case kindReplicaBroken:
-		return ReplicaBroken{ID: group(), Node: node(), Generation: wire.Generation(r.Uint()), Since: wire.Index(r.UintMax(wire.MaxNumber))}, 4
-	case kindMoveNode:
-		return MoveNode{ID: node(), Addr: r.String(wire.MaxEntryData)}, 2
-	case kindPutToken, kindSpendToken:
-		return readTokenChange(r, kind)
-	case kindBeginImport, kindImportKeyspace, kindEndImport:
-		return readImportChange(r, kind)
+// appendChange appends the command that c points to.
+func appendChange(dst []byte, kind uint64, c Change) []byte {
+	header := []layout.Field{layout.Uint(new(uint64(commandVersion))), layout.Uint(&kind)}
+	return layout.Array(append(header, fieldsOf(c)...)...).Append(dst)
+}
+
+// read reads the fields of a command and returns how many they are.
+func read[C Change](r *wire.Reader, kind uint64) (Change, int) {
+	var c C
+	fields := fieldsOf(&c)
+	if kind == kindCreateGroup || kind == kindBeginImport {
+		fields = fields[:len(fields)-1] // only the kinds for keyspaces have the name
 	}
-	return nil, 0
+	for _, f := range fields {
+		f.Read(r)
+	}
+	return c, len(fields)
+}
+
+// fieldsOf returns the encoding of the command that c points to.
+func fieldsOf(c any) []layout.Field {
+	type fields = []layout.Field
+	text := func(p *string) layout.Field { return layout.Text(p, wire.MaxEntryData) } // apply refuses a long one
+	switch c := c.(type) {
+	case *EpochBump:
+		return fields{layout.Number(&c.Term)}
+	case *ListNode:
+		return fields{layout.Number(&c.ID), text(&c.Addr)}
+	case *RegisterNode:
+		return fields{layout.Number(&c.ID), layout.Uint(&c.Generation), text(&c.Addr), text(&c.HTTP), text(&c.Version)}
+	case *SetNodeState:
+		return fields{layout.Number(&c.ID), layout.UpTo(&c.State, 0xff), layout.Uint(&c.IfVersion)}
+	case *AdmitNode:
+		return fields{layout.Number(&c.ID), layout.Uint(&c.Generation), layout.Uint(&c.Old), text(&c.Addr), text(&c.HTTP), text(&c.Version)}
+	case *ReplaceNode:
+		return fieldsOf(&c.AdmitNode)
+	case *MoveNode:
+		return fields{layout.Number(&c.ID), text(&c.Addr)}
+	case *CreateGroup:
+		return fields{layout.Number(&c.ID), text(&c.Kind), layout.Nodes(&c.Voters), layout.Nodes(&c.Learners), layout.Number(&c.Leader), nameField(&c.Name)}
+	case *DeleteGroup:
+		return fields{layout.Number(&c.ID)}
+	case *PlaceGroup:
+		return fields{layout.Number(&c.ID), layout.Nodes(&c.Voters), layout.Nodes(&c.Learners), layout.Number(&c.Leader), layout.Uint(&c.IfVersion)}
+	case *ReportMembers:
+		return fields{layout.Number(&c.ID), layout.Members(&c.Members)}
+	case *ReplicaEnded:
+		return fields{layout.Number(&c.ID), layout.Number(&c.Node), layout.Uint(&c.Generation), layout.Number(&c.Index)}
+	case *ReplicaBroken:
+		return fields{layout.Number(&c.ID), layout.Number(&c.Node), layout.Uint(&c.Generation), layout.Number(&c.Since)}
+	case *AssignShards:
+		return fields{layout.List(&c.Claims, maxClaims, claimField), layout.Uint(&c.IfVersion)}
+	case *PutToken:
+		return fields{hashField(&c.Hash), layout.Number(&c.Expires), layout.Number(&c.Now)}
+	case *SpendToken:
+		return fields{hashField(&c.Hash), layout.Number(&c.Now), layout.Number(&c.Node)}
+	case *BeginImport:
+		return fields{text(&c.Kind), layout.Number(&c.Node), layout.Uint(&c.Token), nameField(&c.Name)}
+	case *EndImport:
+		return fields{layout.Number(&c.ID), layout.Uint(&c.Token), layout.Bool(&c.Made)}
+	}
+	assert.That(false, "catalog: %T has no encoding", c)
+	return nil
+}
+
+func claimField(c *Claim) layout.Field {
+	return layout.Array(layout.UpTo(&c.From, wire.Shards), layout.UpTo(&c.To, wire.Shards), layout.Number(&c.Group))
 }

@@ -46,38 +46,24 @@ type ReplicaEnded struct {
 }
 
 // Append implements Change.
-func (c ReplicaEnded) Append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendUint(header(dst, 4, kindReplicaEnded), uint64(c.ID)), uint64(c.Node))
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Index))
-}
+func (c ReplicaEnded) Append(dst []byte) []byte { return appendChange(dst, kindReplicaEnded, &c) }
 
 // Append implements Change.
 func (c CreateGroup) Append(dst []byte) []byte {
-	kind := uint64(kindCreateGroup)
 	if c.Name != "" {
-		kind = kindCreateKeyspace
+		return appendChange(dst, kindCreateKeyspace, &c)
 	}
-	dst = wire.AppendUint(header(dst, withName(5, c.Name), kind), uint64(c.ID))
-	dst = wire.AppendNodes(wire.AppendNodes(wire.AppendString(dst, c.Kind), c.Voters), c.Learners)
-	return appendName(wire.AppendUint(dst, uint64(c.Leader)), c.Name)
+	return appendChange(dst, kindCreateGroup, &c)
 }
 
 // Append implements Change.
-func (c DeleteGroup) Append(dst []byte) []byte {
-	return wire.AppendUint(header(dst, 1, kindDeleteGroup), uint64(c.ID))
-}
+func (c DeleteGroup) Append(dst []byte) []byte { return appendChange(dst, kindDeleteGroup, &c) }
 
 // Append implements Change.
-func (c PlaceGroup) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 5, kindPlaceGroup), uint64(c.ID))
-	dst = wire.AppendNodes(wire.AppendNodes(dst, c.Voters), c.Learners)
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Leader)), c.IfVersion)
-}
+func (c PlaceGroup) Append(dst []byte) []byte { return appendChange(dst, kindPlaceGroup, &c) }
 
 // Append implements Change.
-func (c ReportMembers) Append(dst []byte) []byte {
-	return wire.AppendMembership(wire.AppendUint(header(dst, 2, kindReportMembers), uint64(c.ID)), &c.Members)
-}
+func (c ReportMembers) Append(dst []byte) []byte { return appendChange(dst, kindReportMembers, &c) }
 
 func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
@@ -211,30 +197,7 @@ type AssignShards struct {
 }
 
 // Append implements Change.
-func (c AssignShards) Append(dst []byte) []byte {
-	dst = wire.AppendArray(header(dst, 2, kindAssignShards), len(c.Claims))
-	for _, x := range c.Claims {
-		dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(x.From))
-		dst = wire.AppendUint(wire.AppendUint(dst, uint64(x.To)), uint64(x.Group))
-	}
-	return wire.AppendUint(dst, c.IfVersion)
-}
-
-func readClaims(r *wire.Reader) []Claim {
-	var claims []Claim
-	for range r.ArrayLen(maxClaims) {
-		r.Array(3)
-		c := Claim{
-			From: wire.Shard(r.UintMax(wire.Shards)), To: wire.Shard(r.UintMax(wire.Shards)),
-			Group: wire.GroupID(r.UintMax(wire.MaxNumber)),
-		}
-		if r.Err() != nil {
-			return nil
-		}
-		claims = append(claims, c)
-	}
-	return claims
-}
+func (c AssignShards) Append(dst []byte) []byte { return appendChange(dst, kindAssignShards, &c) }
 
 func (c AssignShards) apply(s *draft, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {

@@ -13,9 +13,7 @@ type ListNode struct {
 }
 
 // Append implements Change.
-func (c ListNode) Append(dst []byte) []byte {
-	return wire.AppendString(wire.AppendUint(header(dst, 2, kindListNode), uint64(c.ID)), c.Addr)
-}
+func (c ListNode) Append(dst []byte) []byte { return appendChange(dst, kindListNode, &c) }
 
 func (c ListNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
@@ -43,11 +41,7 @@ type RegisterNode struct {
 }
 
 // Append implements Change.
-func (c RegisterNode) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 5, kindRegisterNode), uint64(c.ID))
-	dst = wire.AppendUint(dst, uint64(c.Generation))
-	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
-}
+func (c RegisterNode) Append(dst []byte) []byte { return appendChange(dst, kindRegisterNode, &c) }
 
 func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
@@ -82,10 +76,7 @@ type SetNodeState struct {
 }
 
 // Append implements Change.
-func (c SetNodeState) Append(dst []byte) []byte {
-	dst = wire.AppendUint(header(dst, 3, kindSetNodeState), uint64(c.ID))
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.State)), c.IfVersion)
-}
+func (c SetNodeState) Append(dst []byte) []byte { return appendChange(dst, kindSetNodeState, &c) }
 
 func (c SetNodeState) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
@@ -119,13 +110,7 @@ type AdmitNode struct {
 }
 
 // Append implements Change.
-func (c AdmitNode) Append(dst []byte) []byte { return c.appendAs(dst, kindAdmitNode) }
-
-func (c AdmitNode) appendAs(dst []byte, kind uint64) []byte {
-	dst = wire.AppendUint(header(dst, 6, kind), uint64(c.ID))
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(c.Generation)), uint64(c.Old))
-	return wire.AppendString(wire.AppendString(wire.AppendString(dst, c.Addr), c.HTTP), c.Version)
-}
+func (c AdmitNode) Append(dst []byte) []byte { return appendChange(dst, kindAdmitNode, &c) }
 
 func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
@@ -163,9 +148,7 @@ type MoveNode struct {
 }
 
 // Append implements Change.
-func (c MoveNode) Append(dst []byte) []byte {
-	return wire.AppendString(wire.AppendUint(header(dst, 2, kindMoveNode), uint64(c.ID)), c.Addr)
-}
+func (c MoveNode) Append(dst []byte) []byte { return appendChange(dst, kindMoveNode, &c) }
 
 func (c MoveNode) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"encoding/hex"
 	"reflect"
 	"testing"
 
@@ -138,4 +139,33 @@ func FuzzParseState(f *testing.F) {
 			t.Fatalf("%v %s", err, cmp.Diff(got, again))
 		}
 	})
+}
+
+// One description serves writing and reading, so a round trip would not notice fields that change places.
+func TestStoredChanges(t *testing.T) {
+	stored := []string{
+		"930101ce00011170",
+		"97010202cf8000000000000000a3613a31a3613a32a676312e322e33",
+		"94010309a36e3a39",
+		"950104020303",
+		"940106929300cd02000193cd0200cd040002cd012c",
+		"980107090504a36e3a39a36e3a38a27632",
+		"97010807a57175657565920102910302",
+		"93010907",
+		"97010a0192010391020304",
+		"94010b01950c92010391029090",
+		"94010c02a36d3a31",
+		"95010dc4200100000000000000000000000000000000000000000000000000000000000000140a",
+		"95010ec42001000000000000000000000000000000000000000000000000000000000000000b09",
+		"96010f02030406",
+		"980111020304a3613a31a0a0",
+		"96011002030406",
+		"950112a5717565756503cf8000000000000000",
+		"95011306ce00011170c3",
+	}
+	for i, c := range someChanges() {
+		if got := hex.EncodeToString(c.Append(nil)); got != stored[i] {
+			t.Errorf("%T is written as %s, logs hold %s", c, got, stored[i])
+		}
+	}
 }

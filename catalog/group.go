@@ -170,59 +170,6 @@ func (s *View) Only(ids []wire.GroupID) *View {
 	return &v
 }
 
-func appendGroup(b []byte, g *Group) []byte {
-	fields := withName(11, g.Name)
-	if g.Spreading {
-		fields++
-	}
-	b = wire.AppendUint(wire.AppendArray(b, fields), uint64(g.ID))
-	b = wire.AppendString(b, g.Kind)
-	b = wire.AppendUint(wire.AppendNodes(wire.AppendNodes(b, g.Voters), g.Learners), uint64(g.Leader))
-	b = wire.AppendMembership(wire.AppendMembership(b, &g.Origin), &g.Members)
-	b = appendSince(wire.AppendNodes(appendSince(b, g.Since), g.Lost), g.Left)
-	b = appendName(wire.AppendBool(b, g.Deleted), g.Name)
-	if g.Spreading {
-		b = wire.AppendBool(b, true)
-	}
-	return b
-}
-
-func appendSince(b []byte, list []Since) []byte {
-	b = wire.AppendArray(b, len(list))
-	for _, s := range list {
-		b = wire.AppendUint(wire.AppendUint(wire.AppendArray(b, 2), uint64(s.Node)), uint64(s.Index))
-	}
-	return b
-}
-
-func readSince(r *wire.Reader, limit int) []Since {
-	var list []Since
-	for range r.ArrayLen(limit) {
-		r.Array(2)
-		s := Since{wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), wire.Index(r.UintMax(wire.MaxNumber))}
-		if r.Err() != nil {
-			return nil
-		}
-		list = append(list, s)
-	}
-	return list
-}
-
-func readGroup(r *wire.Reader) Group {
-	extra := readOpenArray(r, 11, 2)
-	g := Group{
-		ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Voters: wire.ReadNodes(r), Learners: wire.ReadNodes(r),
-		Leader: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Origin: wire.ReadMembership(r), Members: wire.ReadMembership(r),
-	}
-	g.Since, g.Lost = readSince(r, wire.MaxMembers), wire.ReadNodes(r)
-	g.Left, g.Deleted = readSince(r, maxNodes), r.Bool()
-	g.Name, g.Spreading = readName(r, extra > 0), extra > 1
-	if g.Spreading && !r.Bool() && r.Err() == nil {
-		r.Fail("spreading", wire.ErrInvalid)
-	}
-	return g
-}
-
 // Founded returns g with Origin and Members set to the wanted placement.
 func (g Group) Founded() Group {
 	g.Origin = wire.Membership{Voters: g.Voters, Learners: g.Learners}

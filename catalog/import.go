@@ -39,28 +39,14 @@ type EndImport struct {
 
 // Append implements Change.
 func (c BeginImport) Append(dst []byte) []byte {
-	kind := uint64(kindBeginImport)
 	if c.Name != "" {
-		kind = kindImportKeyspace
+		return appendChange(dst, kindImportKeyspace, &c)
 	}
-	dst = wire.AppendString(header(dst, withName(3, c.Name), kind), c.Kind)
-	return appendName(wire.AppendUint(wire.AppendUint(dst, uint64(c.Node)), c.Token), c.Name)
+	return appendChange(dst, kindBeginImport, &c)
 }
 
 // Append implements Change.
-func (c EndImport) Append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendUint(header(dst, 3, kindEndImport), uint64(c.ID)), c.Token)
-	return wire.AppendBool(dst, c.Made)
-}
-
-func readImportChange(r *wire.Reader, kind uint64) (Change, int) {
-	if kind != kindEndImport {
-		c := BeginImport{Kind: r.String(wire.MaxEntryData), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}
-		c.Name = readName(r, kind == kindImportKeyspace)
-		return c, withName(3, c.Name)
-	}
-	return EndImport{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Token: r.Uint(), Made: r.Bool()}, 3
-}
+func (c EndImport) Append(dst []byte) []byte { return appendChange(dst, kindEndImport, &c) }
 
 func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
@@ -155,25 +141,4 @@ func validImports(s *View) error {
 		last = i.ID
 	}
 	return nil
-}
-
-func appendImports(b []byte, s *View) []byte {
-	b = wire.AppendArray(b, len(s.Imports))
-	for _, i := range s.Imports {
-		b = wire.AppendString(wire.AppendUint(wire.AppendArray(b, withName(4, i.Name)), uint64(i.ID)), i.Kind)
-		b = appendName(wire.AppendUint(wire.AppendUint(b, uint64(i.Node)), i.Token), i.Name)
-	}
-	return b
-}
-
-func readImports(r *wire.Reader, s *View) {
-	for range r.ArrayLen(maxImports) {
-		named := readOpenArray(r, 4, 1) > 0
-		i := Import{ID: wire.GroupID(r.UintMax(wire.MaxNumber)), Kind: r.String(maxKind), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))), Token: r.Uint()}
-		i.Name = readName(r, named)
-		if r.Err() != nil {
-			return
-		}
-		s.Imports = append(s.Imports, i)
-	}
 }

@@ -13,15 +13,12 @@ func (s *View) AppendShared(dst []byte) []byte {
 	if s.UsesKeyspaces {
 		format = formatWithKeyspaces
 	}
-	dst = wire.AppendUint(wire.AppendArray(dst, sharedFields[format]), format)
-	for _, part := range []func([]byte, *View) []byte{appendSettings, appendTopology, appendGroups, appendRouting, appendProgress, appendTokens, appendImports} {
-		dst = part(dst, s)
+	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), format)
+	for _, key := range s.sharedRecords() {
+		dst = s.record(key).Append(dst)
 	}
-	return appendKeyspaces(dst, s)
+	return dst
 }
-
-// sharedFields has the length of the array that AppendShared appends, by format.
-var sharedFields = map[uint64]int{sharedFormat: 8, formatWithKeyspaces: 9}
 
 // ReadShared reads what AppendShared appends, of this version's format, and validates it.
 func ReadShared(b []byte) (View, error) {
@@ -31,18 +28,17 @@ func ReadShared(b []byte) (View, error) {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
-	if r.Err() == nil && sharedFields[format] == 0 {
+	s.UsesKeyspaces = format == formatWithKeyspaces
+	if r.Err() == nil && format != sharedFormat && !s.UsesKeyspaces {
 		return s, &FormatError{Found: format, Known: formatWithKeyspaces}
 	}
-	if fields != sharedFields[format] {
+	if fields != 1+len(s.sharedRecords()) {
 		r.Fail("shared state", wire.ErrInvalid)
 	}
-	for _, part := range []func(*wire.Reader, *View){readSettings, readTopology, readGroups, readRouting, readProgress, readTokens, readImports} {
-		part(r, &s)
+	for _, key := range s.sharedRecords() {
+		s.record(key).Read(r)
 	}
-	if format == formatWithKeyspaces {
-		readKeyspaces(r, &s)
-	}
+	s.Names = namesOf(s.Groups)
 	if err := r.Done(); err != nil {
 		return s, fmt.Errorf("shared state of a catalog: %w", err)
 	}

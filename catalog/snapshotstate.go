@@ -9,12 +9,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-var (
-	// sharedRecords are those of group 0's state, which snapshots hold, sorted; ownRecords are this node's own.
-	sharedRecords = []string{keyGroups, keyImports, keyProgress, keyRouting, keySettings, keyTokens, keyTopology}
-	ownRecords    = []string{keyIdentity, keyNode}
-)
-
 // stateName is what errors call a state that comes from a snapshot.
 const stateName = "group 0's state in a snapshot"
 
@@ -22,18 +16,16 @@ const stateName = "group 0's state in a snapshot"
 // bytes. The applied index is left out: the snapshot's header has it, and nodes differ in how they count entries without commands.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
-	shared.Born, shared.Applied = true, 0
-	all := stateRecords(&shared)
-	version, keys := sharedFormat, sharedRecords
+	shared.Applied = 0
+	version, keys := sharedFormat, slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
-		version, keys = formatWithKeyspaces, append(slices.Clone(keys), keyKeyspaces)
-		slices.Sort(keys)
+		version = formatWithKeyspaces
 	} else if len(s.Imports) == 0 { // released nodes write the same bytes
-		version, keys = formatWithoutImports, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return key == keyImports })
+		version, keys = formatWithoutImports, slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
 	for _, key := range keys {
-		b = wire.AppendBytes(wire.AppendString(b, key), all[key])
+		b = wire.AppendBytes(wire.AppendString(b, key), shared.record(key).Append(nil))
 	}
 	if len(b) > MaxState {
 		return 0, fmt.Errorf("the state of group 0 has %d bytes, a snapshot of it %d at most", len(b), MaxState)
@@ -109,7 +101,7 @@ func readState(state io.Reader) (records, error) {
 		r.Fail("records", wire.ErrInvalid)
 	}
 	if format == formatWithoutImports {
-		format, all[keyImports] = sharedFormat, appendImports(nil, &View{})
+		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
 	}
 	if r.Err() == nil && format > formatWithKeyspaces {
 		return nil, &FormatError{Path: stateName, Found: format, Known: formatWithKeyspaces}

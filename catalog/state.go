@@ -2,31 +2,45 @@ package catalog
 
 import (
 	"fmt"
+	"slices"
 
-	"flotilla/epoch"
+	"flotilla/catalog/internal/layout"
+	"flotilla/internal/assert"
 	"flotilla/raft/wire"
 )
 
+// ownRecords are the keys of the records that differ between nodes, apart from the format.
+var ownRecords = []string{keyIdentity, keyNode}
+
+// sharedRecords returns the keys of group 0's state, in the order of AppendShared.
+func (s *View) sharedRecords() []string {
+	keys := []string{keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyTokens, keyImports}
+	if s.UsesKeyspaces {
+		keys = append(keys, keyKeyspaces)
+	}
+	return keys
+}
+
+// allRecords returns the keys of all records of s.
+func (s *View) allRecords() []string {
+	if !s.Born {
+		return []string{keyFormat}
+	}
+	return slices.Concat([]string{keyFormat}, ownRecords, s.sharedRecords())
+}
+
 // stateRecords returns the records of s with all groups in one, as parseState reads them.
-func stateRecords(s *View) records { return recordsWith(s, appendGroups(nil, s)) }
+func stateRecords(s *View) records { return recordsWith(s, s.record(keyGroups).Append(nil)) }
 
 // recordsWith returns the records of s with groups as the body of keyGroups.
 func recordsWith(s *View, groups []byte) records {
-	r := records{keyFormat: wire.AppendUint(nil, s.Format)}
-	if !s.Born {
-		return r
-	}
-	r[keyIdentity] = appendIdentity(nil, s)
-	r[keyNode] = wire.AppendUint(wire.AppendArray(nil, 1), uint64(s.Incarnation))
-	r[keySettings] = appendSettings(nil, s)
-	r[keyTopology] = appendTopology(nil, s)
-	r[keyGroups] = groups
-	r[keyRouting] = appendRouting(nil, s)
-	r[keyProgress] = appendProgress(nil, s)
-	r[keyTokens] = appendTokens(nil, s)
-	r[keyImports] = appendImports(nil, s)
-	if s.UsesKeyspaces {
-		r[keyKeyspaces] = appendKeyspaces(nil, s)
+	r := records{}
+	for _, key := range s.allRecords() {
+		if key == keyGroups {
+			r[key] = groups
+		} else {
+			r[key] = s.record(key).Append(nil)
+		}
 	}
 	return r
 }
@@ -48,149 +62,90 @@ func understand(r records) (*View, error) {
 		return nil, err
 	}
 	s := &View{}
-	parts := []struct {
-		key  string
-		read func(*wire.Reader, *View)
-	}{
-		{keyFormat, func(r *wire.Reader, s *View) { s.Format = r.Uint() }},
-		{keyIdentity, readIdentity},
-		{keyNode, readNode},
-		{keySettings, readSettings},
-		{keyTopology, readTopology},
-		{keyGroups, readGroups},
-		{keyRouting, readRouting},
-		{keyProgress, readProgress},
-		{keyTokens, readTokens},
-		{keyImports, readImports},
-		{keyKeyspaces, readKeyspaces},
+	_, s.Born = r[keyIdentity]
+	_, s.UsesKeyspaces = r[keyKeyspaces]
+	keys := s.allRecords()
+	if len(r) != len(keys) {
+		return nil, &CorruptionError{Reason: fmt.Sprintf("it holds %d records, want %d", len(r), len(keys))}
 	}
-	if _, has := r[keyKeyspaces]; !has {
-		parts = parts[:len(parts)-1]
-	}
-	if _, born := r[keyIdentity]; !born {
-		parts = parts[:1]
-	}
-	if len(r) != len(parts) {
-		return nil, &CorruptionError{Reason: fmt.Sprintf("it holds %d records, want %d", len(r), len(parts))}
-	}
-	for _, part := range parts {
-		rd := wire.NewReader(r[part.key])
-		part.read(rd, s)
-		if err := rd.Done(); err != nil {
-			return nil, &CorruptionError{Key: part.key, Reason: "it cannot be understood", Cause: err}
+	for _, key := range keys {
+		if err := s.record(key).Parse(r[key]); err != nil {
+			return nil, &CorruptionError{Key: key, Reason: "it cannot be understood", Cause: err}
 		}
 	}
-	s.Born = len(parts) > 1
+	s.Names = namesOf(s.Groups)
 	return s, nil
 }
 
-func appendIdentity(b []byte, s *View) []byte {
-	b = wire.AppendArray(b, 4)
-	b = wire.AppendBytes(b, s.Identity.ClusterID[:])
-	b = wire.AppendString(b, s.Identity.ClusterName)
-	b = wire.AppendUint(b, uint64(s.Identity.NodeID))
-	return wire.AppendUint(b, uint64(s.Identity.Generation))
-}
-
-func readIdentity(r *wire.Reader, s *View) {
-	r.Array(4)
-	if n := copy(s.Identity.ClusterID[:], r.Bytes()); n != len(s.Identity.ClusterID) {
-		r.Fail("cluster id", wire.ErrInvalid)
+// record returns the encoding of the part of s that is stored under key.
+func (s *View) record(key string) layout.Field {
+	switch id := &s.Identity; key {
+	case keyIdentity:
+		return layout.Array(layout.Fixed("cluster id", id.ClusterID[:]), layout.Text(&id.ClusterName, maxText), layout.Number(&id.NodeID), layout.Uint(&id.Generation))
+	case keyNode:
+		return layout.Array(layout.Number(&s.Incarnation))
+	case keySettings:
+		return layout.Array(layout.Uint(&s.Settings.Groups), layout.Uint(&s.Settings.Replication))
+	case keyTopology:
+		return layout.Array(layout.Number(&s.Topology.Version), layout.List(&s.Topology.Nodes, maxNodes, nodeField))
+	case keyGroups:
+		return layout.List(&s.Groups, maxGroups, groupField)
+	case keyRouting:
+		return layout.Array(layout.Number(&s.Routing.Version), layout.Field{Append: s.Routing.appendShards, Read: s.Routing.readShards})
+	case keyProgress:
+		return layout.Array(layout.Number(&s.Epoch), layout.Number(&s.EpochTerm), layout.Number(&s.Applied))
+	case keyTokens:
+		return layout.List(&s.Tokens, maxTokens, tokenField)
+	case keyImports:
+		return layout.List(&s.Imports, maxImports, importField)
+	case keyKeyspaces:
+		return layout.Array(layout.UpTo(&s.Spent, maxSpent))
 	}
-	s.Identity.ClusterName = r.String(maxText)
-	s.Identity.NodeID = wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
-	s.Identity.Generation = wire.Generation(r.Uint())
+	assert.That(key == keyFormat, "catalog: record %q has no encoding", key)
+	return layout.Uint(&s.Format)
 }
 
-func readNode(r *wire.Reader, s *View) {
-	r.Array(1)
-	s.Incarnation = wire.Incarnation(r.UintMax(wire.MaxNumber))
+func nodeField(n *Node) layout.Field {
+	return layout.Array(layout.Uint(&n.ID), layout.Text(&n.Addr, maxText), layout.Text(&n.HTTP, maxText),
+		layout.Uint(&n.Generation), layout.UpTo(&n.State, 0xff), layout.Text(&n.Version, maxVersion))
 }
 
-func appendSettings(b []byte, s *View) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 2), s.Settings.Groups)
-	return wire.AppendUint(b, s.Settings.Replication)
+func groupField(g *Group) layout.Field {
+	since := func(s *Since) layout.Field { return layout.Array(layout.Number(&s.Node), layout.Number(&s.Index)) }
+	return layout.Array(
+		layout.Number(&g.ID), layout.Text(&g.Kind, maxKind), layout.Nodes(&g.Voters), layout.Nodes(&g.Learners), layout.Number(&g.Leader),
+		layout.Members(&g.Origin), layout.Members(&g.Members),
+		layout.List(&g.Since, wire.MaxMembers, since), layout.Nodes(&g.Lost), layout.List(&g.Left, maxNodes, since), layout.Bool(&g.Deleted),
+		nameField(&g.Name), layout.Bool(&g.Spreading).Optional("spreading", func() bool { return g.Spreading }),
+	)
 }
 
-func readSettings(r *wire.Reader, s *View) {
-	r.Array(2)
-	s.Settings = Settings{Groups: r.Uint(), Replication: r.Uint()}
+func importField(i *Import) layout.Field {
+	return layout.Array(layout.Number(&i.ID), layout.Text(&i.Kind, maxKind), layout.Number(&i.Node), layout.Uint(&i.Token), nameField(&i.Name))
 }
 
-func appendTopology(b []byte, s *View) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 2), s.Topology.Version)
-	b = wire.AppendArray(b, len(s.Topology.Nodes))
-	for _, n := range s.Topology.Nodes {
-		b = wire.AppendUint(wire.AppendArray(b, 6), uint64(n.ID))
-		b = wire.AppendString(wire.AppendString(b, n.Addr), n.HTTP)
-		b = wire.AppendUint(b, uint64(n.Generation))
-		b = wire.AppendString(wire.AppendUint(b, uint64(n.State)), n.Version)
-	}
-	return b
+// nameField is the name of a keyspace. Without a name, the encoding is one that all versions read.
+func nameField(name *string) layout.Field {
+	return layout.Text(name, maxName).Optional("name", func() bool { return *name != "" })
 }
 
-func readTopology(r *wire.Reader, s *View) {
-	r.Array(2)
-	s.Topology.Version = r.UintMax(wire.MaxNumber)
-	for range r.ArrayLen(maxNodes) {
-		r.Array(6)
-		n := Node{
-			ID: wire.NodeID(r.Uint()), Addr: r.String(maxText), HTTP: r.String(maxText),
-			Generation: wire.Generation(r.Uint()), State: NodeState(r.UintMax(0xff)), Version: r.String(maxVersion),
-		}
-		if r.Err() != nil {
-			return
-		}
-		s.Topology.Nodes = append(s.Topology.Nodes, n)
-	}
+func tokenField(t *Token) layout.Field {
+	return layout.Array(hashField(&t.Hash), layout.Number(&t.Expires))
 }
 
-func appendGroups(b []byte, s *View) []byte {
-	b = wire.AppendArray(b, len(s.Groups))
-	for i := range s.Groups {
-		b = appendGroup(b, &s.Groups[i])
-	}
-	return b
-}
+func hashField(hash *[32]byte) layout.Field { return layout.Fixed("hash of a token", hash[:]) }
 
-func readGroups(r *wire.Reader, s *View) {
-	for range r.ArrayLen(maxGroups) {
-		g := readGroup(r)
-		if r.Err() != nil {
-			return
-		}
-		s.Groups = append(s.Groups, g)
-	}
-	s.Names = namesOf(s.Groups)
-}
-
-func appendRouting(b []byte, s *View) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 2), s.Routing.Version)
+func (r *Routing) appendShards(b []byte) []byte {
 	b = wire.AppendArray(b, wire.Shards)
-	for _, g := range s.Routing.Shards {
+	for _, g := range r.Shards {
 		b = wire.AppendUint(b, uint64(g))
 	}
 	return b
 }
 
-func readRouting(r *wire.Reader, s *View) {
-	r.Array(2)
-	s.Routing.Version = r.UintMax(wire.MaxNumber)
-	r.Array(wire.Shards)
-	for i := range s.Routing.Shards {
-		s.Routing.Shards[i] = wire.GroupID(r.Uint())
+func (r *Routing) readShards(in *wire.Reader) {
+	in.Array(wire.Shards)
+	for i := range r.Shards {
+		r.Shards[i] = wire.GroupID(in.Uint())
 	}
-}
-
-func appendProgress(b []byte, s *View) []byte {
-	b = wire.AppendUint(wire.AppendArray(b, 3), uint64(s.Epoch))
-	b = wire.AppendUint(b, uint64(s.EpochTerm))
-	return wire.AppendUint(b, uint64(s.Applied))
-}
-
-func readProgress(r *wire.Reader, s *View) {
-	r.Array(3)
-	s.Epoch = epoch.Epoch(r.UintMax(wire.MaxNumber))
-	s.EpochTerm = wire.Term(r.UintMax(wire.MaxNumber))
-	s.Applied = wire.Index(r.UintMax(wire.MaxNumber))
 }

@@ -79,7 +79,7 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 	file, s := fileOf(t)
 	put := func(g Group) func(*bbolt.Tx) error {
 		return func(tx *bbolt.Tx) error {
-			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), appendGroup(nil, &g)))
+			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), groupField(&g).Append(nil)))
 		}
 	}
 	other := s.Groups[1]

@@ -30,34 +30,10 @@ type SpendToken struct {
 }
 
 // Append implements Change.
-func (c PutToken) Append(dst []byte) []byte {
-	dst = wire.AppendBytes(header(dst, 3, kindPutToken), c.Hash[:])
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Expires)), uint64(c.Now))
-}
+func (c PutToken) Append(dst []byte) []byte { return appendChange(dst, kindPutToken, &c) }
 
 // Append implements Change.
-func (c SpendToken) Append(dst []byte) []byte {
-	dst = wire.AppendBytes(header(dst, 3, kindSpendToken), c.Hash[:])
-	return wire.AppendUint(wire.AppendUint(dst, uint64(c.Now)), uint64(c.Node))
-}
-
-func readTokenChange(r *wire.Reader, kind uint64) (Change, int) {
-	hash := readHash(r)
-	if kind == kindPutToken {
-		return PutToken{Hash: hash, Expires: readSeconds(r), Now: readSeconds(r)}, 3
-	}
-	return SpendToken{Hash: hash, Now: readSeconds(r), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))}, 3
-}
-
-func readHash(r *wire.Reader) (h [32]byte) {
-	b := r.Bytes()
-	if copy(h[:], b); len(b) != len(h) {
-		r.Fail("hash of a token", wire.ErrInvalid)
-	}
-	return h
-}
-
-func readSeconds(r *wire.Reader) int64 { return int64(r.UintMax(wire.MaxNumber)) }
+func (c SpendToken) Append(dst []byte) []byte { return appendChange(dst, kindSpendToken, &c) }
 
 // validTokens checks that tokens are sorted and each is there once: one that is there twice could be spent twice.
 func validTokens(tokens []Token) error {
@@ -92,23 +68,4 @@ func (c SpendToken) apply(s *draft, _ wire.Term) Result {
 	}
 	s.Tokens = slices.Delete(slices.Clone(s.Tokens), i, i+1)
 	return Result{Done, uint64(c.Node)}
-}
-
-func appendTokens(b []byte, s *View) []byte {
-	b = wire.AppendArray(b, len(s.Tokens))
-	for _, t := range s.Tokens {
-		b = wire.AppendUint(wire.AppendBytes(wire.AppendArray(b, 2), t.Hash[:]), uint64(t.Expires))
-	}
-	return b
-}
-
-func readTokens(r *wire.Reader, s *View) {
-	for range r.ArrayLen(maxTokens) {
-		r.Array(2)
-		t := Token{Hash: readHash(r), Expires: readSeconds(r)}
-		if r.Err() != nil {
-			return
-		}
-		s.Tokens = append(s.Tokens, t)
-	}
 }

@@ -161,12 +161,13 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 // Digest is a checksum of group 0's state but for the applied index: nodes that applied the same commands
 // have the same, and a node that differs has a bug.
 func (s *View) Digest() uint32 {
-	h := crc32.New(castagnoli)
-	for _, part := range [][]byte{
-		appendSettings(nil, s), appendTopology(nil, s), appendGroups(nil, s), appendRouting(nil, s), appendTokens(nil, s), appendImports(nil, s),
-		wire.AppendUint(wire.AppendUint(nil, uint64(s.Epoch)), uint64(s.EpochTerm)), appendKeyspaces(nil, s),
-	} {
-		h.Write(part) // a hash never fails to write
+	var b []byte
+	for _, key := range []string{keySettings, keyTopology, keyGroups, keyRouting, keyTokens, keyImports} {
+		b = s.record(key).Append(b)
 	}
-	return h.Sum32()
+	b = wire.AppendUint(wire.AppendUint(b, uint64(s.Epoch)), uint64(s.EpochTerm))
+	if s.UsesKeyspaces {
+		b = s.record(keyKeyspaces).Append(b)
+	}
+	return crc32.Checksum(b, castagnoli)
 }

@@ -42,11 +42,11 @@ func (e *Entrance) Certify(ctx context.Context, tlsDir, token string) error {
 	e.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, e.Conn, t.TLS(e.Cluster), addr, request)
 	}
-	cert, authority, err := e.certify(ctx, t.Secret(), key.CSR)
+	c, err := e.certify(ctx, t.Secret(), key.CSR)
 	if err != nil {
 		return err
 	}
-	return key.WriteDir(tlsDir, t, cert, authority)
+	return key.WriteDir(tlsDir, t, c.Certificate, c.Authority)
 }
 
 // Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog in one transaction, so a crash

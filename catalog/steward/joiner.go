@@ -85,7 +85,7 @@ func (a *admitted) sound(node wire.NodeID) bool {
 }
 
 // certify asks for a certificate for a key that only this node has.
-func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (certificate, authority []byte, err error) {
+func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certified, err error) {
 	q := certify{Node: j.Node, Secret: secret, CSR: csr}
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
@@ -93,16 +93,12 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (certificate, 
 		if err != nil {
 			return err
 		}
-		c, err := readCertified(reply)
-		if err == nil {
-			certificate, authority = c.Certificate, c.Authority
-		}
-		return err
+		return c.field().Parse(reply)
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("ask for a certificate of node %d: %w", j.Node, err)
+		return c, fmt.Errorf("ask for a certificate of node %d: %w", j.Node, err)
 	}
-	return certificate, authority, nil
+	return c, nil
 }
 
 // try asks the members in rounds until one succeeds, or until all answers of a round are final refusals. One refusal is not

@@ -1,7 +1,10 @@
 package steward
 
 import (
+	"slices"
+
 	"flotilla/catalog"
+	"flotilla/catalog/internal/layout"
 	"flotilla/raft/wire"
 )
 
@@ -89,46 +92,33 @@ func readRequest(b []byte) (any, error) {
 	return nil, r.Done()
 }
 
+// replyField is the encoding of a reply: joinVersion, then fields.
+func replyField(fields ...layout.Field) layout.Field {
+	version := uint64(joinVersion)
+	first := layout.Number(&version).Checked("version of the reply", func() bool { return version == joinVersion })
+	return layout.Array(slices.Insert(fields, 0, first)...)
+}
+
+// field is the encoding of a, with shared in place of its View.
+func (a *admitted) field(shared *[]byte) layout.Field {
+	return replyField(layout.Fixed("cluster id", a.ClusterID[:]), layout.Text(&a.Cluster, maxText),
+		layout.Number(&a.Base.Index), layout.Number(&a.Base.Term), layout.Members(&a.Base.Members), layout.Bytes(shared))
+}
+
 func (a *admitted) append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, 7), joinVersion)
-	dst = wire.AppendString(wire.AppendBytes(dst, a.ClusterID[:]), a.Cluster)
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(a.Base.Index)), uint64(a.Base.Term))
-	dst = wire.AppendMembership(dst, &a.Base.Members)
-	return wire.AppendBytes(dst, a.View.AppendShared(nil))
+	return a.field(new(a.View.AppendShared(nil))).Append(dst)
 }
 
 func readAdmitted(b []byte) (*admitted, error) {
-	r := wire.NewReader(b)
-	r.Array(7)
-	if r.UintMax(wire.MaxNumber) != joinVersion {
-		r.Fail("version of the reply", wire.ErrInvalid)
+	var a admitted
+	var shared []byte
+	err := a.field(&shared).Parse(b)
+	if err == nil {
+		a.View, err = catalog.ReadShared(shared)
 	}
-	a := &admitted{}
-	if n := copy(a.ClusterID[:], r.Bytes()); n != len(a.ClusterID) {
-		r.Fail("cluster id", wire.ErrInvalid)
-	}
-	a.Cluster = r.String(maxText)
-	a.Base = Base{Index: wire.Index(r.UintMax(wire.MaxNumber)), Term: wire.Term(r.UintMax(wire.MaxNumber)), Members: wire.ReadMembership(r)}
-	shared := r.Bytes()
-	if err := r.Done(); err != nil {
-		return nil, err
-	}
-	var err error
-	a.View, err = catalog.ReadShared(shared)
-	return a, err
+	return &a, err
 }
 
-func (c *certified) append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, 3), joinVersion)
-	return wire.AppendBytes(wire.AppendBytes(dst, c.Certificate), c.Authority)
-}
-
-func readCertified(b []byte) (*certified, error) {
-	r := wire.NewReader(b)
-	r.Array(3)
-	if r.UintMax(wire.MaxNumber) != joinVersion {
-		r.Fail("version of the reply", wire.ErrInvalid)
-	}
-	c := &certified{Certificate: r.Bytes(), Authority: r.Bytes()}
-	return c, r.Done()
+func (c *certified) field() layout.Field {
+	return replyField(layout.Bytes(&c.Certificate), layout.Bytes(&c.Authority))
 }

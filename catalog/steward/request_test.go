@@ -78,7 +78,8 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 		t.Errorf("%v %s", err, diff)
 	}
 	c := certified{Certificate: []byte("a"), Authority: []byte("b")}
-	back, err := readCertified(c.append(nil))
+	back := &certified{}
+	err = back.field().Parse(c.field().Append(nil))
 	if diff := cmp.Diff(&c, back); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
@@ -124,5 +125,20 @@ func TestStoredAdmitRequests(t *testing.T) {
 		if got := want.append(nil); string(got) != stored {
 			t.Errorf("%+v is written as % x", want, got)
 		}
+	}
+}
+
+func TestStoredReplies(t *testing.T) {
+	a := admitted{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}}
+	if got := a.field(new([]byte("s"))).Append(nil); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
+		t.Errorf("admitted is written as %q", got)
+	}
+	c := certified{Certificate: []byte("c"), Authority: []byte("a")}
+	got := c.field().Append(nil)
+	if string(got) != "\x93\x01\xc4\x01c\xc4\x01a" {
+		t.Errorf("certified is written as %q", got)
+	}
+	if got[1]++; c.field().Parse(got) == nil {
+		t.Error("a reply of another version was read")
 	}
 }

@@ -222,5 +222,5 @@ func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 		return nil, errNoToken
 	}
 	c := certified{Certificate: cert, Authority: ca.PEM()}
-	return c.append(nil), nil
+	return c.field().Append(nil), nil
 }

@@ -93,7 +93,8 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 	if err != nil {
 		return err
 	}
-	got, err := readCertified(reply)
+	var got certified
+	err = got.field().Parse(reply)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,9 +239,9 @@ func TestRefusalsOfMembers(t *testing.T) {
 				says := row.says[addr]
 				err := says[min(asked[addr], len(says)-1)]
 				asked[addr]++
-				return yes.append(nil), err
+				return yes.field().Append(nil), err
 			}}
-			_, _, err := j.certify(t.Context(), []byte("secret"), nil)
+			_, err := j.certify(t.Context(), []byte("secret"), nil)
 			if !errors.Is(err, row.want) || slices.Max([]int{asked["a"], asked["b"]}) != row.rounds {
 				t.Errorf("%s: %v after %v, want %v in %d rounds", row.name, err, asked, row.want, row.rounds)
 			}

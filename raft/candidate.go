@@ -120,11 +120,3 @@ func (c *Core) decide() {
 		c.setRole(Follower, wire.NoNode)
 	}
 }
-
-// yield wraps a follower's handler for a candidate that hears a leader of its own term. The candidate becomes follower first.
-func yield(follow handler) handler {
-	return func(c *Core, m wire.Message) error {
-		c.become(c.term, m.From)
-		return follow(c, m)
-	}
-}

@@ -144,7 +144,7 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	assert.That(e.Kind == wire.EntryChange && e.Index <= c.apply.handed, "I7: change applied that was never handed out")
 	if e.Index > c.membership.Index {
 		assert.That(len(c.apply.changes) == 0 || c.apply.changes[0] == e.Index, "I12: changes applied out of order")
-		next, err := changed(c.membership, &e)
+		next, err := MembershipAfter(c.membership, &e)
 		if err != nil {
 			c.fail(err)
 			return c.membership, c.err
@@ -156,9 +156,12 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	return c.membership, nil
 }
 
-// changed returns m after the change in e. A correct leader proposes no change that is illegal or meant for another membership. If
-// e holds one anyway, it moves only the membership's index, on every replica alike.
-func changed(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
+// MembershipAfter returns the membership that a replica with m has once it has applied e. A correct leader proposes no change that is
+// illegal or meant for another membership. If e holds one anyway, it moves only the membership's index, on every replica alike.
+func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
+	if e.Kind != wire.EntryChange || e.Index <= m.Index {
+		return m, nil
+	}
 	r := wire.NewReader(e.Data)
 	set := wire.ReadChangeSet(r)
 	if err := r.Err(); err != nil || r.Len() > 0 {
@@ -217,7 +220,7 @@ func (c *Core) replayChanges(first wire.Index) error {
 		}
 		for k := range page {
 			if e := &page[k]; e.Kind == wire.EntryChange {
-				next, err := changed(c.membership, e)
+				next, err := MembershipAfter(c.membership, e)
 				if err != nil {
 					return err
 				}
@@ -227,12 +230,4 @@ func (c *Core) replayChanges(first wire.Index) error {
 		i += wire.Index(len(page))
 	}
 	return nil
-}
-
-// MembershipAfter returns the membership that a replica with m has once it has applied e.
-func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
-	if e.Kind != wire.EntryChange || e.Index <= m.Index {
-		return m, nil
-	}
-	return changed(m, e)
 }

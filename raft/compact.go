@@ -41,7 +41,7 @@ func (c *Core) Compact(i, least wire.Index) wire.Index {
 	}
 	keep := i
 	for k := range c.lead.followers {
-		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && f.Quiet() < c.cfg.ElectionTicks {
+		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.silent(f) {
 			keep = min(keep, f.Match())
 		}
 	}

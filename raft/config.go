@@ -96,18 +96,12 @@ func (c Config) Validate() error {
 	check(full.ElectionTicks >= minElectionHeartbeats*full.HeartbeatTicks,
 		"config: election timeout of %d ticks, at least %d times the heartbeat of %d",
 		full.ElectionTicks, minElectionHeartbeats, full.HeartbeatTicks)
-	for _, limit := range []struct {
-		name  string
-		value int
-	}{
-		{"MaxAppendBytes", full.MaxAppendBytes},
-		{"MaxInflightBytes", full.MaxInflightBytes},
-		{"MaxInflightMessages", full.MaxInflightMessages},
-		{"MaxCommittedBytes", full.MaxCommittedBytes},
-		{"MaxUncommittedBytes", full.MaxUncommittedBytes},
-	} {
-		check(limit.value >= 1, "config: %s is %d, at least 1", limit.name, limit.value)
-	}
+	positive := func(name string, limit int) { check(limit >= 1, "config: %s is %d, at least 1", name, limit) }
+	positive("MaxAppendBytes", full.MaxAppendBytes)
+	positive("MaxInflightBytes", full.MaxInflightBytes)
+	positive("MaxInflightMessages", full.MaxInflightMessages)
+	positive("MaxCommittedBytes", full.MaxCommittedBytes)
+	positive("MaxUncommittedBytes", full.MaxUncommittedBytes)
 	if err := membership.Validate(&c.Membership); err != nil {
 		faults = append(faults, fmt.Errorf("config: %w", err))
 	}

@@ -5,7 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// heed records m's sender as the leader of the current term and resets the election timer.
+// heed records m's sender as the leader of the current term and resets the election timer. A candidate knows no leader, so it
+// becomes a follower here.
 func (c *Core) heed(m *wire.Message) error {
 	if c.leader == wire.NoNode {
 		c.become(c.term, m.From)

@@ -79,21 +79,6 @@ func (c *Core) takeOffice() {
 // enlist updates the followers to match the membership. Remaining members keep their progress.
 func (c *Core) enlist() {
 	limits := progress.Limits{MaxMessages: c.cfg.MaxInflightMessages, MaxBytes: c.cfg.MaxInflightBytes}
-	add := func(list []wire.NodeID, kind progress.Kind) {
-		for _, n := range list {
-			if n == c.self {
-				continue
-			}
-			if f := c.lead.follower(n); f != nil {
-				f.SetKind(kind)
-				continue
-			}
-			next := max(c.log.last(), c.lead.start-1) + 1
-			f := progress.New(n, kind, next, limits)
-			f.SetLife(c.lead.lives(n))
-			c.lead.followers = append(c.lead.followers, f)
-		}
-	}
 	c.lead.followers = slices.DeleteFunc(c.lead.followers, func(f progress.Follower) bool {
 		gone := !c.membership.Contains(f.Node())
 		if gone {
@@ -101,8 +86,19 @@ func (c *Core) enlist() {
 		}
 		return gone
 	})
-	add(c.membership.AllVoters(), voter)
-	add(c.membership.Learners, learner)
+	for _, n := range c.membership.Members() {
+		kind := learner
+		if c.membership.IsVoter(n) {
+			kind = voter
+		}
+		if f := c.lead.follower(n); f != nil {
+			f.SetKind(kind)
+		} else if n != c.self {
+			f := progress.New(n, kind, max(c.log.last()+1, c.lead.start), limits)
+			f.SetLife(c.lead.lives(n))
+			c.lead.followers = append(c.lead.followers, f)
+		}
+	}
 	slices.SortFunc(c.lead.followers, func(a, b progress.Follower) int { return cmp.Compare(a.Node(), b.Node()) })
 	c.lead.dirty = true
 }
@@ -199,7 +195,7 @@ func (c *Core) tickLeader() {
 // majorityHeard reports whether a majority of voters was heard within an election timeout.
 func (c *Core) majorityHeard() bool {
 	return c.agreed(1, func(f *progress.Follower) uint64 {
-		if f.Quiet() < c.cfg.ElectionTicks {
+		if !c.silent(f) {
 			return 1
 		}
 		return 0

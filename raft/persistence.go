@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"slices"
+
 	"flotilla/internal/assert"
 	"flotilla/raft/wire"
 )
@@ -51,14 +53,7 @@ func (p *persistence) hold(m wire.Message, need Token) {
 
 // drop forgets held messages that are no longer true or no longer of use.
 func (p *persistence) drop(gone func(m *wire.Message) bool) {
-	kept := p.held[:0]
-	for i := range p.held {
-		if !gone(&p.held[i].m) {
-			kept = append(kept, p.held[i])
-		}
-	}
-	clear(p.held[len(kept):])
-	p.held = kept
+	p.held = slices.DeleteFunc(p.held, func(h heldMessage) bool { return gone(&h.m) })
 }
 
 func (p *persistence) tick() {

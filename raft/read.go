@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"slices"
+
 	"flotilla/internal/assert"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
@@ -76,21 +78,16 @@ func (c *Core) refuseReadIndex(m wire.Message) error {
 
 // followReadIndex takes in the leader's answer.
 func (c *Core) followReadIndex(m wire.Message) error {
-	if m.From != c.leader {
+	i := slices.IndexFunc(c.reads.asked, func(req readRequest) bool { return req.round == m.Context })
+	if m.From != c.leader || i < 0 {
 		return nil
 	}
-	for i, req := range c.reads.asked {
-		if req.round != m.Context {
-			continue
-		}
-		c.reads.asked = append(c.reads.asked[:i], c.reads.asked[i+1:]...)
-		if m.Reject {
-			c.answer(req, 0, c.notLeader())
-		} else {
-			c.answer(req, m.Index, nil)
-		}
-		return nil
+	if m.Reject {
+		c.answer(c.reads.asked[i], 0, c.notLeader())
+	} else {
+		c.answer(c.reads.asked[i], m.Index, nil)
 	}
+	c.reads.asked = slices.Delete(c.reads.asked, i, i+1)
 	return nil
 }
 

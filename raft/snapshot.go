@@ -107,7 +107,7 @@ func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 		return false
 	}
 	f := c.lead.follower(n)
-	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || f.Quiet() < c.cfg.ElectionTicks)
+	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || !c.silent(f))
 }
 
 // needSnapshot lists n in the next Ready.NeedSnapshot.
@@ -126,11 +126,7 @@ func (c *Core) needSnapshot(n wire.NodeID) {
 // remindSnapshots lists again the responsive followers that need a snapshot and have no transfer in progress.
 func (c *Core) remindSnapshots() {
 	for i := range c.lead.followers {
-		f := &c.lead.followers[i]
-		if f.State() != progress.Snapshot || f.Quiet() >= c.cfg.ElectionTicks {
-			continue
-		}
-		if !c.sending(f) {
+		if f := &c.lead.followers[i]; f.State() == progress.Snapshot && !c.silent(f) && !c.sending(f) {
 			c.needSnapshot(f.Node())
 		}
 	}

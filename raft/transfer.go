@@ -31,7 +31,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	switch {
 	case f == nil || f.Kind() != voter:
 		return c.deny(wire.CodeBadRequest, "leadership goes to voters only")
-	case f.Quiet() >= c.cfg.ElectionTicks || f.State() == progress.Snapshot:
+	case c.silent(f) || f.State() == progress.Snapshot:
 		return c.deny(wire.CodeUnreachable, "the voter was not heard lately, or needs a snapshot")
 	}
 	c.lead.transfer = transfer{to: to}

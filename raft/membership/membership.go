@@ -91,13 +91,13 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 		}
 		switch ch.Kind {
 		case wire.ChangeAddLearner:
-			next.Learners = with(next.Learners, ch.Node)
+			next.Learners = With(next.Learners, ch.Node)
 		case wire.ChangePromote:
-			next.Voters, next.Learners = with(next.Voters, ch.Node), without(next.Learners, ch.Node)
+			next.Voters, next.Learners = With(next.Voters, ch.Node), Without(next.Learners, ch.Node)
 		case wire.ChangeRemove:
-			next.Voters, next.Learners = without(next.Voters, ch.Node), without(next.Learners, ch.Node)
+			next.Voters, next.Learners = Without(next.Voters, ch.Node), Without(next.Learners, ch.Node)
 		case wire.ChangeDemote:
-			next.Voters, demoted = without(next.Voters, ch.Node), with(demoted, ch.Node)
+			next.Voters, demoted = Without(next.Voters, ch.Node), With(demoted, ch.Node)
 		}
 	}
 	return settle(m, next, demoted)
@@ -174,13 +174,13 @@ func verb(k wire.ChangeKind) string {
 // merge returns a new sorted list of the nodes in two sorted ones, which have none in common.
 func merge(a, b []wire.NodeID) []wire.NodeID {
 	for _, n := range b {
-		a = with(a, n)
+		a = With(a, n)
 	}
 	return a
 }
 
-// with returns a new sorted list that has n, too.
-func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
+// With returns a new sorted list that has n, too.
+func With(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	at, found := slices.BinarySearch(list, n)
 	if found {
 		return list
@@ -188,8 +188,8 @@ func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.Insert(slices.Clone(list), at, n)
 }
 
-// without returns list without n, or nil if nothing remains. It does not modify list.
-func without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
+// Without returns the sorted list without n, or nil if nothing remains. It does not modify list.
+func Without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	at, found := slices.BinarySearch(list, n)
 	if !found {
 		return list

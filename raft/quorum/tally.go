@@ -56,13 +56,10 @@ func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
 	if len(outgoing) == 0 || v == Lost {
 		return v
 	}
-	switch o := t.verdict(outgoing); {
-	case o == Lost:
-		return Lost
-	case o == Won:
-		return v
+	if o := t.verdict(outgoing); o != Won {
+		return o
 	}
-	return Open
+	return v
 }
 
 func (t *Tally) verdict(voters []wire.NodeID) Verdict {

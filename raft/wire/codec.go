@@ -160,10 +160,12 @@ func ReadChangeSet(r *Reader) ChangeSet {
 	if s.SetBase = !r.Nil(); s.SetBase {
 		s.Base = Index(r.UintMax(MaxNumber))
 	}
+	nodes := map[NodeID]bool{}
 	for range r.ArrayLen(MaxChanges) {
-		s.Changes = append(s.Changes, readChange(r))
+		c := readChange(r)
+		s.Changes, nodes[c.Node] = append(s.Changes, c), true
 	}
-	if r.err == nil && !s.distinct() {
+	if len(nodes) < len(s.Changes) {
 		r.failAt(off, "changes of one node", ErrInvalid)
 	}
 	if r.err != nil {

@@ -35,7 +35,14 @@ func (m *Membership) IsLearner(n NodeID) bool { return slices.Contains(m.Learner
 func (m *Membership) Contains(n NodeID) bool { return m.IsVoter(n) || m.IsLearner(n) }
 
 // AllVoters returns the sorted union of Voters and Outgoing. The result may alias Voters.
-func (m *Membership) AllVoters() []NodeID { return union(m.Voters, m.Outgoing) }
+func (m *Membership) AllVoters() []NodeID {
+	if !m.Joint() {
+		return m.Voters
+	}
+	all := slices.Concat(m.Voters, m.Outgoing)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
 
 // Members returns all members, each once: voters before learners.
 func (m *Membership) Members() []NodeID { return slices.Concat(m.AllVoters(), m.Learners) }
@@ -53,8 +60,8 @@ func (m *Membership) WellFormed() bool {
 			return false
 		}
 	}
-	return disjoint(m.Learners, m.Voters) && disjoint(m.Learners, m.Outgoing) &&
-		disjoint(m.Demoted, m.Voters) && contained(m.Demoted, m.Outgoing) &&
+	return common(m.Learners, m.Voters) == 0 && common(m.Learners, m.Outgoing) == 0 &&
+		common(m.Demoted, m.Voters) == 0 && common(m.Demoted, m.Outgoing) == len(m.Demoted) &&
 		len(m.Voters) >= min(len(m.Outgoing), 1) && len(m.AllVoters())+len(m.Learners) <= MaxMembers
 }
 
@@ -70,37 +77,14 @@ func rising(ids []NodeID) bool {
 	return true
 }
 
-// disjoint reports whether two sorted lists have no element in common.
-func disjoint(a, b []NodeID) bool {
+// common counts the elements of a that are in the sorted list b.
+func common(a, b []NodeID) (n int) {
 	for _, id := range a {
 		if _, found := slices.BinarySearch(b, id); found {
-			return false
+			n++
 		}
 	}
-	return true
-}
-
-// contained reports whether every element of a is one of the sorted list b.
-func contained(a, b []NodeID) bool {
-	for _, id := range a {
-		if _, found := slices.BinarySearch(b, id); !found {
-			return false
-		}
-	}
-	return true
-}
-
-// union merges two sorted lists; with an empty one it returns the other itself.
-func union(a, b []NodeID) []NodeID {
-	switch {
-	case len(b) == 0:
-		return a
-	case len(a) == 0:
-		return b
-	}
-	all := slices.Concat(a, b)
-	slices.Sort(all)
-	return slices.Compact(all)
+	return n
 }
 
 // ChangeKind says what a Change does to its node.
@@ -140,16 +124,4 @@ type ChangeSet struct {
 // OneChange returns a set with a single change and no Base.
 func OneChange(kind ChangeKind, n NodeID) ChangeSet {
 	return ChangeSet{Changes: []Change{{Kind: kind, Node: n}}}
-}
-
-// distinct reports whether no node is changed twice.
-func (s *ChangeSet) distinct() bool {
-	for i, c := range s.Changes {
-		for _, other := range s.Changes[:i] {
-			if c.Node == other.Node {
-				return false
-			}
-		}
-	}
-	return true
 }

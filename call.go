@@ -49,6 +49,8 @@ type inbound struct {
 	host *Host
 }
 
+var _ quictransport.ForwardStarter = inbound{}
+
 func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
 	if calls.IsCall(request) {
 		return in.host.calls.Serve(ctx, from, request)

@@ -273,7 +273,7 @@ func (g *Group) learn(ctx context.Context) error {
 	if _, found := g.host.catalog.View().FindGroup(g.id); found {
 		return nil
 	}
-	if _, err := g.host.engine.Query(ctx, wire.MetadataGroup, nil); err != nil {
+	if err := g.host.meta.CatchUp(ctx); err != nil {
 		return &Error{Code: CodeOf(err), Group: g.id, Cause: err, Detail: "this node does not know the group and cannot ask whether it exists"}
 	}
 	return nil

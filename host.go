@@ -134,7 +134,7 @@ func (h *Host) watch() {
 	}
 }
 
-// settle registers this data directory with the cluster, then waits for the readiness latch.
+// settle registers this data directory and its new address, if any, with the cluster, then waits for the readiness latch.
 func (h *Host) settle() {
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
@@ -142,14 +142,18 @@ func (h *Host) settle() {
 			checkAddress()
 		}
 	})
-	if err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, h.cfg.Version); err != nil {
+	err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, h.cfg.Version)
+	if err == nil {
+		err = h.move.Announce(h.life, h.meta)
+	}
+	if err != nil {
 		if h.life.Err() == nil {
 			h.giveUp(err)
 		}
 		return
 	}
-	if !h.finishMove() {
-		return
+	if err := h.move.Remember(); err != nil {
+		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
 	select {
 	case <-h.engine.Ready():
@@ -338,7 +342,7 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.began = time.Now()
 	h.engine.Start()
-	if err := h.transport.Start(foundingGate{inbound{h.engine, h}, h}); err != nil {
+	if err := h.transport.Start(inbound{h.engine, h}); err != nil {
 		return err
 	}
 	h.tasks.Go(h.watch)
@@ -361,29 +365,24 @@ func (h *Host) startUp(context.Context) error {
 // Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.
 // Then it tells the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later calls
 // return the first call's error.
-func (h *Host) Close(ctx context.Context) error {
-	return h.stop(ctx, func(s step) func(*Host, context.Context) error { return s.close })
-}
+func (h *Host) Close(ctx context.Context) error { return h.stop(ctx, false) }
 
 // Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.
-func (h *Host) Kill() error {
-	return h.stop(context.Background(), func(s step) func(*Host, context.Context) error {
-		if s.kill != nil {
-			return s.kill
-		}
-		return s.close
-	})
-}
+func (h *Host) Kill() error { return h.stop(context.Background(), true) }
 
 // stop undoes the completed steps of Open in reverse order. Only the first call has an effect.
-func (h *Host) stop(ctx context.Context, undo func(step) func(*Host, context.Context) error) error {
+func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	h.closer.Do(func() {
 		h.closing.Store(true)
 		h.end(errClosed)
 		var errs []error
 		for _, s := range slices.Backward(h.opened) {
-			if fn := undo(s); fn != nil {
-				if err := fn(h, ctx); err != nil {
+			undo := s.close
+			if abruptly && s.kill != nil {
+				undo = s.kill
+			}
+			if undo != nil {
+				if err := undo(h, ctx); err != nil {
 					errs = append(errs, fmt.Errorf("close %s: %w", s.name, err))
 				}
 			}

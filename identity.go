@@ -122,15 +122,10 @@ func (h *Host) bear(ctx context.Context) error {
 // foundingReminder is how often a newborn node logs which nodes it waits for.
 const foundingReminder = 5 * time.Second
 
-// foundingGate keeps Raft messages from the engine while the node waits for listed nodes.
-type foundingGate struct {
-	quictransport.ForwardStarter
-	host *Host
-}
-
-func (g foundingGate) HandleMessages(from NodeID, msgs []wire.Message) {
-	if !g.host.founding.Load() {
-		g.ForwardStarter.HandleMessages(from, msgs)
+// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes.
+func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
+	if !in.host.founding.Load() {
+		in.Engine.HandleMessages(from, msgs)
 	}
 }
 
@@ -150,7 +145,7 @@ func (h *Host) unmet() (ids []NodeID) {
 	return ids
 }
 
-// awaitFounders opens the foundingGate once the generation of every listed node is on this disk.
+// awaitFounders lets Raft messages in once the generation of every listed node is on this disk.
 func (h *Host) awaitFounders() {
 	look, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(foundingReminder)
 	defer look.Stop()
@@ -276,20 +271,6 @@ func (h *Host) checkList() (err error) {
 	return err
 }
 
-// finishMove tells the cluster this node's new address, if it has one, and reports whether the node goes on.
-func (h *Host) finishMove() bool {
-	if err := h.move.Announce(h.life, h.meta); err != nil {
-		if h.life.Err() == nil {
-			h.fail(err)
-		}
-		return false
-	}
-	if err := h.move.Remember(); err != nil {
-		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
-	}
-	return true
-}
-
 // catchUpElections is for how many election timeouts checkAddress is put off if the node does not catch up.
 const catchUpElections = 5
 
@@ -302,7 +283,7 @@ func (h *Host) checkAddress() {
 	}
 	ctx, cancel := context.WithTimeout(h.life, h.cfg.ElectionTimeout)
 	defer cancel()
-	_, _ = h.engine.Query(ctx, wire.MetadataGroup, nil) // if it fails, the catalog here is all there is to go by
+	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is all there is to go by
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
 	if h.life.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,

@@ -106,7 +106,9 @@ func TestMissingVotes(t *testing.T) {
 		c.group.Voters = all.Voters
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
-		missing, held := missingVotes(&view, func(GroupID) (GroupStatus, bool) { return c.replica, true }, func(GroupID) bool { return !c.newHere })
+		held := map[GroupID]bool{}
+		count := voteCount{view: &catalog.View{}, held: held}
+		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, held)
 		}

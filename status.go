@@ -83,10 +83,7 @@ func (h *Host) Status() Status {
 
 // Reached returns this node and the peers that it is connected to, sorted.
 func (h *Host) Reached() []NodeID {
-	ids := []NodeID{h.identity.NodeID}
-	for id := range h.connected() {
-		ids = append(ids, id)
-	}
+	ids := slices.AppendSeq([]NodeID{h.identity.NodeID}, maps.Keys(h.connected()))
 	slices.Sort(ids)
 	return ids
 }
@@ -223,51 +220,36 @@ func (r *readiness) run(h *Host) {
 	}
 }
 
-// voteCount applies missingVotes to the groups that have changed, lacked the node's vote or are out of service.
+// voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.
 type voteCount struct {
 	view  *catalog.View
-	held  map[GroupID]bool
+	held  map[GroupID]bool // the node holds or owes a vote
 	again []GroupID
 }
 
-// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call.
-func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) []GroupID {
+// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node owes
+// only votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
+func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
 	ids := slices.Concat(changed, c.again)
 	for g := range view.ChangedSince(c.view) {
 		ids = append(ids, g.ID)
 	}
 	slices.Sort(ids)
 	c.view, c.again = view, nil
-	watched := func(g GroupID) (GroupStatus, bool) {
-		s, here := local(g)
-		if s.Err != nil { // it may turn out to be damaged later
-			c.again = append(c.again, g)
-		}
-		return s, here
-	}
-	missing, held := missingVotes(view.Only(slices.Compact(ids)), watched, func(g GroupID) bool {
-		c.again = append(c.again, g)
-		return !ready || c.held[g]
-	})
-	maps.Copy(c.held, held)
-	return missing
-}
-
-// missingVotes returns the groups that lack the vote of view's node, and the groups in which the node holds or owes a vote. A vote is
-// missing only if owed says so. A running node owes only votes that it held: when a dead node is removed, all others get new replicas at
-// once, and they must not all turn unready.
-func missingVotes(view *catalog.View, local func(GroupID) (GroupStatus, bool), owed func(GroupID) bool) (missing []GroupID, held map[GroupID]bool) {
-	held = map[GroupID]bool{}
-	for g := range view.Live() {
+	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
+		lacks := lacksVote(view, g, &replica)
+		if lacks || replica.Err != nil { // it may turn out to be damaged later
+			c.again = append(c.again, g.ID)
+		}
 		switch {
-		case !lacksVote(view, g, &replica):
-			held[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
-		case owed(g.ID):
-			missing, held[g.ID] = append(missing, g.ID), true
+		case !lacks:
+			c.held[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
+		case !ready || c.held[g.ID]:
+			missing, c.held[g.ID] = append(missing, g.ID), true
 		}
 	}
-	return missing, held
+	return missing
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.

@@ -203,15 +203,10 @@ func validRouting(s *View) error {
 	if s.Routing.Version == 0 || s.Routing.Version > wire.MaxNumber {
 		return fmt.Errorf("routing version %d", s.Routing.Version)
 	}
-	known := wire.MetadataGroup
 	for shard, g := range s.Routing.Shards {
-		if g == known && g != wire.MetadataGroup {
-			continue
-		}
 		if i, found := s.searchGroup(g); !found || g == wire.MetadataGroup || s.Groups[i].Deleted || s.Groups[i].Name != "" {
 			return fmt.Errorf("routing: shard %d goes to group %d, which is no data group", shard, g)
 		}
-		known = g
 	}
 	return nil
 }

@@ -92,12 +92,10 @@ func Inspect(path string, lockTimeout time.Duration) (*View, error) {
 
 // named fills the file's path into the errors that carry one.
 func named(err error, path string) error {
-	var corrupt *CorruptionError
-	if errors.As(err, &corrupt) {
+	if corrupt, ok := errors.AsType[*CorruptionError](err); ok {
 		corrupt.File = path
 	}
-	var format *FormatError
-	if errors.As(err, &format) {
+	if format, ok := errors.AsType[*FormatError](err); ok {
 		format.Path = path
 	}
 	return err

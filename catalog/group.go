@@ -88,26 +88,22 @@ func (g *Group) Settled() bool {
 
 // report returns g after members were reported.
 func (g Group) report(members wire.Membership) Group {
+	g = g.leave(members)
 	var since []Since
-	for _, n := range members.Members() {
+	var lost []wire.NodeID
+	for _, n := range slices.Sorted(slices.Values(members.Members())) {
 		switch at := g.SinceOf(n); {
 		case !g.Members.Contains(n):
 			since = append(since, Since{n, members.Index})
 		case at != 0:
 			since = append(since, Since{n, at})
 		}
-	}
-	slices.SortFunc(since, func(a, b Since) int { return cmp.Compare(a.Node, b.Node) })
-	g = g.leave(members)
-	var lost []wire.NodeID
-	for _, n := range members.Members() {
 		// Added again before its replica was ended: that one may be ended at any time.
 		early := !g.Members.Contains(n) && g.LeftAt(n) != 0
 		if slices.Contains(g.Lost, n) || early {
 			lost = append(lost, n)
 		}
 	}
-	slices.Sort(lost)
 	g.Members, g.Since, g.Lost = members, since, lost
 	return g
 }

@@ -19,7 +19,7 @@ type Logs interface {
 // CreateLogs makes the logs of self's groups in one commit. Untouched logs of a birth that a crash cut short are
 // replaced; touched ones mean that the catalog was lost, an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
-	var drop, create []wire.LogUpdate
+	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
 		if touched(old) {
 			return &UnsafeError{
@@ -27,12 +27,20 @@ func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 				Next: "catalog.db was lost: restore it from this very disk, never from an older copy; " + lostNode,
 			}
 		}
-		drop = append(drop, wire.LogUpdate{Group: old.Group, Drop: true})
 	}
 	for _, g := range groups {
 		if g.Origin.Contains(self) {
 			create = append(create, wire.LogUpdate{Group: g.ID, Create: true, SetMembership: true, Membership: g.Origin})
 		}
+	}
+	return replaceLogs(store, create)
+}
+
+// replaceLogs drops all logs in one commit, and makes the new ones in the next.
+func replaceLogs(store Logs, create []wire.LogUpdate) error {
+	var drop []wire.LogUpdate
+	for _, old := range store.Groups() {
+		drop = append(drop, wire.LogUpdate{Group: old.Group, Drop: true})
 	}
 	for _, batch := range [][]wire.LogUpdate{drop, create} {
 		if len(batch) == 0 {

@@ -11,7 +11,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/atomicfile"
-	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -96,21 +95,11 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if c.Addr == was.Addr {
 		return nil
 	}
-	for {
-		try, cancel := context.WithTimeout(ctx, registerTimeout)
-		reply, err := meta.ProposeMeta(try, c.Append(nil))
-		cancel()
-		if err == nil {
-			result, err := catalog.ParseResult(reply)
-			if err == nil && result.Outcome.Refused() {
-				err = fmt.Errorf("move node %d to %s: %s", c.ID, c.Addr, result.Outcome)
-			}
-			return err
-		}
-		if err := pause.For(ctx, registerPause); err != nil {
-			return err
-		}
+	result, err := insist(ctx, func(ctx context.Context) ([]byte, error) { return meta.ProposeMeta(ctx, c.Append(nil)) })
+	if result.Outcome.Refused() {
+		return fmt.Errorf("move node %d to %s: %s", c.ID, c.Addr, result.Outcome)
 	}
+	return err
 }
 
 // Remember records that the list has acted.

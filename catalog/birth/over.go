@@ -100,14 +100,5 @@ func Unmark(dir string) error {
 // CreateBase makes a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because
 // the cluster has admitted this directory as a new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
-	var batch []wire.LogUpdate
-	for _, old := range store.Groups() {
-		batch = append(batch, wire.LogUpdate{Group: old.Group, Drop: true})
-	}
-	if len(batch) > 0 {
-		if err := store.Commit(batch); err != nil {
-			return err
-		}
-	}
-	return store.Commit(beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
+	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
 }

@@ -2,6 +2,7 @@ package birth
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/epoch"
@@ -87,15 +88,13 @@ func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	for i := range groups {
 		origins[groups[i].ID] = groups[i].Origin
 	}
-	var batch []wire.LogUpdate
-	for i, b := range bases {
-		members := origins[b.Group]
-		batch = append(batch, beginsAfter(b, members)...)
-		if i == len(bases)-1 || len(batch) >= 2*basesPerCommit {
-			if err := store.Commit(batch); err != nil {
-				return err
-			}
-			batch = nil
+	for some := range slices.Chunk(bases, basesPerCommit) {
+		var batch []wire.LogUpdate
+		for _, b := range some {
+			batch = append(batch, beginsAfter(b, origins[b.Group])...)
+		}
+		if err := store.Commit(batch); err != nil {
+			return err
 		}
 	}
 	return nil

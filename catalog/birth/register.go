@@ -7,7 +7,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/pause"
-	"flotilla/raft/wire"
 )
 
 // Between attempts to register: short, because the first election is all that is waited for.
@@ -33,41 +32,38 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		return nil
 	}
 	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr, Version: version}
-	for {
-		if done, err := tryRegister(ctx, meta, c); done || err != nil {
-			return err
+	result, err := insist(ctx, func(ctx context.Context) ([]byte, error) {
+		// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
+		// but once that is applied here, the view has the present address.
+		if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
+			return nil, err
 		}
-		if err := pause.For(ctx, registerPause); err != nil {
-			return err
-		}
+		self, _ := meta.View().Topology.Find(c.ID)
+		c.Addr = self.Addr
+		return meta.ProposeMeta(ctx, c.Append(nil))
+	})
+	switch {
+	case result.Outcome == catalog.RefusedGeneration:
+		return RefusedGeneration(c.ID)
+	case result.Outcome == catalog.RefusedRemoved:
+		return fmt.Errorf("node %d: %w", c.ID, ErrRemoved)
+	case result.Outcome.Refused():
+		return fmt.Errorf("register node %d: %s", c.ID, result.Outcome)
 	}
+	return err
 }
 
-// tryRegister proposes once; false asks for another attempt. Doing it twice does no harm.
-func tryRegister(ctx context.Context, meta Meta, c catalog.RegisterNode) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
-	defer cancel()
-	// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
-	// but once that is applied here, the view has the present address.
-	if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
-		return false, nil
+// insist repeats a proposal until it has a result or ctx ends. Applying it twice must do no harm.
+func insist(ctx context.Context, propose func(context.Context) ([]byte, error)) (catalog.Result, error) {
+	for {
+		try, cancel := context.WithTimeout(ctx, registerTimeout)
+		reply, err := propose(try)
+		cancel()
+		if err == nil {
+			return catalog.ParseResult(reply)
+		}
+		if err := pause.For(ctx, registerPause); err != nil {
+			return catalog.Result{}, err
+		}
 	}
-	self, _ := meta.View().Topology.Find(c.ID)
-	c.Addr = self.Addr
-	reply, err := meta.ProposeMeta(ctx, c.Append(nil))
-	if err != nil {
-		return false, nil
-	}
-	result, err := catalog.ParseResult(reply)
-	switch {
-	case err != nil:
-		return false, err
-	case result.Outcome == catalog.RefusedGeneration:
-		return false, RefusedGeneration(c.ID)
-	case result.Outcome == catalog.RefusedRemoved:
-		return false, fmt.Errorf("node %d: %w", wire.NodeID(c.ID), ErrRemoved)
-	case result.Outcome.Refused():
-		return false, fmt.Errorf("register node %d: %s", c.ID, result.Outcome)
-	}
-	return true, nil
 }

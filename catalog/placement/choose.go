@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )
 
@@ -34,7 +35,7 @@ func (c *Chooser) Fits(v *catalog.View) bool {
 func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	var g placed
 	for len(g.voters) < c.p.want {
-		g.voters = with(g.voters, c.p.roster.least(g.voters).id)
+		g.voters = membership.With(g.voters, c.p.roster.least(g.voters).id)
 	}
 	if s := c.p.leastLeading(&g); s != nil {
 		g.leader = s.id

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )
 
@@ -14,12 +15,11 @@ func (p *planner) planMeta() {
 	if g.Group == nil {
 		return // the cluster is not founded yet
 	}
-	voters := g.voters
-	if !g.moving || !p.roster.allEligible(voters) {
-		voters = p.roster.keepEligible(voters)
+	voters := filter(g.voters, p.roster.eligible)
+	if !g.moving || len(voters) < len(g.voters) {
 		for i := 0; i < len(p.roster) && len(voters) < min(p.eligible, metaVoters); i++ {
 			if s := &p.roster[i]; s.eligible {
-				voters = with(voters, s.id)
+				voters = membership.With(voters, s.id)
 			}
 		}
 	}
@@ -30,7 +30,7 @@ func (p *planner) planMeta() {
 		s := &p.roster[i]
 		here := s.state != catalog.NodeRemoved && (s.registered || s.eligible)
 		if s.state == catalog.NodeLeaving {
-			here = s.busy && g.Wants(s.id)
+			here = p.busy(s.id) && g.Wants(s.id)
 		}
 		if here && !slices.Contains(voters, s.id) && len(voters)+len(learners) < wire.MaxMembers {
 			learners = append(learners, s.id)

@@ -66,7 +66,7 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	}
 	d := duty{v: v, g: &g, w: &w, m: m}
 	if slices.Contains(g.Lost, w.Self) {
-		return d.handOver(w.Self) // another data directory has replaced this one
+		return d.handOver() // another data directory has replaced this one
 	}
 	for _, rule := range [...]func(*duty) Step{
 		(*duty).takeOutLost, (*duty).takeOutRemoved, (*duty).add, (*duty).dropLearners, (*duty).dropVoter, (*duty).prefer,
@@ -111,14 +111,14 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
 		case n == d.w.Self:
-			if s := d.handOver(n); s.Kind != Nothing {
+			if s := d.handOver(); s.Kind != Nothing {
 				return s
 			}
 		default:
 			return d.change(wire.ChangeRemove, n)
 		}
 	}
-	return d.changeAll(wire.ChangeRemove, filter(d.m.Learners, gone))
+	return d.change(wire.ChangeRemove, filter(d.m.Learners, gone)...)
 }
 
 // add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
@@ -127,15 +127,15 @@ func (d *duty) add() Step {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
 	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
-	return d.changeAll(wire.ChangeAddLearner, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))])
+	return d.change(wire.ChangeAddLearner, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))]...)
 }
 
 // dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a learner before the plan has it.
 func (d *duty) dropLearners() Step {
-	return d.changeAll(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
+	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
 		return !d.g.Wants(n) && (d.g.ID != wire.MetadataGroup || node.State == catalog.NodeLeaving)
-	}))
+	})...)
 }
 
 // dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move never reduces redundancy. The
@@ -156,7 +156,7 @@ func (d *duty) dropVoter() Step {
 		}
 	}
 	if slices.Contains(extra, d.w.Self) {
-		return d.handOver(d.w.Self)
+		return d.handOver()
 	}
 	return Step{}
 }
@@ -189,11 +189,11 @@ func (d *duty) prefer() Step {
 	return Step{Kind: Transfer, To: to}
 }
 
-// handOver moves leadership away from self: to the preferred leader, else to a wanted voter, else to any voter.
-func (d *duty) handOver(self wire.NodeID) Step {
+// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter.
+func (d *duty) handOver() Step {
 	for _, list := range [...][]wire.NodeID{{d.g.Leader}, d.g.Voters, d.m.Voters} {
 		for _, n := range list {
-			if n != self && d.fit(n) {
+			if n != d.w.Self && d.fit(n) {
 				return Step{Kind: Transfer, To: n}
 			}
 		}
@@ -213,12 +213,8 @@ func (d *duty) removed(n wire.NodeID) bool {
 	return node.State == catalog.NodeRemoved
 }
 
-func (d *duty) change(kind wire.ChangeKind, n wire.NodeID) Step {
-	return d.changeAll(kind, []wire.NodeID{n})
-}
-
-// changeAll does the same to all nodes in list, or to as many as one step may change.
-func (d *duty) changeAll(kind wire.ChangeKind, list []wire.NodeID) Step {
+// change does the same to all nodes in list, or to as many as one step may change.
+func (d *duty) change(kind wire.ChangeKind, list ...wire.NodeID) Step {
 	if len(list) == 0 {
 		return Step{}
 	}

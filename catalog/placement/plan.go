@@ -19,7 +19,6 @@ func Plan(v *catalog.View) []catalog.Change {
 	if p.eligible == 0 {
 		return nil // no node could take a replica
 	}
-	p.occupy()
 	p.planMeta()
 	p.repair()
 	p.balance()
@@ -54,7 +53,6 @@ func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
-	p.occupy()
 	if p.planMeta(); p.meta.changed {
 		return nil
 	}
@@ -161,20 +159,10 @@ func (p *planner) changes() []catalog.Change {
 	return out
 }
 
-// occupy sets seat.busy, if any node is leaving.
-func (p *planner) occupy() {
-	if !slices.ContainsFunc(p.roster, func(s seat) bool { return s.state == catalog.NodeLeaving }) {
-		return
-	}
-	for i := range p.data {
-		g := &p.data[i]
-		p.roster.occupy(g.Members.Voters)
-		p.roster.occupy(g.Members.Learners)
-		p.roster.occupy(g.voters)
-		p.roster.occupy(g.learners)
-	}
-	p.roster.occupy(p.meta.Members.Voters)
-	p.roster.occupy(p.meta.voters)
+// busy reports whether n is an actual or wanted member of a data group, or voter of group 0, before this plan.
+func (p *planner) busy(n wire.NodeID) bool {
+	return p.meta.Members.IsVoter(n) || slices.Contains(p.meta.Voters, n) ||
+		slices.ContainsFunc(p.data, func(g placed) bool { return g.Members.Contains(n) || g.Wants(n) })
 }
 
 // retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It
@@ -182,22 +170,8 @@ func (p *planner) occupy() {
 func (p *planner) retire() {
 	for _, s := range p.roster {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
-		if s.state == catalog.NodeLeaving && !s.busy && !member && p.room() {
+		if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.room() {
 			p.gone = append(p.gone, s.id)
 		}
 	}
-}
-
-// with returns the sorted list with n added. It does not modify list.
-func with(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
-	at, found := slices.BinarySearch(list, n)
-	if found {
-		return list
-	}
-	return slices.Insert(slices.Clone(list), at, n)
-}
-
-// without returns a copy of list without n, or nil if that is empty.
-func without(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
-	return filter(list, func(x wire.NodeID) bool { return x != n })
 }

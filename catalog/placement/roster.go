@@ -18,9 +18,6 @@ type seat struct {
 	eligible bool
 	// replicas and leads count the data groups that want the node as a voter and as their leader.
 	replicas, leads int
-	// busy: the node is an actual or wanted member of a data group, or voter of group 0. It is only computed if a node is
-	// leaving.
-	busy bool
 }
 
 // roster is the topology, sorted by id.
@@ -46,16 +43,6 @@ func (r roster) find(n wire.NodeID) *seat {
 func (r roster) eligible(n wire.NodeID) bool {
 	s := r.find(n)
 	return s != nil && s.eligible
-}
-
-// allEligible reports whether every node in list is eligible.
-func (r roster) allEligible(list []wire.NodeID) bool {
-	return !slices.ContainsFunc(list, func(n wire.NodeID) bool { return !r.eligible(n) })
-}
-
-// keepEligible returns a new list of those in list that are eligible.
-func (r roster) keepEligible(list []wire.NodeID) []wire.NodeID {
-	return slices.DeleteFunc(slices.Clone(list), func(n wire.NodeID) bool { return !r.eligible(n) })
 }
 
 func (r roster) countEligible() int {
@@ -96,15 +83,6 @@ func (r roster) count(list []wire.NodeID, delta int) {
 	for _, n := range list {
 		if s := r.find(n); s != nil {
 			s.replicas += delta
-		}
-	}
-}
-
-// occupy notes that the nodes in list are busy.
-func (r roster) occupy(list []wire.NodeID) {
-	for _, n := range list {
-		if s := r.find(n); s != nil {
-			s.busy = true
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )
 
@@ -77,7 +78,7 @@ func (p *planner) urgencyOf(g *placed) urgency {
 // refill returns the voters that g should have: those that may stay, and the nodes with the fewest replicas in
 // place of those that may not.
 func (p *planner) refill(g *placed) []wire.NodeID {
-	voters := p.roster.keepEligible(g.voters)
+	voters := filter(g.voters, p.roster.eligible)
 	for len(voters) > p.want {
 		worst := voters[0]
 		for _, n := range voters[1:] {
@@ -85,10 +86,10 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 				worst = n
 			}
 		}
-		voters = without(voters, worst)
+		voters = membership.Without(voters, worst)
 	}
 	for len(voters) < p.want {
-		voters = with(voters, p.roster.least(voters).id)
+		voters = membership.With(voters, p.roster.least(voters).id)
 	}
 	return voters
 }
@@ -129,7 +130,7 @@ func (p *planner) balance() {
 		if g == nil {
 			return // all candidates are already moving
 		}
-		p.replace(g, with(without(g.voters, from.id), to.id))
+		p.replace(g, membership.With(membership.Without(g.voters, from.id), to.id))
 	}
 }
 

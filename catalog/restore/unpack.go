@@ -160,10 +160,7 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 	if err != nil {
 		return err
 	}
-	origins := map[wire.GroupID]wire.Membership{}
-	for i := range groups {
-		origins[groups[i].ID] = groups[i].Origin
-	}
+	placed := catalog.View{Groups: groups}
 	meta := m.src.Meta()
 	m.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
 	for {
@@ -177,11 +174,11 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 		if _, err := m.cfg.above(max(m.last, epoch.Epoch(g.Epoch))); err != nil {
 			return err
 		}
-		origin := origins[g.Group]
-		if !origin.Contains(m.cfg.NodeID) {
+		group, _ := placed.FindGroup(g.Group)
+		if !group.Origin.Contains(m.cfg.NodeID) {
 			continue
 		}
-		if err := m.state(store, g, origin); err != nil {
+		if err := m.state(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
 		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})

@@ -63,11 +63,8 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 // firstUp returns the first of nodes that is connected or this one, or NoNode. A new group whose preferred leader is down would
 // wait for an election timeout.
 func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
-	peers := s.cfg.Peers()
-	for _, n := range nodes {
-		if _, up := peers[n]; up || n == s.cfg.Self {
-			return n
-		}
+	if i := slices.IndexFunc(nodes, s.alive()); i >= 0 {
+		return nodes[i]
 	}
 	return wire.NoNode
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/raft/wire"
 )
 
@@ -46,13 +47,8 @@ type Replica struct {
 	Refusing []wire.NodeID
 }
 
-// Meta is group 0 as a steward uses it; see birth.Meta.
-type Meta interface {
-	// View is the catalog as applied here.
-	View() *catalog.View
-	// ProposeMeta proposes a command to group 0 and returns its result once this node has applied it.
-	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
-}
+// Meta is group 0 as a steward uses it.
+type Meta = birth.Meta
 
 // MetaLog orders a steward's work against the log of group 0.
 type MetaLog interface {

@@ -119,13 +119,10 @@ func (s *Steward) Run(ctx context.Context) {
 		case <-ctx.Done():
 		case <-s.woken:
 			woken = true
-		case now := <-every.C:
+		case <-every.C:
 			woken = false
 			s.agenda.Tick()
 			s.planned = false
-			s.mu.Lock()
-			s.mu.schedule.forget(now)
-			s.mu.Unlock()
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package steward
 
 import (
-	"maps"
 	"time"
 
 	"flotilla/catalog"
@@ -102,7 +101,6 @@ func (s *Schedule) Begin(t *Task, now time.Time) bool {
 		return false
 	}
 	s.running[t.Key] = true
-	delete(s.notBefore, t.Key)
 	return true
 }
 
@@ -111,6 +109,7 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 	delete(s.running, t.Key)
 	if err == nil {
 		delete(s.rested, t.Key)
+		delete(s.notBefore, t.Key)
 		return
 	}
 	rest := max(t.rest, min(2*s.rested[t.Key], t.maxRest))
@@ -122,8 +121,3 @@ func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
 // Room returns for how many data groups a task can start. It leaves places for group 0 and the plan.
 func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }
-
-// forget drops the rests that are over.
-func (s *Schedule) forget(now time.Time) {
-	maps.DeleteFunc(s.notBefore, func(_ TaskKey, until time.Time) bool { return now.After(until) })
-}

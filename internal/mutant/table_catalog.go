@@ -224,8 +224,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"d.changeAll(wire.ChangeAddLearner, fresh",
-			"d.changeAll(mutant.If(FAULT, wire.ChangePromote, wire.ChangeAddLearner), fresh",
+			"d.change(wire.ChangeAddLearner, fresh",
+			"d.change(mutant.If(FAULT, wire.ChangePromote, wire.ChangeAddLearner), fresh",
 		}},
 	},
 	{
@@ -278,8 +278,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestPlan",
 		Edits: []Edit{{
 			"catalog/placement/plan.go",
-			"if s.state == catalog.NodeLeaving && !s.busy && !member && p.room() {",
-			"if s.state == catalog.NodeLeaving && !s.busy && (!member || FAULT) && p.room() {",
+			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.room() {",
+			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && (!member || FAULT) && p.room() {",
 		}},
 	},
 	{

@@ -70,8 +70,8 @@ var multiraftFaults = []Mutant{
 		Killer: ". TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
 			"identity.go",
-			"if !g.host.founding.Load()",
-			"if !g.host.founding.Load() || FAULT",
+			"if !in.host.founding.Load()",
+			"if !in.host.founding.Load() || FAULT",
 		}},
 	},
 	{

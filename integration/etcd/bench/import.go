@@ -46,11 +46,12 @@ func importFile(ctx context.Context, c *cluster) error {
 		do   func(context.Context) error
 	}{
 		{"nothing", lasting(*duration)},
+		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
+		// The copies come last. When their pages are freed, a virtual machine may stall its disk.
 		{"one-copy", func(context.Context) error { return copyAndSync(file, copied) }},
 		{"a-copy-per-node", func(context.Context) error {
 			return inParallel(c.Nodes, c.Nodes, func(i int) error { return copyAndSync(file, fmt.Sprint(copied, i)) })
 		}},
-		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
 	} {
 		var took time.Duration
 		r, err := c.measure(ctx, step.name, quiet, func(ctx context.Context) error {

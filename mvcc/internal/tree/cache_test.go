@@ -46,6 +46,9 @@ func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
 	p := hotPool()
 	small, large := fileWithKeys(t, p, 300), fileWithKeys(t, p, 20_000)
 	before := len(small.File.cache.nodes)
+	if !large.File.CacheHasRoom() {
+		t.Error("writing the large file has filled the cache")
+	}
 	must(t, readAll(large))
 	if all, kept := p.cached.Load(), len(small.File.cache.nodes); all > p.MaxCached || kept != before {
 		t.Errorf("%d bytes are cached, and the small file keeps %d of %d nodes", all, kept, before)

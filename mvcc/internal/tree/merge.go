@@ -156,10 +156,12 @@ func (b *builder) emit(level, n int) {
 	b.add(level+1, parent)
 }
 
-// cacheIfHot spares the next writes a read of what this merge has just written.
+// cacheIfHot spares the next writes a read of what this merge has just written. It leaves a large file out, because restoring
+// or rewriting that would fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
-	if p.Hot != nil && len(n) <= maxCacheNode && (n.level() > 0 || p.Hot(n.key(0))) && b.file.CacheHasRoom() {
+	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
+	if hot && len(n) <= maxCacheNode && b.live <= p.MaxCached/4 && b.file.CacheHasRoom() {
 		p.remember(&b.file.cache, r, slices.Clone(n))
 	}
 }

@@ -202,11 +202,12 @@ type blobDamage struct {
 func readBlob(b []byte, gen uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, gen, seq)
 	if bad != nil {
-		if bad.version != 0 || firstRecord(b, gen, seq) == 0 {
-			return []blobDamage{*bad}
+		if bad.version == 0 {
+			for _, rec := range findRecords(b, gen, seq) {
+				bad.harmless, bad.whole = true, false
+				use(rec)
+			}
 		}
-		bad.harmless, bad.whole = true, false
-		walkRecords(b, firstRecord(b, gen, seq), use)
 		return []blobDamage{*bad}
 	}
 	var damage []blobDamage
@@ -281,59 +282,44 @@ func readDirectory(b []byte, gen uint32, seq uint64) ([]byte, *blobDamage) {
 	return dir, nil
 }
 
-// firstRecord finds the records when header or directory is damaged. It tries each directory size until that many valid records
-// fill the rest of the blob exactly. It returns their offset, or 0.
-func firstRecord(b []byte, gen uint32, seq uint64) int {
+// findRecords finds the records when header or directory is damaged. It tries each directory size until that many valid records
+// fill the rest of the blob exactly. If none does, it returns nil.
+func findRecords(b []byte, gen uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
-		count := (off - blobHeaderBytes) / dirEntryBytes
-		if walkRecords(b, off, nil) != count {
+		if countRecords(b[off:]) != (off-blobHeaderBytes)/dirEntryBytes {
 			continue
 		}
-		if verified(b, off, gen, seq) {
-			return off
+		if recs := intactRecords(b, off, gen, seq); recs != nil {
+			return recs
 		}
 	}
-	return 0
+	return nil
 }
 
-// verified reports whether every record from off on has the right checksum.
-func verified(b []byte, off int, gen uint32, seq uint64) bool {
+// intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is damaged.
+func intactRecords(b []byte, off int, gen uint32, seq uint64) (recs []record) {
 	for off < len(b) {
-		n := int(binary.BigEndian.Uint32(b[off:]))
-		payload := b[off+recHeaderBytes : off+recHeaderBytes+n]
+		payload := b[off+recHeaderBytes:][:binary.BigEndian.Uint32(b[off:])]
 		if recordSum(gen, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
-			return false
+			return nil
 		}
-		if _, err := decodePayload(payload, nil); err != nil {
-			return false
+		rec, err := decodePayload(payload, nil)
+		if err != nil {
+			return nil
 		}
-		off += recHeaderBytes + n
+		rec.off = uint32(off)
+		recs, off = append(recs, rec), off+recHeaderBytes+len(payload)
 	}
-	return true
+	return recs
 }
 
-// walkRecords counts the records from off on by following their lengths. It returns -1 if they do not end where the blob does. If
-// use is not nil, it gets each decoded record; verify the checksums first.
-func walkRecords(b []byte, off int, use func(record)) int {
-	n := 0
-	for off < len(b) {
-		if len(b)-off < recHeaderBytes {
+// countRecords counts the records in b by following their lengths. It returns -1 if they do not end where b does.
+func countRecords(b []byte) (n int) {
+	for ; len(b) > 0; n++ {
+		if len(b) < recHeaderBytes || int64(binary.BigEndian.Uint32(b)) > int64(len(b)-recHeaderBytes) {
 			return -1
 		}
-		length := int(binary.BigEndian.Uint32(b[off:]))
-		if length < 0 || length > len(b)-off-recHeaderBytes { // negative where int has 32 bits
-			return -1
-		}
-		if use != nil {
-			rec, err := decodePayload(b[off+recHeaderBytes:off+recHeaderBytes+length], nil)
-			if err != nil {
-				return -1
-			}
-			rec.off = uint32(off)
-			use(rec)
-		}
-		off += recHeaderBytes + length
-		n++
+		b = b[recHeaderBytes:][binary.BigEndian.Uint32(b):]
 	}
 	return n
 }

@@ -144,7 +144,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 		if err = s.write(next); err == nil {
 			s.switchTo(next)
 		} else {
-			s.house.spare, next = next, nil
+			next = nil
 		}
 	}
 	// Without space for a new file, the journal of the old one may still have room.

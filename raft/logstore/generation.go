@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -35,46 +36,29 @@ type source struct {
 	file   *sealed
 	closed chan struct{}
 
-	mu      sync.Mutex
-	readers int
-	retired bool
-	err     error
+	// holders counts the readers, and the store until it retires the source.
+	holders atomic.Int64
+	retired sync.Once
+	err     error // of closing
 }
 
 func newSource(a *active, file *sealed) *source {
-	return &source{active: a, file: file, closed: make(chan struct{})}
+	s := &source{active: a, file: file, closed: make(chan struct{})}
+	s.acquire()
+	return s
 }
 
 // acquire keeps the source open until release. Callers hold the store's lock, under which sources are
 // retired, so a retired one is never acquired.
-func (s *source) acquire() {
-	s.mu.Lock()
-	s.readers++
-	s.mu.Unlock()
-}
-
-func (s *source) release() {
-	s.mu.Lock()
-	s.readers--
-	last := s.readers == 0 && s.retired
-	s.mu.Unlock()
-	if last {
-		s.close()
-	}
-}
+func (s *source) acquire() { s.holders.Add(1) }
 
 // retire closes the source, now or when the last reader lets go.
-func (s *source) retire() {
-	s.mu.Lock()
-	last := s.readers == 0 && !s.retired
-	s.retired = true
-	s.mu.Unlock()
-	if last {
-		s.close()
-	}
-}
+func (s *source) retire() { s.retired.Do(s.release) }
 
-func (s *source) close() {
+func (s *source) release() {
+	if s.holders.Add(-1) > 0 {
+		return
+	}
 	if s.active != nil {
 		s.err = s.active.close()
 	} else {

@@ -75,11 +75,11 @@ func (r *replay) file(num uint32, path string) error {
 
 // content replays gen from p. placed is false if the marker is unreadable, so that the blobs have no known position.
 func (r *replay) content(gen *generation, p *sealed) (placed bool, err error) {
-	records, mark, err := r.stateIn(gen, p)
+	records, err := r.stateIn(gen, p)
 	if err != nil {
 		return false, err
 	}
-	m, err := r.begin(gen, mark, records)
+	m, err := r.begin(gen, records)
 	if m == nil || err != nil {
 		return false, err
 	}
@@ -151,31 +151,26 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	}
 }
 
-// stateIn reads the state records and the marker of gen. mark is nil if it is missing. Damaged pages are reported to found.
-func (r *replay) stateIn(gen *generation, p *sealed) (records map[wire.GroupID][]byte, mark []byte, err error) {
-	records = map[wire.GroupID][]byte{}
+// stateIn reads the state records and the marker of gen. Damaged pages are reported to found.
+func (r *replay) stateIn(gen *generation, p *sealed) (stateValues, error) {
+	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
 	if err = r.absorb(err); err != nil || !ok {
-		return records, nil, err
+		return records, err
 	}
 	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {
-		if string(k) == string(markerKey) {
-			mark = slices.Clone(v)
-		} else if id, is := groupOf(k); is {
-			records[id] = slices.Clone(v)
-		}
-		return nil
+		return records.put(k, v)
 	}, Bad: func(d *boltfile.Damage) error { // align finds out which records are missing
 		r.found(Corrupted{Err: &CorruptionError{File: gen.path, Key: d.Key, Detail: d.Detail}})
 		return nil
 	}}
-	return records, mark, w.Walk(root)
+	return records, w.Walk(root)
 }
 
 // begin aligns the index with the state records of gen and returns the decoded marker. If the marker is unreadable it returns
 // nil, and gen cannot be replayed.
-func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]byte) (*marker, error) {
-	m, bad := decodeMarker(mark, gen.num)
+func (r *replay) begin(gen *generation, records stateValues) (*marker, error) {
+	m, bad := decodeMarker(records[string(markerKey)], gen.num)
 	switch {
 	case bad != nil:
 		r.suspectAll(&CorruptionError{File: gen.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
@@ -196,11 +191,11 @@ func (r *replay) begin(gen *generation, mark []byte, records map[wire.GroupID][]
 }
 
 // align sets each group to its state record, and drops the groups that the marker does not list.
-func (r *replay) align(gen *generation, m *marker, records map[wire.GroupID][]byte) {
+func (r *replay) align(gen *generation, m *marker, records stateValues) {
 	oldest := r.next == 0 && len(r.gens) == 0
 	for _, id := range m.groups {
 		g := r.groups[id]
-		rec, bad := decodeGroupRecord(records[id], gen.num, id)
+		rec, bad := decodeGroupRecord(records[string(groupKey(id))], gen.num, id)
 		if bad != nil {
 			damage := &CorruptionError{File: gen.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
 			if g == nil {
@@ -250,20 +245,10 @@ func agrees(g *group, rec *groupRecord) bool {
 // matching, thesis section 3.5).
 func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	s := &rec.state
-	lo, hi := s.First, s.Last+1
-	if len(g.spans) > 0 {
-		before := g.spans[0].first
-		after := g.spans[len(g.spans)-1].end()
-		if before < lo {
-			g.cutSpans(before, min(lo, after), counts)
-		}
-		if after > hi {
-			g.cutSpans(max(hi, before), after, counts)
-		}
-		if !slices.Equal(g.runs, rec.runs) {
-			next := &group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}
-			g.cutForeign(next, counts)
-		}
+	g.cutSpans(0, s.First, counts)
+	g.cutSpans(s.Last+1, math.MaxUint64, counts)
+	if !slices.Equal(g.runs, rec.runs) {
+		g.cutForeign(&group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}, counts)
 	}
 	g.hard, g.membership = s.HardState, s.Membership
 	g.first, g.last, g.prevTerm, g.runs = s.First, s.Last, s.PrevTerm, rec.runs

@@ -81,21 +81,12 @@ func resize(fs fileSystem, path string, size int64) error {
 	return errors.Join(f.Truncate(size), f.Sync(), f.Close())
 }
 
-// collect takes the outcome of a preparation, waiting for it if wait is waitForIt.
-func (h *housekeeper) collect(s *Store, wait waiting) error {
+// collect waits for the preparation under way, if there is one, and takes its outcome.
+func (h *housekeeper) collect(s *Store) error {
 	if !h.pending {
 		return nil
 	}
-	var o outcome
-	if wait == waitForIt {
-		o = <-h.ready
-	} else {
-		select {
-		case o = <-h.ready:
-		default:
-			return nil
-		}
-	}
+	o := <-h.ready
 	h.pending = false
 	h.spare = o.next
 	if o.err != nil {
@@ -104,14 +95,7 @@ func (h *housekeeper) collect(s *Store, wait waiting) error {
 	return o.err
 }
 
-type waiting int
-
-const (
-	justLook waiting = iota
-	waitForIt
-)
-
-// takeOver returns the new file if the coming commit should rotate, and otherwise nil.
+// takeOver returns the new file if the coming commit should rotate, and otherwise nil. The file stays the spare until switchTo.
 func (h *housekeeper) takeOver(s *Store) (*generation, error) {
 	w := &s.writer
 	if w.gen == nil {
@@ -122,28 +106,23 @@ func (h *housekeeper) takeOver(s *Store) (*generation, error) {
 	if !due && size < rotate/2 {
 		return nil, nil
 	}
-	wait := justLook
-	if size >= 2*rotate { // the disk is slow to prepare a file: do not outgrow the map
-		wait = waitForIt
-	}
-	if due {
-		_ = h.collect(s, wait) // on failure keep the active file; collect has emitted an event
+	// If the disk is slow to prepare a file, wait for it rather than outgrow the map.
+	if due && (len(h.ready) > 0 || size >= 2*rotate) {
+		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
 	}
 	h.prepare(s)
-	if !due || h.spare == nil {
+	if !due {
 		return nil, nil
 	}
-	next := h.spare
-	h.spare = nil
-	return next, nil
+	return h.spare, nil
 }
 
 // first returns the file for the first commit after Open. A full disk does not fence the store, because nothing was written yet.
 func (h *housekeeper) first(s *Store) (*generation, error) {
-	err := h.collect(s, waitForIt)
+	err := h.collect(s)
 	if err != nil || h.spare == nil {
 		h.prepare(s)
-		err = h.collect(s, waitForIt)
+		err = h.collect(s)
 	}
 	switch {
 	case diskspace.Full(err):
@@ -151,14 +130,12 @@ func (h *housekeeper) first(s *Store) (*generation, error) {
 	case err != nil:
 		return nil, s.fenceOff(err)
 	}
-	next := h.spare
-	h.spare = nil
-	return next, nil
+	return h.spare, nil
 }
 
 // stop waits for background work and removes the unused spare file.
 func (h *housekeeper) stop(s *Store) error {
-	_ = h.collect(s, waitForIt)
+	_ = h.collect(s)
 	h.work.Wait()
 	if h.spare == nil {
 		return nil
@@ -183,7 +160,7 @@ func (s *Store) switchTo(next *generation) {
 	s.mu.Unlock()
 	w.order = append(w.order, next)
 	w.gen = next
-	s.house.renew = false
+	s.house.spare, s.house.renew = nil, false
 	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
 		src := last.source

@@ -144,19 +144,11 @@ func (f *frozen) replay(r *replay, i int) error {
 
 // active replays a generation through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
 func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64) error {
-	records := map[wire.GroupID][]byte{}
-	var mark []byte
+	records := stateValues{}
 	_ = r.absorb(a.view("s", func(tx *bolt.Tx) error {
-		return tx.Bucket(bucketState).ForEach(func(k, v []byte) error {
-			if string(k) == string(markerKey) {
-				mark = slices.Clone(v)
-			} else if id, is := groupOf(k); is {
-				records[id] = slices.Clone(v)
-			}
-			return nil
-		})
+		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
-	m, err := r.begin(gen, mark, records)
+	m, err := r.begin(gen, records)
 	if m == nil || err != nil {
 		return err
 	}
@@ -191,10 +183,10 @@ func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	renew = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &generation{num: math.MaxUint32}
 	m := marker{version: formatVersion, gen: virtual.num, base: f.next}
-	records := map[wire.GroupID][]byte{}
+	records := stateValues{}
 	for id, rec := range f.records {
 		m.groups = append(m.groups, id)
-		records[id] = appendGroupRecord(virtual.num, &rec)
+		records[string(groupKey(id))] = appendGroupRecord(virtual.num, &rec)
 	}
 	slices.Sort(m.groups)
 	r.align(virtual, &m, records)

@@ -1,8 +1,6 @@
 package boltfile
 
-import (
-	"errors"
-)
+import "errors"
 
 // Place says where in the file a value is.
 type Place struct {
@@ -44,17 +42,17 @@ func (w *Walker) walk(pg Page, depth int) error {
 	var spare []byte // the buffer of the previous child
 	for i := range pg.count {
 		e, err := pg.element(i)
+		var child Page
 		if err == nil {
-			var child Page
-			if child, err = pg.p.page(e.child, spare); err == nil {
-				spare = child.buf
-				if err := w.walk(child, depth+1); err != nil {
-					return err
-				}
-				continue
-			}
+			child, err = pg.p.page(e.child, spare)
 		}
-		if err := w.report(err); err != nil {
+		if err == nil {
+			spare = child.buf
+			err = w.walk(child, depth+1)
+		} else {
+			err = w.report(err)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -105,11 +103,7 @@ func (w *Walker) visit(pg Page, i int) error {
 
 // report hands damage to Bad and returns every other error.
 func (w *Walker) report(err error) error {
-	if err == nil {
-		return nil
-	}
-	var c *Damage
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*Damage](err); ok {
 		return w.Bad(c)
 	}
 	return err

@@ -55,7 +55,7 @@ func (p *applyPool) addApplier(l *applyLane) {
 	p.e.running.Go(func() {
 		a := &applier{e: p.e}
 		defer p.replace(l, a)
-		for p.runNextOf(l, a, waitForWork) {
+		for p.runNextOf(l, a) {
 		}
 	})
 }

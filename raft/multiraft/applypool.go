@@ -89,21 +89,14 @@ func (p *applyPool) push(g *group) {
 	p.wakeGrower()
 }
 
-// patience says what runNext does when nothing is runnable.
-type patience uint8
-
-const (
-	waitForWork patience = iota
-	returnWhenIdle
-)
-
 // runNext runs the next group of an engine that was not started; false when there is none, or after close.
-func (p *applyPool) runNext(a *applier, idle patience) bool { return p.runNextOf(&p.mu.data, a, idle) }
+func (p *applyPool) runNext(a *applier) bool { return p.runNextOf(&p.mu.data, a) }
 
 // runNextOf runs the next group of l. It returns false after close, and when there is none and a is not to wait for one.
-func (p *applyPool) runNextOf(l *applyLane, a *applier, idle patience) bool {
+// Only the appliers of a started engine wait.
+func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
-	for l.len() == 0 && !p.mu.closed && idle == waitForWork {
+	for l.len() == 0 && !p.mu.closed && p.e.started.Load() {
 		if l.idle >= p.e.cfg.ApplyWorkers { // enough others wait
 			l.appliers--
 			break

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"slices"
+	"sort"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -40,12 +41,7 @@ func (m *logMarks) add(index wire.Index, size, step int64) bool {
 
 // before returns the last marked index that is followed by at least bytes of log, 0 for none.
 func (m *logMarks) before(bytes int64) wire.Index {
-	at, _ := slices.BinarySearchFunc(m.marks, m.total-bytes, func(k logMark, total int64) int {
-		if k.total <= total {
-			return -1
-		}
-		return 1
-	})
+	at := sort.Search(len(m.marks), func(i int) bool { return m.total-m.marks[i].total < bytes })
 	if at == 0 {
 		return 0
 	}
@@ -54,13 +50,7 @@ func (m *logMarks) before(bytes int64) wire.Index {
 
 // forget drops the marks below index.
 func (m *logMarks) forget(index wire.Index) {
-	at, _ := slices.BinarySearchFunc(m.marks, index, func(k logMark, index wire.Index) int {
-		if k.index < index {
-			return -1
-		}
-		return 1
-	})
-	m.marks = slices.Delete(m.marks, 0, at)
+	m.marks = slices.DeleteFunc(m.marks, func(k logMark) bool { return k.index < index })
 }
 
 // shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to least.

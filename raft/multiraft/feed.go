@@ -50,10 +50,7 @@ func (f *Feed) add(id wire.GroupID) {
 	defer f.mu.Unlock()
 	if f.ids == nil {
 		f.ids = map[wire.GroupID]struct{}{}
-		select {
-		case f.changed <- struct{}{}:
-		default:
-		}
+		ring(f.changed)
 	}
 	f.ids[id] = struct{}{}
 }

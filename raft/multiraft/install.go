@@ -36,9 +36,7 @@ func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
 		then(err)
 		return
 	}
-	if !g.w.inbox.order(func(w *worker) { w.offered(g, m, then) }) {
-		then(g.stopped())
-	}
+	e.order(g.id, then, func(w *worker) { w.offered(g, m, then) })
 }
 
 // receiver returns group id if it is in service.
@@ -109,9 +107,7 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(err
 		then(err)
 		return
 	}
-	if !g.w.inbox.order(func(w *worker) { w.beginInstall(g, &taking{state: s, then: then}) }) {
-		then(g.stopped())
-	}
+	e.order(id, then, func(w *worker) { w.beginInstall(g, &taking{state: s, then: then}) })
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
@@ -220,10 +216,7 @@ func (b *pendingBook) jump(g *group, index wire.Index, term wire.Term) {
 		if p.index > index {
 			why = g.errorf(wire.CodeNotApplied, "another leader's entry took its place")
 		}
-		b.pop()
-		for _, prop := range p.props {
-			prop.settle(Result{}, why)
-		}
+		b.failFirst(why)
 	}
 }
 

@@ -182,32 +182,33 @@ func (b *pendingBook) commit(g *group, index wire.Index, term wire.Term) []*prop
 	for b.len() > 0 {
 		p := b.entries[b.head]
 		if p.term == term && p.index == index {
-			b.pop()
-			return p.props
+			return b.pop()
 		}
 		if p.term >= term && p.index > index {
 			return nil
 		}
-		b.pop()
-		for _, prop := range p.props {
-			prop.settle(Result{}, g.errorf(wire.CodeNotApplied, "another leader's entry took its place"))
-		}
+		b.failFirst(g.errorf(wire.CodeNotApplied, "another leader's entry took its place"))
 	}
 	return nil
 }
 
-func (b *pendingBook) pop() {
+func (b *pendingBook) pop() []*proposal {
+	props := b.entries[b.head].props
 	b.entries[b.head] = pendingEntry{}
 	b.head++
+	return props
+}
+
+// failFirst settles the proposals of the oldest entry with why.
+func (b *pendingBook) failFirst(why *wire.Error) {
+	for _, p := range b.pop() {
+		p.settle(Result{}, why)
+	}
 }
 
 // drop settles everything with why.
 func (b *pendingBook) drop(why *wire.Error) {
 	for b.len() > 0 {
-		p := b.entries[b.head]
-		b.pop()
-		for _, prop := range p.props {
-			prop.settle(Result{}, why)
-		}
+		b.failFirst(why)
 	}
 }

@@ -27,13 +27,9 @@ func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
 
 // createGroup is CreateGroup with a callback, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
-	if !e.claim(cfg.ID) {
-		then(busy(cfg.ID))
+	made, ok := e.claim(cfg.ID, then)
+	if !ok {
 		return
-	}
-	made := func(err error) {
-		e.moving.Delete(cfg.ID)
-		then(err)
 	}
 	_, held := e.cfg.Log.State(cfg.ID)
 	switch {
@@ -53,10 +49,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
 		}
-		begin := func(w *worker) { w.commitAlone(func() { made(e.AddGroup(cfg)) }, update) }
-		if !e.workerOf(cfg.ID).inbox.order(begin) {
-			made(&wire.Error{Code: wire.CodeStopped, Group: cfg.ID})
-		}
+		e.order(cfg.ID, made, func(w *worker) { w.commitAlone(func() { made(e.AddGroup(cfg)) }, update) })
 	})
 }
 
@@ -67,13 +60,9 @@ func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot)
 }
 
 func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
-	if !e.claim(id) {
-		then(busy(id))
+	done, ok := e.claim(id, then)
+	if !ok {
 		return
-	}
-	done := func(err error) {
-		e.moving.Delete(id)
-		then(err)
 	}
 	if _, held := e.cfg.Log.State(id); held || e.lookup(id) != nil {
 		done(&wire.Error{Code: wire.CodeConflict, Group: id, Detail: "there is a log of it already"})
@@ -81,17 +70,27 @@ func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	}
 	made := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
 	moved := raft.MoveTo(id, wire.HardState{}, s, s.Term)
-	lay := func(w *worker) { w.commitAlone(func() { done(nil) }, made, moved) }
-	if !e.workerOf(id).inbox.order(lay) {
-		done(&wire.Error{Code: wire.CodeStopped, Group: id})
-	}
+	e.order(id, done, func(w *worker) { w.commitAlone(func() { done(nil) }, made, moved) })
 }
 
-// claim reserves group id for one creation or removal, and returns false if another is under way. The operation must delete id
-// from e.moving when it ends, even if its caller has left.
-func (e *Engine) claim(id wire.GroupID) bool {
-	_, held := e.moving.LoadOrStore(id, true)
-	return !held
+// claim reserves group id for one creation or removal. If another is under way, it tells then and returns false. Otherwise the
+// operation must end with done, which frees the group and calls then, even if its caller has left.
+func (e *Engine) claim(id wire.GroupID, then func(error)) (done func(error), ok bool) {
+	if _, held := e.moving.LoadOrStore(id, true); held {
+		then(busy(id))
+		return nil, false
+	}
+	return func(err error) {
+		e.moving.Delete(id)
+		then(err)
+	}, true
+}
+
+// order has the worker of group id run do. If the engine has stopped, it tells refused instead.
+func (e *Engine) order(id wire.GroupID, refused func(error), do order) {
+	if !e.workerOf(id).inbox.order(do) {
+		refused(&wire.Error{Code: wire.CodeStopped, Group: id})
+	}
 }
 
 func busy(id wire.GroupID) *wire.Error {
@@ -108,13 +107,13 @@ func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
 
 // removeGroup is RemoveGroup with a callback, which must not block.
 func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
-	if !e.claim(id) {
-		then(busy(id))
+	done, ok := e.claim(id, then)
+	if !ok {
 		return
 	}
 	g := e.lookup(id)
 	if g == nil {
-		e.removeRest(id, then)
+		e.removeRest(id, done)
 		return
 	}
 	e.groups.Delete(id)
@@ -127,15 +126,13 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	var closed error
 	leave := func(w *worker) {
 		w.disown(g)
-		e.dropLog(w, g.id, func(err error) { then(errors.Join(closed, err)) })
+		e.dropLog(w, g.id, func(err error) { done(errors.Join(closed, err)) })
 	}
 	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier
 	// writes.
 	ordered := e.appliers.last(g, func() {
 		closed = g.closeMachine()
-		if !g.w.inbox.order(leave) {
-			then(g.stopped())
-		}
+		e.order(id, then, leave)
 	})
 	if !ordered {
 		then(g.stopped())
@@ -145,26 +142,16 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 // removeRest drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
 func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
 	if _, held := e.cfg.Log.State(id); !held {
-		e.dropSnapshots(id, then)
+		e.forget(id, then)
 		return
 	}
-	if !e.workerOf(id).inbox.order(func(w *worker) { e.dropLog(w, id, then) }) {
-		e.moving.Delete(id)
-		then(&wire.Error{Code: wire.CodeStopped, Group: id})
-	}
+	e.order(id, then, func(w *worker) { e.dropLog(w, id, then) })
 }
 
 // dropLog drops the log of a claimed group, then its snapshots. In the other order, a crash between the two would look like
 // damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, then func(error)) {
-	w.commitAlone(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
-}
-
-func (e *Engine) dropSnapshots(id wire.GroupID, then func(error)) {
-	e.forget(id, func(err error) {
-		e.moving.Delete(id)
-		then(err)
-	})
+	w.commitAlone(func() { e.forget(id, then) }, wire.LogUpdate{Group: id, Drop: true})
 }
 
 // closeMachine closes a machine that is an io.Closer.

@@ -112,7 +112,7 @@ func (s *Stepper) Writing() []wire.LogUpdate {
 }
 
 // Apply runs the machine of the next group that has something for it; false when there is none.
-func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier, returnWhenIdle) }
+func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier) }
 
 // Save writes or removes the next snapshot; false when there is none.
 func (s *Stepper) Save() bool { return s.e.remover.run() || s.e.saver.run() }

@@ -43,7 +43,7 @@ func (h *hand) turn(n *node) (again bool) {
 }
 
 func (h *hand) apply(n *node) {
-	for n.engine.appliers.runNext(h.a[n.engine], returnWhenIdle) {
+	for n.engine.appliers.runNext(h.a[n.engine]) {
 	}
 }
 

@@ -169,8 +169,9 @@ func (b *pendingBook) add(p pendingEntry) {
 		last := &b.entries[len(b.entries)-1]
 		assert.That(p.term > last.term || p.term == last.term && p.index > last.index,
 			"proposals in order: %d/%d after %d/%d", p.index, p.term, last.index, last.term)
-	} else {
-		b.entries, b.head = b.entries[:0], 0
+	}
+	if b.head >= b.len() { // also if some are left, because a busy group may never run empty
+		b.entries, b.head = slices.Delete(b.entries, 0, b.head), 0
 	}
 	b.entries = append(b.entries, p)
 }

@@ -136,6 +136,21 @@ func TestPendingBook(t *testing.T) {
 	}
 }
 
+// Under steady load the pending book never runs empty. It must not keep a slot for every entry that has passed through it.
+func TestBusyPendingBookStaysSmall(t *testing.T) {
+	const underWay = 3
+	var book pendingBook
+	for i := wire.Index(1); i <= 10_000; i++ {
+		book.add(pendingEntry{index: i, term: 1, props: []*proposal{{}}})
+		if i > underWay && book.commit(nil, i-underWay, 1) == nil {
+			t.Fatalf("entry %d is lost", i-underWay)
+		}
+	}
+	if n := cap(book.entries); n > 8*underWay {
+		t.Errorf("%d slots for %d entries", n, book.len())
+	}
+}
+
 // Without a known leader Propose says so at once.
 func TestNoLeaderAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

@@ -67,9 +67,6 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 			}
 			return time.Since(began)
 		}
-		read(2 * int(leader.cfg.Heartbeat/lingerTime))
-		<-*leader.nextTick.Load()
-		synctest.Wait()
 		var heartbeats, quick atomic.Uint64
 		c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool {
 			if m.Type == wire.MsgHeartbeat {
@@ -78,6 +75,13 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 			}
 			return false
 		})
+		if read(10); heartbeats.Load() < 20 {
+			t.Errorf("the first 10 reads took %d heartbeats, want both followers asked each time", heartbeats.Load())
+		}
+		read(2 * int(leader.cfg.Heartbeat/lingerTime))
+		<-*leader.nextTick.Load()
+		synctest.Wait()
+		heartbeats.Store(0)
 		if took := read(50); took != 0 || heartbeats.Load() != 50 {
 			t.Errorf("50 reads took %v and %d heartbeats, want no time and 50", took, heartbeats.Load())
 		}

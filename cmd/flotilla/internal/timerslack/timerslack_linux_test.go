@@ -2,6 +2,8 @@ package timerslack
 
 import (
 	"runtime"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,5 +25,22 @@ func TestWiden(t *testing.T) {
 		if Widen(); current() != tc.want {
 			t.Errorf("%+v: got %v", tc, current())
 		}
+	}
+}
+
+// The thread that matters is the runtime's monitor, which never calls Widen.
+func TestWidenReachesOtherThreads(t *testing.T) {
+	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0); errno != 0 {
+		t.Skipf("with cgo it depends on privileges: %v", errno)
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	runtime.GOMAXPROCS(2)
+	defer runtime.SetDefaultGOMAXPROCS()
+	var elsewhere sync.WaitGroup
+	elsewhere.Go(Widen)
+	elsewhere.Wait()
+	if got := current(); got != wide {
+		t.Errorf("got %v, want %v", got, wide)
 	}
 }

@@ -42,7 +42,7 @@ const (
 	kindImportKeyspace = 21
 )
 
-// readers has the type of each kind.
+// readers has the function that decodes each kind.
 var readers = map[uint64]func(*wire.Reader, uint64) (Change, int){
 	kindEpochBump: read[EpochBump], kindAssignShards: read[AssignShards],
 	kindListNode: read[ListNode], kindRegisterNode: read[RegisterNode], kindSetNodeState: read[SetNodeState],

@@ -21,7 +21,7 @@ const (
 	maxHeld = 512
 
 	// maxTailBytes bounds entries kept in memory although they are on disk, so that what is about to be committed
-	// is not read back. Beyond it the disk (and its cache) must do.
+	// is not read back. Beyond it they are read from the log store.
 	maxTailBytes = 4 << 20
 
 	// minTailEntries and maxTailEntries bound the spare capacity of the tail's array. An idle group has no array, a slow group a

@@ -277,7 +277,9 @@ func (m *Memory) Crash() *Memory {
 	defer m.mu.Unlock()
 	m.mu.closed = true
 	n := NewMemory()
-	if n.mu.seen = maps.Clone(m.mu.disk); n.mu.seen == nil {
+	if m.mu.disk != nil {
+		n.mu.seen = maps.Clone(m.mu.disk)
+	} else {
 		n.mu.seen = maps.Clone(m.mu.seen)
 	}
 	return n

@@ -445,7 +445,8 @@ func (s *Sim) fail(h *host, within time.Duration) {
 // restart schedules the next start of h. If its process still runs then, it crashes first.
 func (s *Sim) restart(h *host, within time.Duration) {
 	h.after(between(s.rng, time.Millisecond, within), func() {
-		if s.crash(h); h.stage == stageMember {
+		s.crash(h)
+		if h.stage == stageMember {
 			s.start(h)
 		}
 	})

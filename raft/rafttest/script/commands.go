@@ -258,7 +258,8 @@ func (s *Script) cmdChange(a arguments) {
 func (s *Script) propose(n wire.NodeID, show bool, ask func(*raft.Core) (wire.Index, wire.Term, error)) bool {
 	var e wire.Entry
 	var err error
-	if s.cluster.Call(n, func(c *raft.Core) { e.Index, e.Term, err = ask(c) }); err != nil {
+	s.cluster.Call(n, func(c *raft.Core) { e.Index, e.Term, err = ask(c) })
+	if err != nil {
 		fmt.Fprintf(&s.out, "%s refuses: %s\n", n, explain(err))
 	} else if show {
 		fmt.Fprintf(&s.out, "%s takes it in as %d@%d\n", n, e.Index, e.Term)
@@ -288,14 +289,16 @@ func (s *Script) cmdRead(a arguments) {
 
 func (s *Script) cmdTransfer(a arguments) {
 	var err error
-	if s.cluster.Call(a.node(0), func(c *raft.Core) { err = c.TransferTo(a.node(1)) }); err != nil {
+	s.cluster.Call(a.node(0), func(c *raft.Core) { err = c.TransferTo(a.node(1)) })
+	if err != nil {
 		fmt.Fprintf(&s.out, "%s refuses: %s\n", a.node(0), explain(err))
 	}
 }
 
 func (s *Script) cmdSleep(a arguments) {
 	sleeps := false
-	if s.cluster.Call(a.node(0), func(c *raft.Core) { sleeps = c.Sleep() }); !sleeps {
+	s.cluster.Call(a.node(0), func(c *raft.Core) { sleeps = c.Sleep() })
+	if !sleeps {
 		fmt.Fprintf(&s.out, "%s may not sleep\n", a.node(0))
 	}
 }

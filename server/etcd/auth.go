@@ -8,18 +8,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// authMethods are those of an etcd whose authentication is off and stays off.
-func authMethods() []method {
-	methods := []method{
-		{
-			name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"},
-			request: &pb.AuthStatusRequest{}, response: &pb.AuthStatusResponse{}, unary: (*call).authStatus,
-		},
-		{ // after this error, a client with a password goes on without it
-			name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, request: &pb.AuthenticateRequest{},
-			unary: func(*call, []byte) (encoded, error) { return nil, rpctypes.ErrGRPCAuthNotEnabled },
-		},
-	}
+// authRefusals are the methods that manage users and roles. Authentication is off and stays off.
+func authRefusals() (methods []method) {
 	for name, path := range map[string]string{
 		"AuthEnable": "enable", "AuthDisable": "disable",
 		"UserAdd": "user/add", "UserGet": "user/get", "UserList": "user/list", "UserDelete": "user/delete",
@@ -42,3 +32,6 @@ func (c *call) authStatus([]byte) (encoded, error) {
 	}
 	return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
 }
+
+// authenticate fails with the error after which a client with a password goes on without it.
+func (*call) authenticate([]byte) (encoded, error) { return nil, rpctypes.ErrGRPCAuthNotEnabled }

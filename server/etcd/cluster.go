@@ -14,31 +14,6 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-const clusterMatter = "members are a matter of the whole cluster: "
-
-var clusterMethods = []method{
-	{
-		name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"},
-		request: &pb.MemberListRequest{}, response: &pb.MemberListResponse{}, unary: (*call).memberList,
-	},
-	{
-		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
-		request: &pb.MemberAddRequest{}, unary: refuse(clusterMatter + "use `flotilla serve --join`"),
-	},
-	{
-		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
-		request: &pb.MemberRemoveRequest{}, unary: refuse(clusterMatter + "use `flotilla member remove`"),
-	},
-	{
-		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
-		request: &pb.MemberUpdateRequest{}, unary: refuse(clusterMatter + "use `flotilla serve --advertise`"),
-	},
-	{
-		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
-		request: &pb.MemberPromoteRequest{}, unary: refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`"),
-	},
-}
-
 // memberList names the keyspace's voters and the nodes that serve etcd's API. None is called a learner, because all take every request.
 func (c *call) memberList(message []byte) (encoded, error) {
 	var request pb.MemberListRequest

@@ -8,29 +8,6 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-var electionMethods = []method{
-	{
-		name: "/v3electionpb.Election/Campaign", paths: []string{"/v3/election/campaign"},
-		request: lockMessage("CampaignRequest"), response: lockMessage("CampaignResponse"), unary: (*call).campaign, writes: true, waits: true,
-	},
-	{
-		name: "/v3electionpb.Election/Proclaim", paths: []string{"/v3/election/proclaim"},
-		request: lockMessage("ProclaimRequest"), response: lockMessage("BareResponse"), unary: (*call).proclaim, writes: true,
-	},
-	{
-		name: "/v3electionpb.Election/Resign", paths: []string{"/v3/election/resign"},
-		request: lockMessage("ResignRequest"), response: lockMessage("BareResponse"), unary: (*call).resign, writes: true,
-	},
-	{
-		name: "/v3electionpb.Election/Leader", paths: []string{"/v3/election/leader"},
-		request: lockMessage("LeaderRequest"), response: lockMessage("LeaderResponse"), unary: (*call).elected,
-	},
-	{
-		name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"},
-		request: lockMessage("LeaderRequest"), response: lockMessage("LeaderResponse"), stream: (*call).observe,
-	},
-}
-
 // Codes and texts are etcd's.
 var (
 	errNoLeaderKey = status.Error(codes.Unknown, `"leader" field must be provided`)

@@ -17,13 +17,6 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// healthMethods report on the node. As in etcd, the only service is "".
-var healthMethods = []method{
-	{name: healthpb.Health_Check_FullMethodName, ofNode: true, unary: (*call).checkHealth},
-	{name: healthpb.Health_List_FullMethodName, ofNode: true, unary: (*call).listHealth},
-	{name: healthpb.Health_Watch_FullMethodName, ofNode: true, stream: (*call).watchHealth},
-}
-
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":

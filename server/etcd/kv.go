@@ -1,35 +1,9 @@
 package etcd
 
 import (
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
-
-var kvMethods = []method{
-	{
-		name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"},
-		request: &pb.RangeRequest{}, response: &pb.RangeResponse{}, unary: checked(mvccwire.OpRange),
-	},
-	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
-	{
-		name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, writes: true,
-		request: &pb.PutRequest{}, response: &pb.PutResponse{}, unary: checked(mvccwire.OpPut),
-	},
-	{
-		name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, writes: true,
-		request: &pb.DeleteRangeRequest{}, response: &pb.DeleteRangeResponse{}, unary: checked(mvccwire.OpDeleteRange),
-	},
-	{
-		name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"},
-		request: &pb.TxnRequest{}, response: &pb.TxnResponse{}, unary: checked(mvccwire.OpTxn),
-	},
-	{
-		name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, writes: true,
-		request: &pb.CompactionRequest{}, response: &pb.CompactionResponse{}, unary: checked(mvccwire.OpCompact),
-	},
-}
 
 // checked returns the handler that checks a request and passes it to the machine, as a query if it changes nothing.
 func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {

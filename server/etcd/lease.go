@@ -15,29 +15,6 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-var leaseMethods = []method{
-	{
-		name: "/etcdserverpb.Lease/LeaseGrant", paths: []string{"/v3/lease/grant"},
-		request: &pb.LeaseGrantRequest{}, response: &pb.LeaseGrantResponse{}, unary: (*call).leaseGrant, writes: true,
-	},
-	{
-		name: "/etcdserverpb.Lease/LeaseRevoke", paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"},
-		request: &pb.LeaseRevokeRequest{}, response: &pb.LeaseRevokeResponse{}, unary: (*call).leaseRevoke, writes: true,
-	},
-	{
-		name: "/etcdserverpb.Lease/LeaseKeepAlive", paths: []string{"/v3/lease/keepalive"},
-		request: &pb.LeaseKeepAliveRequest{}, response: &pb.LeaseKeepAliveResponse{}, stream: (*call).leaseKeepAlive, writes: true,
-	},
-	{
-		name: "/etcdserverpb.Lease/LeaseTimeToLive", paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"},
-		request: &pb.LeaseTimeToLiveRequest{}, response: &pb.LeaseTimeToLiveResponse{}, unary: (*call).leaseTimeToLive,
-	},
-	{
-		name: "/etcdserverpb.Lease/LeaseLeases", paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"},
-		request: &pb.LeaseLeasesRequest{}, response: &pb.LeaseLeasesResponse{}, unary: (*call).leaseLeases,
-	},
-}
-
 // keepAliveWindow is the number of one stream's keep-alives that may be under way.
 const keepAliveWindow = 1024
 

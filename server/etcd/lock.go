@@ -12,17 +12,6 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-var lockMethods = []method{
-	{
-		name: "/v3lockpb.Lock/Lock", paths: []string{"/v3/lock/lock"},
-		request: lockMessage("LockRequest"), response: lockMessage("LockResponse"), unary: (*call).lock, writes: true, waits: true,
-	},
-	{
-		name: "/v3lockpb.Lock/Unlock", paths: []string{"/v3/lock/unlock"},
-		request: lockMessage("UnlockRequest"), response: lockMessage("BareResponse"), unary: (*call).unlock, writes: true,
-	},
-}
-
 var errClaimLost = status.Error(codes.Unknown, "mutex: session is expired")
 
 // claimTTL is the TTL in seconds of the lease that a claim gets if its client names none.

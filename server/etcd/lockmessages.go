@@ -22,14 +22,16 @@ var lockMessages = describeMessages(map[string][]string{
 	"LockRequest":      {"bytes name", "int64 lease"},
 	"LockResponse":     {"etcdserverpb.ResponseHeader header", "bytes key"},
 	"UnlockRequest":    {"bytes key"},
+	"UnlockResponse":   {"etcdserverpb.ResponseHeader header"},
 	"CampaignRequest":  {"bytes name", "int64 lease", "bytes value"},
 	"CampaignResponse": {"etcdserverpb.ResponseHeader header", "LeaderKey leader"},
 	"LeaderKey":        {"bytes name", "bytes key", "int64 rev", "int64 lease"},
 	"LeaderRequest":    {"bytes name"},
 	"LeaderResponse":   {"etcdserverpb.ResponseHeader header", "mvccpb.KeyValue kv"},
 	"ProclaimRequest":  {"LeaderKey leader", "bytes value"},
+	"ProclaimResponse": {"etcdserverpb.ResponseHeader header"},
 	"ResignRequest":    {"LeaderKey leader"},
-	"BareResponse":     {"etcdserverpb.ResponseHeader header"},
+	"ResignResponse":   {"etcdserverpb.ResponseHeader header"},
 })
 
 func describeMessages(messages map[string][]string) protoreflect.MessageDescriptors {
@@ -61,8 +63,11 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 	return described.Messages()
 }
 
-// lockMessage returns an empty message for the JSON gateway.
-func lockMessage(name protoreflect.Name) proto.Message {
+// emptyMessage returns a message of etcd's API or of lockMessages, for the JSON gateway.
+func emptyMessage(name protoreflect.Name) proto.Message {
+	if generated, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("etcdserverpb").Append(name)); err == nil {
+		return generated.New().Interface()
+	}
 	return dynamicpb.NewMessage(lockMessages.ByName(name))
 }
 

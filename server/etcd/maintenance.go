@@ -8,37 +8,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-var maintenanceMethods = []method{
-	{
-		name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"},
-		request: &pb.StatusRequest{}, response: &pb.StatusResponse{}, unary: (*call).status,
-	},
-	{
-		name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"},
-		request: &pb.AlarmRequest{}, response: &pb.AlarmResponse{}, unary: checked(mvccwire.OpAlarm),
-	},
-	{
-		name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"},
-		request: &pb.HashRequest{}, response: &pb.HashResponse{}, unary: hashed(mvccwire.OpHash),
-	},
-	{
-		name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"},
-		request: &pb.HashKVRequest{}, response: &pb.HashKVResponse{}, unary: hashed(mvccwire.OpHashKV),
-	},
-	{
-		name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, writes: true,
-		request: &pb.DefragmentRequest{}, response: &pb.DefragmentResponse{}, unary: func(*call, []byte) (encoded, error) { return nil, nil },
-	},
-	{
-		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
-		request: &pb.MoveLeaderRequest{}, unary: refuse("leaders are a matter of the whole cluster: use `flotilla group transfer`"),
-	},
-	{
-		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
-		request: &pb.DowngradeRequest{}, unary: refuse("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`"),
-	},
-}
-
 // hashed returns the handler that hashes this node's replica. It catches up first, so that the nodes of a resting keyspace agree.
 func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {

@@ -1,11 +1,18 @@
 package etcd
 
 import (
+	"cmp"
+	"path"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"flotilla/mvcc/mvccwire"
 )
 
 // method is one RPC of etcd's API. It has either unary or stream.
@@ -15,6 +22,8 @@ type method struct {
 	// paths are those of the JSON gateway, which translates with the types of request and response.
 	paths             []string
 	request, response proto.Message
+	// messages is the X of the types XRequest and XResponse, if they are not named after the method.
+	messages string
 
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
@@ -27,17 +36,89 @@ type method struct {
 	ofNode bool
 }
 
-// services returns every method that is served.
-func services() []method {
-	return slices.Concat(
-		kvMethods,
-		leaseMethods, lockMethods, electionMethods,
-		watchMethods,
-		maintenanceMethods, snapshotMethods,
-		clusterMethods,
-		authMethods(),
-		healthMethods,
-	)
+const clusterMatter = "members are a matter of the whole cluster: "
+
+// api and authRefusals have every method that is served.
+var api = []method{
+	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: checked(mvccwire.OpRange)},
+	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
+	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: checked(mvccwire.OpPut), writes: true},
+	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: checked(mvccwire.OpDeleteRange), writes: true},
+	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: checked(mvccwire.OpTxn)},
+	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: checked(mvccwire.OpCompact), writes: true, messages: "Compaction"},
+
+	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch},
+
+	{name: pb.Lease_LeaseGrant_FullMethodName, paths: []string{"/v3/lease/grant"}, unary: (*call).leaseGrant, writes: true},
+	{name: pb.Lease_LeaseRevoke_FullMethodName, paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"}, unary: (*call).leaseRevoke, writes: true},
+	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, writes: true},
+	{name: pb.Lease_LeaseTimeToLive_FullMethodName, paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"}, unary: (*call).leaseTimeToLive},
+	{name: pb.Lease_LeaseLeases_FullMethodName, paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"}, unary: (*call).leaseLeases},
+
+	{name: "/v3lockpb.Lock/Lock", paths: []string{"/v3/lock/lock"}, unary: (*call).lock, writes: true, waits: true},
+	{name: "/v3lockpb.Lock/Unlock", paths: []string{"/v3/lock/unlock"}, unary: (*call).unlock, writes: true},
+
+	{name: "/v3electionpb.Election/Campaign", paths: []string{"/v3/election/campaign"}, unary: (*call).campaign, writes: true, waits: true},
+	{name: "/v3electionpb.Election/Proclaim", paths: []string{"/v3/election/proclaim"}, unary: (*call).proclaim, writes: true},
+	{name: "/v3electionpb.Election/Resign", paths: []string{"/v3/election/resign"}, unary: (*call).resign, writes: true},
+	{name: "/v3electionpb.Election/Leader", paths: []string{"/v3/election/leader"}, unary: (*call).elected},
+	{name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"}, stream: (*call).observe, messages: "Leader"},
+
+	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status},
+	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: checked(mvccwire.OpAlarm)},
+	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashed(mvccwire.OpHash)},
+	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashed(mvccwire.OpHashKV)},
+	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: succeed, writes: true},
+	{
+		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
+		unary: refuse("leaders are a matter of the whole cluster: use `flotilla group transfer`"),
+	},
+	{
+		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
+		unary: refuse("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`"),
+	},
+	{name: pb.Maintenance_Snapshot_FullMethodName, paths: []string{"/v3/maintenance/snapshot"}, stream: (*call).snapshot},
+
+	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList},
+	{
+		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
+		unary: refuse(clusterMatter + "use `flotilla serve --join`"),
+	},
+	{
+		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
+		unary: refuse(clusterMatter + "use `flotilla member remove`"),
+	},
+	{
+		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
+		unary: refuse(clusterMatter + "use `flotilla serve --advertise`"),
+	},
+	{
+		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
+		unary: refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`"),
+	},
+
+	// These report on the node. As in etcd, the only service is "".
+	{name: healthpb.Health_Check_FullMethodName, ofNode: true, unary: (*call).checkHealth},
+	{name: healthpb.Health_List_FullMethodName, ofNode: true, unary: (*call).listHealth},
+	{name: healthpb.Health_Watch_FullMethodName, ofNode: true, stream: (*call).watchHealth},
+
+	{name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"}, unary: (*call).authStatus},
+	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate},
+}
+
+func succeed(*call, []byte) (encoded, error) { return nil, nil }
+
+// methodsByName returns all methods, with the types that the gateway needs.
+func methodsByName() map[string]*method {
+	methods := map[string]*method{}
+	for _, m := range slices.Concat(api, authRefusals()) {
+		if m.paths != nil && m.request == nil {
+			stem := protoreflect.Name(cmp.Or(m.messages, path.Base(m.name)))
+			m.request, m.response = emptyMessage(stem+"Request"), emptyMessage(stem+"Response")
+		}
+		methods[m.name] = &m
+	}
+	return methods
 }
 
 // lasts reports whether a call of m can last for as long as its client likes.

@@ -55,13 +55,10 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: node.Host(), node: node, methods: map[string]*method{}, usage: nodeUsage(cfg.Limits),
+		cfg: cfg, host: node.Host(), node: node, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
 		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{},
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())
-	for _, m := range services() {
-		s.methods[m.name] = &m
-	}
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()

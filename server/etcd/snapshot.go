@@ -2,11 +2,6 @@ package etcd
 
 import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-var snapshotMethods = []method{{
-	name: "/etcdserverpb.Maintenance/Snapshot", paths: []string{"/v3/maintenance/snapshot"},
-	request: &pb.SnapshotRequest{}, response: &pb.SnapshotResponse{}, stream: (*call).snapshot,
-}}
-
 // snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not count as remaining.
 func (c *call) snapshot() error {
 	if _, err := c.recv(); err != nil {

@@ -16,10 +16,6 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-var watchMethods = []method{
-	{name: "/etcdserverpb.Watch/Watch", paths: []string{"/v3/watch"}, request: &pb.WatchRequest{}, response: &pb.WatchResponse{}, stream: (*call).watch},
-}
-
 const (
 	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read the history.
 	watchQueueBytes = 2 << 20

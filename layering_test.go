@@ -21,6 +21,7 @@ var storeys = map[string]int{
 	"internal/gobuild":    -1,
 	"internal/crashpoint": -1,
 	"internal/writeback":  -1,
+	"internal/bell":       -1,
 	"internal/pause":      -1,
 	"raft/wire":           -1,
 

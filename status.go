@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/internal/bell"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/latency"
 	"flotilla/internal/pause"
@@ -385,10 +386,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	h.heedRefusal(e)
 	if e.Kind == quictransport.EventConnected {
-		select {
-		case h.peerMet <- struct{}{}:
-		default:
-		}
+		bell.Ring(h.peerMet)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/bell"
 	"flotilla/internal/pause"
 )
 
@@ -34,10 +35,7 @@ func (c *Client) admit(addr, cluster string) error {
 	if c.cluster.CompareAndSwap(nil, cluster); cluster == c.clusterID() {
 		return nil
 	}
-	select {
-	case c.strangers <- struct{}{}:
-	default:
-	}
+	bell.Ring(c.strangers)
 	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/bell"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
@@ -149,12 +150,7 @@ func (p *peer) leave() bool {
 }
 
 // wantRoutes asks for fresh routes soon, without waiting.
-func (c *Client) wantRoutes() {
-	select {
-	case c.stale <- struct{}{}:
-	default:
-	}
-}
+func (c *Client) wantRoutes() { bell.Ring(c.stale) }
 
 // keepRoutes refreshes the routes from time to time and when asked to.
 func (c *Client) keepRoutes() {

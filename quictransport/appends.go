@@ -5,6 +5,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/bell"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -60,7 +61,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 	set.mu.Unlock()
 	for i := range touched {
 		if touched[i] {
-			signal(set.lanes[i].wake)
+			bell.Ring(set.lanes[i].wake)
 		}
 	}
 	return nil
@@ -86,13 +87,5 @@ func (c *conn) writeAppends(i int) {
 			set.mu.Unlock()
 		}
 		out.Reset()
-	}
-}
-
-// signal wakes the goroutine that waits on ch; one pending signal is as good as many.
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }

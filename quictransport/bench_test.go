@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"flotilla/internal/bell"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +19,7 @@ type counter struct {
 
 func (c *counter) HandleMessages(_ wire.NodeID, msgs []wire.Message) {
 	if n := c.n.Add(int64(len(msgs))); n >= c.want.Load() {
-		signal(c.hit)
+		bell.Ring(c.hit)
 	}
 }
 func (c *counter) HandlePeer(wire.NodeID, wire.PeerEvent) {}

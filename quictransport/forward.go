@@ -8,6 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/bell"
 	"flotilla/internal/crowd"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -95,7 +96,7 @@ func (l *forwardLane) add(it framing.Item) {
 	l.box.AddItem(&it)
 	l.items++
 	l.bytes += l.box.Len() - before
-	signal(l.wake)
+	bell.Ring(l.wake)
 }
 
 // queued returns the number of items that wait for the writer.
@@ -213,7 +214,7 @@ func (c *conn) resend(seq uint64) {
 	l.box.AddFrame(count, elements)
 	l.bytes += l.box.Len() - before
 	c.t.counters.resent.Add(1)
-	signal(l.wake)
+	bell.Ring(l.wake)
 }
 
 // Forward carries one request to node to and returns its reply. Errors are *wire.Error: CodeUnreachable, CodeOverloaded,

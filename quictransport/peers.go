@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/bell"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -65,7 +66,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if t.handler != nil {
 		p.start()
 	}
-	signal(p.wake)
+	bell.Ring(p.wake)
 	return nil
 }
 
@@ -145,7 +146,7 @@ func (t *Transport) begin(c *conn) *CloseError {
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.withdrawn != nil:
 		if !c.dialed {
-			signal(t.dialed)
+			bell.Ring(t.dialed)
 		}
 		return t.withdrawn
 	case t.peers[c.peer] == nil && len(t.peers) >= t.limits.Peers:
@@ -189,7 +190,7 @@ func (t *Transport) adopt(c *conn) error {
 	c.heard()
 	t.counters.connected.Add(1)
 	t.publishLocked()
-	signal(p.wake)
+	bell.Ring(p.wake)
 	return nil
 }
 
@@ -263,7 +264,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if p.conn == nil {
 		p.lastErr = end
 	}
-	signal(p.wake)
+	bell.Ring(p.wake)
 	t.tidyLocked(p)
 	t.mu.Unlock()
 	if tell {
@@ -300,7 +301,7 @@ func (t *Transport) tellGoodbye(c *conn) {
 // tellLocked queues news for the handler; mu is held. Handshakes bound how fast news can come.
 func (t *Transport) tellLocked(id wire.NodeID, e wire.PeerEvent) {
 	t.news = append(t.news, peerNews{id, e})
-	signal(t.notify)
+	bell.Ring(t.notify)
 }
 
 // tellNews is the goroutine that tells the handler about peers, in order and without a lock.

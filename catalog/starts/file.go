@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/bell"
 	"flotilla/raft/wire"
 )
 
@@ -130,12 +131,7 @@ func (f *File) announce() {
 	f.saveSoon()
 }
 
-func (f *File) saveSoon() {
-	select {
-	case f.urgent <- struct{}{}:
-	default:
-	}
-}
+func (f *File) saveSoon() { bell.Ring(f.urgent) }
 
 // Save makes the record durable. If nothing has changed, nothing is written.
 func (f *File) Save() error {

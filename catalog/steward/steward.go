@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/bell"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -89,12 +90,7 @@ func New(cfg Config) *Steward {
 }
 
 // Wake tells the steward that something has changed, so that it decides again soon.
-func (s *Steward) Wake() {
-	select {
-	case s.woken <- struct{}{}:
-	default:
-	}
-}
+func (s *Steward) Wake() { bell.Ring(s.woken) }
 
 // touch has the steward look at a group soon.
 func (s *Steward) touch(id wire.GroupID) {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"flotilla/internal/bell"
 )
 
 // Errors from adding a frame to a Writer.
@@ -58,7 +60,7 @@ func (w *Writer) Reply(p *Reply) error {
 }
 
 func (w *Writer) add(body func(dst []byte) []byte) error {
-	defer w.signal() // after the unlock
+	defer bell.Ring(w.wake) // after the unlock
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -112,13 +114,6 @@ func (w *Writer) tell() {
 	}
 }
 
-func (w *Writer) signal() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
-
 // Run writes to s what is added, until Close or the first error of s, which it returns. After it nothing can be added.
 func (w *Writer) Run(s Stream) error {
 	for range w.wake {
@@ -168,5 +163,5 @@ func (w *Writer) Close() {
 	w.mu.closed = true
 	w.tell()
 	w.mu.Unlock()
-	w.signal()
+	bell.Ring(w.wake)
 }

@@ -10,6 +10,8 @@ import (
 	"context"
 	"iter"
 	"sync"
+
+	"flotilla/internal/bell"
 )
 
 // Topic is something to listen to. The zero value is ready; methods are safe for concurrent use.
@@ -36,7 +38,7 @@ func (t *Topic[T]) Tell(v T) {
 			l.queue, l.missed = append(l.queue[:0], l.queue[1:]...), l.missed+1
 		}
 		l.queue = append(l.queue, v)
-		l.wake()
+		bell.Ring(l.ring)
 	}
 }
 
@@ -46,14 +48,7 @@ func (t *Topic[T]) Close() {
 	defer t.mu.Unlock()
 	t.closed = true
 	for l := range t.listeners {
-		l.wake()
-	}
-}
-
-func (l *listener[T]) wake() {
-	select {
-	case l.ring <- struct{}{}:
-	default:
+		bell.Ring(l.ring)
 	}
 }
 

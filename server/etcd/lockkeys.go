@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"flotilla/internal/bell"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
@@ -69,12 +70,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	var stream *watch.Stream
 	woken := make(chan struct{}, 1)
 	feed.Do(func(h *watch.Hub) {
-		stream = h.Open(claimQueueBytes, func() {
-			select {
-			case woken <- struct{}{}:
-			default:
-			}
-		})
+		stream = h.Open(claimQueueBytes, func() { bell.Ring(woken) })
 		stream.Create(r, watch.Position{Revision: r.Start - 1})
 	})
 	defer feed.Do(func(*watch.Hub) { stream.Close() })

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/bell"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )
@@ -61,12 +62,7 @@ func (c *call) watch() error {
 	return w.run()
 }
 
-func (w *watchCall) wake() {
-	select {
-	case w.woken <- struct{}{}:
-	default:
-	}
-}
+func (w *watchCall) wake() { bell.Ring(w.woken) }
 
 // change runs do on the stream, and counts the watches that it has added or removed.
 func (w *watchCall) change(do func()) {

@@ -204,8 +204,7 @@ func (h *Host) undoBirth(ctx context.Context) error {
 // one, it is marked, and the next Open empties it and joins.
 func (h *Host) giveUp(why error) {
 	h.givenUp.Do(func() {
-		var unsafe *UnsafeError
-		if errors.As(why, &unsafe) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
+		if errors.As(why, new(*UnsafeError)) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 			why = errors.Join(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded), birth.MarkSuperseded(h.cfg.Dir, h.meta.View()))
 		}
 		h.fail(why)

@@ -71,8 +71,7 @@ func (h *Host) replaceDisk(ctx context.Context) error {
 
 // replaceUnreadable calls replaceDisk if why, the error from opening the log, is a corruption.
 func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
-	var lost *logstore.CorruptionError
-	if !errors.As(why, &lost) || !h.catalog.View().Born {
+	if !errors.As(why, new(*logstore.CorruptionError)) || !h.catalog.View().Born {
 		return why
 	}
 	h.log.Error("the log cannot be opened: the cluster is asked to take this node in anew", "error", why)

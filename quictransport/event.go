@@ -65,8 +65,7 @@ func (e Event) Trouble() bool {
 
 // Said returns the reason for which the peer closed the connection, 0 when it did not.
 func (e Event) Said() Reason {
-	var closed *CloseError
-	if errors.As(e.Err, &closed) && closed.Remote {
+	if closed, ok := errors.AsType[*CloseError](e.Err); ok && closed.Remote {
 		return closed.Reason
 	}
 	return 0

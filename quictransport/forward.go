@@ -245,8 +245,7 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 
 // errorOf converts a handler's error for the wire. An error without a code becomes CodeUnknownOutcome.
 func errorOf(err error) *wire.Error {
-	var e *wire.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
 	return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}

@@ -66,8 +66,7 @@ func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
 // unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
 // client retries that refusal until the timeout, because another node might know the group.
 func (c connection) unknownGroup(id wire.GroupID, err error) error {
-	var refused *client.Error
-	if !errors.As(err, &refused) || refused.Code != "unknown_group" {
+	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
 		return err
 	}
 	ctx, cancel := c.operation()

@@ -72,8 +72,7 @@ func tellSaving(p *progress.Progress, now *client.Saving) {
 
 // savingFault says what to do about a group that is gone.
 func savingFault(err error) error {
-	var remote *wire.Error
-	if errors.As(err, &remote) && remote.Code == wire.CodeUnknownGroup {
+	if remote, ok := errors.AsType[*wire.Error](err); ok && remote.Code == wire.CodeUnknownGroup {
 		return fail(exitUnavailable, fmt.Errorf("%w; nothing was saved", err), fmt.Sprintf("was group %d deleted meanwhile? save again", remote.Group))
 	}
 	return err

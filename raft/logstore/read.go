@@ -138,8 +138,7 @@ func (l *located) read(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, use
 
 // readFault adds context to a read error, and emits an event if it is corruption.
 func (s *Store) readFault(id wire.GroupID, lo wire.Index, err error) error {
-	var damage *CorruptionError
-	if errors.As(err, &damage) {
+	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		damage.Groups = []wire.GroupID{id}
 		s.opts.Events(Corrupted{Err: damage})
 	}

@@ -58,8 +58,7 @@ func (s *sealed) Close() (err error) {
 
 // corruption converts a *boltfile.Damage to a *CorruptionError, and returns other errors unchanged.
 func corruption(err error) error {
-	var d *boltfile.Damage
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*boltfile.Damage](err); ok {
 		return &CorruptionError{File: d.Path, Key: d.Key, Detail: d.Detail}
 	}
 	return err

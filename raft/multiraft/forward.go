@@ -128,8 +128,7 @@ func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) e
 
 // readOnly turns CodeUnknownOutcome into CodeUnreachable, for a request that changes nothing.
 func readOnly(err error) error {
-	var w *wire.Error
-	if errors.As(err, &w) && w.Code == wire.CodeUnknownOutcome {
+	if w, ok := errors.AsType[*wire.Error](err); ok && w.Code == wire.CodeUnknownOutcome {
 		c := *w
 		c.Code = wire.CodeUnreachable
 		return &c
@@ -239,8 +238,7 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 
 // typed returns err as a *wire.Error. Any other error is wrapped with code.
 func typed(id wire.GroupID, err error, code wire.Code) *wire.Error {
-	var w *wire.Error
-	if errors.As(err, &w) {
+	if w, ok := errors.AsType[*wire.Error](err); ok {
 		return w
 	}
 	return &wire.Error{Code: code, Group: id, Detail: err.Error(), Cause: err}

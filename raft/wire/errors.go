@@ -126,8 +126,7 @@ func (e *Error) Ambiguous() bool { return e.Code == CodeUnknownOutcome }
 
 // CodeOf returns the Code of err's chain, or 0 when it holds no *Error.
 func CodeOf(err error) Code {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code
 	}
 	return 0

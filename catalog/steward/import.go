@@ -80,9 +80,8 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged
 
 // unstaged gives an error of Importer.Stage its code.
 func unstaged(err error) error {
-	var version *snapshotstream.VersionError
 	switch {
-	case errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrHeader) || errors.As(err, &version):
+	case errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrHeader) || errors.As(err, new(*snapshotstream.VersionError)):
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "it cannot be imported"}
 	case errors.Is(err, wire.ErrNoSpace):
 		return &wire.Error{Code: wire.CodeStorage, Cause: err, Detail: "it cannot be imported"}
@@ -166,14 +165,13 @@ func ImportRetries(err error) bool {
 func (s *Steward) spread(ctx context.Context, id wire.GroupID) error {
 	seen := uint64(0)
 	return s.again(ctx, func() error {
-		missing := &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "imported; not all of its voters have it yet"}
 		v := s.cfg.Meta.View()
 		g, _ := v.FindGroup(id)
 		if g.Deleted || v.Topology.Version != seen && placement.Placed(v, &g) {
 			return nil
 		}
 		seen = v.Topology.Version
-		return missing
+		return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "imported; not all of its voters have it yet"}
 	})
 }
 

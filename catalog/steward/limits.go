@@ -49,8 +49,6 @@ const (
 	// tokenWait is how long a member waits for an unknown token to appear in its catalog, which may lag by up to an election.
 	tokenWait = time.Second
 
-	// maxRequest and maxText bound a joiner's request, maxReply a member's reply. A catalog of 10,000 groups is about a megabyte.
-	maxRequest = 64 << 10
-	maxText    = 512
-	maxReply   = 16 << 20
+	// maxText bounds the texts of a joiner's request and of a member's reply.
+	maxText = 512
 )

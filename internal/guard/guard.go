@@ -37,13 +37,7 @@ func Call(f func() error) error {
 	return c.err
 }
 
-// Inline is Call in the caller's goroutine. A Goexit ends that goroutine.
-func Inline(f func() error) (err error) {
-	Run(f, &err)
-	return err
-}
-
-// Run is Inline with the result stored in err, where the deferred functions of the caller can read it even after a Goexit.
+// Run is Call in the caller's goroutine, which a Goexit ends. The result is stored in err, where deferred functions can still read it.
 func Run(f func() error, err *error) {
 	returned := false
 	defer func() {

@@ -21,11 +21,6 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 	return answerOf(c.write(mvccwire.Request(op, message)))
 }
 
-// query asks the keyspace linearizably. Errors are gRPC statuses.
-func (c *call) query(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
-	return answerOf(c.read(mvccwire.Request(op, message), false, 0))
-}
-
 // reply puts the header before an answer.
 func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
 	if err != nil {

@@ -4,8 +4,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/types/known/emptypb"
-
-	"flotilla/mvcc/mvccwire"
 )
 
 // authRefusals are the methods that manage users and roles. Authentication is off and stays off.
@@ -26,11 +24,11 @@ func authRefusals() (methods []method) {
 }
 
 func (c *call) authStatus([]byte) (encoded, error) {
-	answer, err := c.query(mvccwire.OpSummary, nil)
+	summary, err := c.summary(false)
 	if err != nil {
 		return nil, err
 	}
-	return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
+	return encode(&pb.AuthStatusResponse{Header: c.header(summary.Revision), AuthRevision: 1})
 }
 
 // authenticate fails with the error after which a client with a password goes on without it.

@@ -36,13 +36,6 @@ type call struct {
 	received int
 }
 
-// with returns a copy of c that works within ctx.
-func (c *call) with(ctx context.Context) *call {
-	other := *c
-	other.ctx = ctx
-	return &other
-}
-
 // recv returns the client's next message, or io.EOF if it sends no more.
 func (c *call) recv() ([]byte, error) { return c.transport.recv() }
 

@@ -72,7 +72,8 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 		return cl, 0, err
 	}
 	cl.name, cl.key = r.name, fmt.Appendf(nil, "%s/%x", r.name, cl.lease)
-	detached := c.with(c.keyspace.life) // the outcome is needed even if the client leaves
+	detached := *c
+	detached.ctx = c.keyspace.life // the outcome is needed even if the client leaves
 	made, err := detached.transact(nil, putOp(cl.key, r.value, cl.lease), rangeOp(&pb.RangeRequest{Key: cl.key}), rangeOp(oldestClaim(r.name)))
 	if err != nil {
 		return cl, 0, err

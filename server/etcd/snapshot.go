@@ -9,15 +9,15 @@ func (c *call) snapshot() error {
 	}
 	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)
 	if err != nil {
-		return statusOf(err)
+		return err
 	}
 	left := file.Size
-	return statusOf(file.Send(c.ctx, func(piece []byte) error {
+	return file.Send(c.ctx, func(piece []byte) error {
 		left = max(left-int64(len(piece)), 0)
 		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: piece})
 		if err != nil {
 			return err
 		}
 		return c.send(message)
-	}))
+	})
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"flotilla/internal/bell"
 )
 
 // applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock guards it.
@@ -85,7 +87,7 @@ func (p *applyPool) short() bool {
 // wakeGrower has grow look at the data lane if that is short of appliers. The caller holds the lock.
 func (p *applyPool) wakeGrower() {
 	if p.short() {
-		ring(p.crowded)
+		bell.Ring(p.crowded)
 	}
 }
 

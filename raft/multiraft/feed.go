@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"flotilla/internal/bell"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -50,7 +51,7 @@ func (f *Feed) add(id wire.GroupID) {
 	defer f.mu.Unlock()
 	if f.ids == nil {
 		f.ids = map[wire.GroupID]struct{}{}
-		ring(f.changed)
+		bell.Ring(f.changed)
 	}
 	f.ids[id] = struct{}{}
 }

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"sync"
 
+	"flotilla/internal/bell"
 	"flotilla/internal/crowd"
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -79,14 +80,6 @@ func newInbox(maxBytes int) *inbox {
 	return &inbox{wake: make(chan struct{}, 1), maxBytes: maxBytes}
 }
 
-// ring wakes the goroutine that waits on wake, now or when it next waits. wake has capacity 1.
-func ring(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
-}
-
 // put lets f add to the mail and wakes the owner; false after close.
 func (b *inbox) put(f func(in *mail)) bool {
 	b.mu.Lock()
@@ -95,7 +88,7 @@ func (b *inbox) put(f func(in *mail)) bool {
 		f(&b.mu.in)
 	}
 	b.mu.Unlock()
-	ring(b.wake)
+	bell.Ring(b.wake)
 	return open
 }
 
@@ -108,7 +101,7 @@ func (b *inbox) propose(p *proposal) bool {
 	}
 	b.mu.Unlock()
 	if !held {
-		ring(b.wake)
+		bell.Ring(b.wake)
 	}
 	return open
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/bell"
 	"flotilla/internal/crashpoint"
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -88,7 +89,7 @@ func newLogWriter(e *Engine) *logWriter {
 	return &logWriter{e: e, wake: make(chan struct{}, 1), told: make([]delivery, e.cfg.Workers)}
 }
 
-func (l *logWriter) ring() { ring(l.wake) }
+func (l *logWriter) ring() { bell.Ring(l.wake) }
 
 // submit queues a worker's turn and empties b.
 func (l *logWriter) submit(w *worker, b *logBatch) {

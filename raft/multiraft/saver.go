@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"flotilla/internal/bell"
 	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 )
@@ -41,7 +42,7 @@ func (s *saver) put(x errand) {
 		x.refuse()
 		return
 	}
-	ring(s.wake)
+	bell.Ring(s.wake)
 }
 
 // run does the next errand; false when there is none.

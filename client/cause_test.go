@@ -40,8 +40,29 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 			var ctx context.Context
 			ctx, cancel = context.WithCancelCause(s.Context())
 			defer cancel(nil)
-			if err := call(ctx, s.dial(1)); !errors.Is(err, ErrOutcomeUnknown) {
+			err := call(ctx, s.dial(1))
+			if errors.Is(err, ErrUsage) || wire.CodeOf(err) == wire.CodeBadRequest {
+				s.Errorf("it matches the other call's refusal: %v", err)
+			}
+			if !errors.Is(err, ErrOutcomeUnknown) {
 				s.Errorf("the node has the request, but the outcome is said to be known: %v", err)
+			}
+		})
+	}
+}
+
+func TestCancelledReadHasItsOwnVerdict(t *testing.T) {
+	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
+	for sentinel, cause := range map[error]error{
+		ErrNotFound:       refused("get", []byte("other"), protocol.OutcomeNotFound, 0, 0),
+		ErrUsage:          certain("put", nil, &wire.Error{Code: wire.CodeBadRequest}),
+		ErrOutcomeUnknown: uncertain("put", nil, errLost),
+	} {
+		staged(t, sentinel.Error(), 1, answer, func(s *stage) {
+			ctx, cancel := context.WithCancelCause(s.Context())
+			cancel(cause)
+			if _, err := s.dial(1).Get(ctx, []byte("k")); errors.Is(err, sentinel) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, cause) {
+				s.Errorf("want ErrUnavailable with its cause, and not %q: %v", sentinel, err)
 			}
 		})
 	}

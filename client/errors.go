@@ -14,19 +14,19 @@ import (
 // What an *Error matches with errors.Is.
 var (
 	// ErrNotFound: the key or keyspace does not exist.
-	ErrNotFound = errors.New("key not found")
+	ErrNotFound = wire.NewVerdict("key not found")
 	// ErrPrecondition: the key does not have the expected revision; nothing was written.
-	ErrPrecondition = errors.New("precondition failed")
+	ErrPrecondition = wire.NewVerdict("precondition failed")
 	// ErrUnavailable: the cluster did not answer in time; nothing was written.
-	ErrUnavailable = errors.New("unavailable")
+	ErrUnavailable = wire.NewVerdict("unavailable")
 	// ErrOutcomeUnknown: the write happened once or not at all, or may yet happen once.
-	ErrOutcomeUnknown = errors.New("outcome unknown")
+	ErrOutcomeUnknown = wire.NewVerdict("outcome unknown")
 	// ErrAuth: certificates were refused, here or there, or the certificate's role forbids the request.
-	ErrAuth = errors.New("authentication failed")
+	ErrAuth = wire.NewVerdict("authentication failed")
 	// ErrUsage: the request makes no sense or is over a documented limit.
-	ErrUsage = errors.New("bad request")
+	ErrUsage = wire.NewVerdict("bad request")
 	// ErrBadFile: the file of an import is damaged, or is no snapshot of etcd.
-	ErrBadFile = errors.New("bad file")
+	ErrBadFile = wire.NewVerdict("bad file")
 	// ErrClosed: the client has been closed.
 	ErrClosed = errors.New("client closed")
 )
@@ -57,8 +57,16 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause.
-func (e *Error) Unwrap() error { return e.Err }
+// Unwrap returns the cause. It hides the verdicts on other calls and, if the outcome is unknown, on single tries.
+func (e *Error) Unwrap() error {
+	if e.Ambiguous() || ofOtherCall(e.Err) {
+		return wire.WithoutVerdicts(e.Err)
+	}
+	return e.Err
+}
+
+// ofOtherCall reports whether cause holds the failure of another call, with which the context was cancelled.
+func ofOtherCall(cause error) bool { return errors.As(cause, new(*Error)) }
 
 // Is matches the sentinels of this package.
 func (e *Error) Is(target error) bool {
@@ -104,6 +112,8 @@ func certain(op string, key []byte, err error) *Error {
 	e := &Error{Op: op, Key: string(key), Err: err, Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()}}
 	var w *wire.Error
 	switch {
+	case ofOtherCall(err):
+		e.Code = codeCanceled
 	case isAuth(err):
 		e.Code, e.Class, e.Hint = codeTLS, protocol.ClassAuth, "check the certificates: flotilla cert inspect FILE"
 		if t, _ := errors.AsType[*quic.TransportError](err); t.Remote {

@@ -2,7 +2,6 @@ package steward
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -11,7 +10,7 @@ import (
 
 // ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with CodeBadRequest, and
 // Error.Detail names the cause.
-var ErrBadFile = errors.New("nothing was imported")
+var ErrBadFile = wire.NewVerdict("nothing was imported")
 
 var errNoEtcdFiles = &wire.Error{Code: wire.CodeBadRequest, Detail: "this program neither imports nor exports keyspaces: see package server/keyspaces"}
 

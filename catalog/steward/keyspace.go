@@ -2,7 +2,6 @@ package steward
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,9 +12,9 @@ import (
 
 var (
 	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
-	ErrNoKeyspace = errors.New("no such keyspace")
+	ErrNoKeyspace = wire.NewVerdict("no such keyspace")
 	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
-	ErrKeyspaceExists = errors.New("the keyspace exists")
+	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
 )
 
 // errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the detail, so it never changes.

@@ -102,8 +102,13 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap returns the local cause.
-func (e *Error) Unwrap() error { return e.Cause }
+// Unwrap returns the local cause. If the request got no answer, a verdict in the cause is not about it, and is hidden.
+func (e *Error) Unwrap() error {
+	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
+		return WithoutVerdicts(e.Cause)
+	}
+	return e.Cause
+}
 
 // Is matches another *Error with the same Code, for errors.Is(err, &Error{Code: c}).
 func (e *Error) Is(target error) bool {

@@ -1,0 +1,46 @@
+package wire
+
+import "errors"
+
+// NewVerdict returns a sentinel that says what became of one request, such as that it was refused.
+func NewVerdict(text string) error { return &verdict{text} }
+
+type verdict struct{ text string }
+
+func (v *verdict) Error() string { return v.text }
+
+// WithoutVerdicts returns cause for the chain of an error that has its own verdict. A cause may be about another request:
+// an errgroup cancels its context with the first failure, and a later try may be refused after an earlier one took effect.
+//
+// The result matches no sentinel of NewVerdict, and no *Error that says "not applied". All else in cause still matches.
+func WithoutVerdicts(cause error) error {
+	var failedRequest interface{ Ambiguous() bool }
+	if errors.As(cause, &failedRequest) || errors.As(cause, new(*verdict)) {
+		return &filtered{cause}
+	}
+	return cause
+}
+
+// filtered has no Unwrap, so that errors.Is and errors.As reach the cause only through its methods.
+type filtered struct{ cause error }
+
+func (f *filtered) Error() string { return f.cause.Error() }
+
+// Is implements errors.Is.
+func (f *filtered) Is(target error) bool {
+	switch t := target.(type) {
+	case *verdict:
+		return false
+	case *Error:
+		return t.Ambiguous() && errors.Is(f.cause, target)
+	}
+	return errors.Is(f.cause, target)
+}
+
+// As implements errors.As.
+func (f *filtered) As(target any) bool {
+	if _, ok := target.(**Error); ok && CodeOf(f.cause) != CodeUnknownOutcome {
+		return false
+	}
+	return errors.As(f.cause, target)
+}

@@ -34,7 +34,7 @@ type conn struct {
 	// vetted is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the connection
 	// is the one in use.
 	vetted, ready chan struct{}
-	// ending takes the arguments of the first fail to run.
+	// ending has room for the arguments of the first fail. The method run closes the connection with them.
 	ending chan CloseError
 
 	mu sync.Mutex

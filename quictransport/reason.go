@@ -90,12 +90,12 @@ func (r Reason) travels() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone
 }
 
-// reasonOf reads a QUIC error code. If no reason travels under it, the result is otherwise.
-func reasonOf(code uint64, otherwise Reason) Reason {
+// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a reason that travels.
+func reasonOf(code uint64, fallback Reason) Reason {
 	if code < numReasons && Reason(code).travels() {
 		return Reason(code)
 	}
-	return otherwise
+	return fallback
 }
 
 // hangUp closes a connection, and tells the other side why.

@@ -60,7 +60,11 @@ func (figures keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	gauge := func(name, help string, value float64, keyspace ...string) {
-		d := prometheus.NewDesc("flotilla_"+name, help, []string{"keyspace"}[:len(keyspace)], nil)
+		var labels []string
+		if len(keyspace) > 0 {
+			labels = []string{"keyspace"}
+		}
+		d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, keyspace...)
 	}
 	totals, fullest := survey.Totals(list), 0.0

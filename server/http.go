@@ -50,11 +50,12 @@ func (s *Server) routes() http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		switch {
-		case !open(r) && !s.authorize(w, r, token): // refused
-		case strings.HasPrefix(r.URL.EscapedPath(), kvPrefix):
+		if !open(r) && !s.authorize(w, r, token) {
+			return
+		}
+		if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
 			keys.ServeHTTP(w, r) // before the mux, which would clean the path: keys may hold "//" and ".." too
-		default:
+		} else {
 			mux.ServeHTTP(w, r)
 		}
 	})

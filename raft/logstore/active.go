@@ -220,17 +220,26 @@ func (a *active) finish() error {
 	return absent(a.files, journalPath(a.path))
 }
 
-// withBlob calls use with the blob under seq, which is valid during the call.
-func (a *active) withBlob(seq uint64, use func(blob []byte) error) error {
-	if b := a.backlog(); seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
-		return use(b.blobs[seq-b.next])
-	}
-	return a.view(blobName(seq), func(tx *bolt.Tx) error {
-		blob := getBlob(tx, seq)
-		if blob == nil {
-			return lostBlob(a.path, seq)
+// withBlobs calls use with a function that returns the blobs from sequence least on. They are valid during the call.
+// If all of them are in the backlog, the file is not touched.
+func (a *active) withBlobs(least uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
+	b := a.backlog() // before the transaction, which then has all earlier blobs
+	var fed *bolt.Bucket
+	get := func(seq uint64) ([]byte, error) {
+		if seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
+			return b.blobs[seq-b.next], nil
 		}
-		return use(blob)
+		if blob := getBlob(fed, seq); blob != nil {
+			return blob, nil
+		}
+		return nil, lostBlob(a.path, seq)
+	}
+	if least >= b.next {
+		return use(get)
+	}
+	return a.view(blobName(least), func(tx *bolt.Tx) error {
+		fed = tx.Bucket(bucketBlobs)
+		return use(get)
 	})
 }
 
@@ -248,16 +257,6 @@ func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
 	return err
 }
 
-// record returns the verified payload of the record at (seq, off), in memory of its own.
-func (a *active) record(g *generation, seq uint64, off uint32) (payload []byte, err error) {
-	err = a.withBlob(seq, func(blob []byte) error {
-		p, err := verifiedRecord(g, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
-		payload = bytes.Clone(p)
-		return err
-	})
-	return payload, err
-}
-
 // putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.
 func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
 	blobs := tx.Bucket(bucketBlobs)
@@ -272,16 +271,19 @@ func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
 	return own.Put(blobKey, blob)
 }
 
-// getBlob returns what putBlob put under seq, nil for nothing, valid as long as tx.
-func getBlob(tx *bolt.Tx, seq uint64) []byte {
-	blobs := tx.Bucket(bucketBlobs)
+// getBlob returns what putBlob put under seq, nil for nothing, valid as long as the transaction.
+func getBlob(blobs *bolt.Bucket, seq uint64) []byte {
 	if blobs == nil {
 		return nil
 	}
-	if own := blobs.Bucket(sequenceKey(seq)); own != nil {
+	key := sequenceKey(seq)
+	if blob := blobs.Get(key); blob != nil {
+		return blob
+	}
+	if own := blobs.Bucket(key); own != nil {
 		return own.Get(blobKey)
 	}
-	return blobs.Get(sequenceKey(seq))
+	return nil
 }
 
 // abandon rolls tx back after a panic in it, so that the file can be closed.

@@ -224,3 +224,15 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 		t.Errorf("%d generations", s.Stats().Generations)
 	}
 }
+
+// A worker waits while it reads for a lagging follower, so many small records must not cost a transaction each.
+func TestReadSharesOneTransaction(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	if _, err := appendUpTo(s, 100); err != nil {
+		t.Fatal(err)
+	}
+	wantEntries(t, s, 100)
+	if n := testing.AllocsPerRun(10, func() { _, _ = s.Entries(1, nil, 1, 101, 1<<30) }); n > 800 {
+		t.Errorf("%.0f allocations for 100 records, want about 500", n)
+	}
+}

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -67,12 +68,24 @@ func (s *source) release() {
 	close(s.closed)
 }
 
-// record returns the verified payload of the record at (seq, off), in memory of its own.
-func (s *source) record(g *generation, seq uint64, off uint32) ([]byte, error) {
-	if s.active != nil {
-		return s.active.record(g, seq, off)
+// recordReader returns the verified payload of g's record at (seq, off), in memory of its own.
+type recordReader func(g *generation, seq uint64, off uint32) ([]byte, error)
+
+// withRecords calls use with a reader for the blobs from sequence least on.
+func (s *source) withRecords(least uint64, use func(recordReader) error) error {
+	if s.active == nil {
+		return use(s.file.record)
 	}
-	return s.file.record(g, seq, off)
+	return s.active.withBlobs(least, func(get func(uint64) ([]byte, error)) error {
+		return use(func(g *generation, seq uint64, off uint32) ([]byte, error) {
+			blob, err := get(seq)
+			if err != nil {
+				return nil, err
+			}
+			payload, err := verifiedRecord(g, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
+			return bytes.Clone(payload), err
+		})
+	})
 }
 
 // onPanic turns memory faults of the calling goroutine into panics. Defer its result, which recovers and calls report.
@@ -95,9 +108,11 @@ func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
 func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
 	at := int64(off)
-	damage := &CorruptionError{File: g.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: "record out of bounds"}
+	damage := func(detail string, want, got uint32) error {
+		return &CorruptionError{File: g.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
+	}
 	if at+recHeaderBytes > blobLen {
-		return nil, damage
+		return nil, damage("record out of bounds", 0, 0)
 	}
 	header, err := get(at, recHeaderBytes)
 	if err != nil {
@@ -105,15 +120,14 @@ func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get fu
 	}
 	n, want := int64(binary.BigEndian.Uint32(header)), binary.BigEndian.Uint32(header[4:])
 	if at+recHeaderBytes+n > blobLen {
-		return nil, damage
+		return nil, damage("record out of bounds", 0, 0)
 	}
 	payload, err := get(at+recHeaderBytes, n)
 	if err != nil {
 		return nil, err
 	}
 	if got := recordSum(g.num, seq, off, payload); got != want {
-		damage.Detail, damage.Want, damage.Got = "record", want, got
-		return nil, damage
+		return nil, damage("record", want, got)
 	}
 	return payload, nil
 }

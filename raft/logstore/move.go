@@ -118,10 +118,10 @@ func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record 
 // spanEntries reads the entries of one span.
 func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	s.mu.RLock()
-	l := located{span: sp, gen: *s.mu.gens[sp.gen]}
-	l.gen.source.acquire()
+	l := &s.locate([]span{sp})[0]
 	s.mu.RUnlock()
 	defer l.gen.source.release()
-	entries, _, _, err := l.read(id, nil, sp.first, sp.end(), 0, math.MaxInt)
-	return entries, err
+	c := collector{id: id, lo: sp.first, hi: sp.end(), maxBytes: math.MaxInt}
+	err := c.read(l)
+	return c.entries, err
 }

@@ -67,23 +67,24 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	if err != nil {
 		return dst, err
 	}
-	start, used, full := len(dst), 0, false
+	c := collector{id: id, lo: lo, hi: hi, maxBytes: maxBytes, entries: dst}
 	for i := range plan {
-		if err == nil && !full {
-			dst, used, full, err = plan[i].read(id, dst, lo, hi, used, maxBytes)
+		if err == nil && !c.full() {
+			err = c.read(&plan[i])
 		}
 		plan[i].gen.source.release()
 	}
 	if err != nil {
-		return dst[:start], s.readFault(id, lo, err)
+		return dst, s.readFault(id, lo, err)
 	}
-	return dst, nil
+	return c.entries, nil
 }
 
-// located is a span with the source to read it from, acquired.
+// located is consecutive spans of one generation, whose source is acquired.
 type located struct {
-	span
-	gen generation
+	spans []span
+	least uint64 // of their sequences
+	gen   generation
 }
 
 // plan locates the spans of [lo, hi) and acquires their sources.
@@ -101,39 +102,66 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]locate
 	case lo >= hi:
 		return nil, nil
 	}
-	spans := g.spansIn(nil, lo, hi, maxBytes)
-	plan := make([]located, len(spans))
-	for i, sp := range spans {
-		plan[i] = located{span: sp, gen: *s.mu.gens[sp.gen]}
-		plan[i].gen.source.acquire()
-	}
-	return plan, nil
+	return s.locate(g.spansIn(nil, lo, hi, maxBytes)), nil
 }
 
-// read appends the span's entries within [lo, hi) to dst. used is the size of the entries collected so far. It returns dst, the
-// new used, and whether maxBytes is reached.
-func (l *located) read(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, used, maxBytes int) ([]wire.Entry, int, bool, error) {
-	payload, err := l.gen.source.record(&l.gen, l.seq, l.off)
-	if err != nil {
-		return dst, used, false, err
+// locate divides spans by generation and acquires the sources. The caller holds mu.
+func (s *Store) locate(spans []span) (plan []located) {
+	for len(spans) > 0 {
+		l, n := located{least: spans[0].seq, gen: *s.mu.gens[spans[0].gen]}, 1
+		for ; n < len(spans) && spans[n].gen == spans[0].gen; n++ {
+			l.least = min(l.least, spans[n].seq)
+		}
+		l.spans, spans = spans[:n], spans[n:]
+		l.gen.source.acquire()
+		plan = append(plan, l)
 	}
+	return plan
+}
+
+// collector gathers the entries [lo, hi) of a group, limited by maxBytes as in Store.Entries.
+type collector struct {
+	id             wire.GroupID
+	lo, hi         wire.Index
+	used, maxBytes int
+	entries        []wire.Entry
+}
+
+func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
+
+// read collects from the spans of l, in one transaction at most.
+func (c *collector) read(l *located) error {
+	return l.gen.source.withRecords(l.least, func(record recordReader) error {
+		for i := 0; i < len(l.spans) && !c.full(); i++ {
+			sp := &l.spans[i]
+			payload, err := record(&l.gen, sp.seq, sp.off)
+			if err != nil {
+				return err
+			}
+			if !c.take(sp, payload) {
+				return &CorruptionError{File: l.gen.path, Key: blobName(sp.seq), Detail: "record is of something else"}
+			}
+		}
+		return nil
+	})
+}
+
+// take collects from the payload of sp's record. It returns false if that lacks the entries of sp.
+func (c *collector) take(sp *span, payload []byte) bool {
 	rec, err := decodePayload(payload, nil)
 	entries := rec.update.Entries
-	if err != nil || rec.update.Group != id || len(entries) == 0 ||
-		entries[0].Index > l.first || entries[len(entries)-1].Index+1 < l.end() {
-		return dst, used, false, &CorruptionError{
-			File: l.gen.path, Key: blobName(l.seq), Groups: []wire.GroupID{id}, Detail: "record is of something else",
-		}
+	if err != nil || rec.update.Group != c.id || len(entries) == 0 ||
+		entries[0].Index > sp.first || entries[len(entries)-1].Index+1 < sp.end() {
+		return false
 	}
-	base := entries[0].Index
-	for i := max(lo, l.first); i < min(hi, l.end()); i++ {
-		e := entries[i-base]
-		if used += e.Size(); used > maxBytes && used != e.Size() {
-			return dst, used, true, nil
+	for i := max(c.lo, sp.first); i < min(c.hi, sp.end()); i++ {
+		e := entries[i-entries[0].Index]
+		if c.used += e.Size(); c.used > c.maxBytes && c.used != e.Size() {
+			break
 		}
-		dst = append(dst, e)
+		c.entries = append(c.entries, e)
 	}
-	return dst, used, used >= maxBytes, nil
+	return true
 }
 
 // readFault adds context to a read error, and emits an event if it is corruption.

@@ -154,9 +154,10 @@ func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64)
 	}
 	for seq := base; seq < end; seq++ {
 		var blob []byte
-		err := a.withBlob(seq, func(b []byte) error {
+		err := a.withBlobs(seq, func(get func(uint64) ([]byte, error)) error {
+			b, err := get(seq)
 			blob = slices.Clone(b)
-			return nil
+			return err
 		})
 		if len(blob) == 0 || err != nil {
 			continue // the next r.blob or r.end reports the gap

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"flotilla/internal/testenv"
@@ -146,7 +147,8 @@ func TestScrubBesideWork(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := lived(t, dir)
 	ctx, cancel := context.WithCancel(t.Context())
-	passes, scrubbed := 0, make(chan error, 1)
+	var passed atomic.Bool
+	scrubbed := make(chan error, 1)
 	go func() {
 		for {
 			res, err := s.Scrub(ctx, unpaced)
@@ -157,10 +159,10 @@ func TestScrubBesideWork(t *testing.T) {
 				scrubbed <- err
 				return
 			}
-			passes++
+			passed.Store(true)
 		}
 	}()
-	for n := range 300 {
+	for n := 0; (n < 300 || !passed.Load()) && len(scrubbed) == 0; n++ {
 		g := wire.GroupID(n%scrubGroups + 1)
 		b := bounds[g]
 		switch {
@@ -181,9 +183,6 @@ func TestScrubBesideWork(t *testing.T) {
 	cancel()
 	if err := <-scrubbed; !errors.Is(err, context.Canceled) {
 		t.Error(err)
-	}
-	if passes == 0 {
-		t.Error("no pass came to its end")
 	}
 	s.Close()
 	if _, err := s.Scrub(t.Context(), unpaced); !errors.Is(err, logstore.ErrClosed) {

@@ -222,3 +222,37 @@ func BenchmarkWriteRequest(b *testing.B) {
 		w.mu.pending = w.mu.pending[:0]
 	}
 }
+
+func TestReuseLendsALargeBodyToTheNextFrameOnly(t *testing.T) {
+	const large = 2 * readBufferBytes
+	steps := []struct {
+		size          int
+		shares, reuse bool // whether it lies where the previous body did, and whether Reuse follows
+	}{
+		{size: large, reuse: true},
+		{size: large - 1, shares: true, reuse: true},
+		{size: large, shares: true},
+		{size: large, reuse: true},
+		{size: 2 * large, reuse: true},
+		{size: 10, reuse: true}, // lies in the read buffer, which must not be lent
+		{size: large},
+	}
+	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i), 0xfe, 0xff}, large)[:steps[i].size] }
+	var stream, previous []byte
+	for i := range steps {
+		stream = append(stream, frame(content(i))...)
+	}
+	frames := NewFrameReader(iotest.HalfReader(bytes.NewReader(stream)))
+	for i, step := range steps {
+		body, err := frames.Next()
+		if err != nil || !bytes.Equal(body, content(i)) {
+			t.Fatalf("frame %d differs: %d bytes, %v", i, len(body), err)
+		}
+		if shares := i > 0 && &body[0] == &previous[0]; shares != step.shares {
+			t.Errorf("frame %d shares the memory of the previous one: %v, want %v", i, shares, step.shares)
+		}
+		if previous = body; step.reuse {
+			frames.Reuse(body)
+		}
+	}
+}

@@ -1,8 +1,11 @@
 package tree
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 )
 
@@ -57,6 +60,47 @@ func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
 	small.File.Rest()
 	large.File.Retire()
 	large.File.Release()
+	if p.cached.Load() != 0 || len(p.caches) != 0 {
+		t.Errorf("%d bytes are left in %d caches", p.cached.Load(), len(p.caches))
+	}
+}
+
+// Each file has a reader of its first version, while its writer merges, reverts and so uses the same offsets again.
+func TestFilesThatShareACacheReadWhatWasWritten(t *testing.T) {
+	p := hotPool()
+	p.MaxCached, p.Sync = 64<<10, func(*os.File) error { return nil }
+	expect := func(v Version, key, want []byte) {
+		r := Reader{Map: Map{Stored: v}}
+		if got := r.Get(key); !bytes.Equal(got, want) {
+			t.Errorf("key %s is %q, %v; want %q", key, got, r.Err, want)
+		}
+	}
+	var all sync.WaitGroup
+	for range 6 {
+		first := fileWithKeys(t, p, 120)
+		must(t, first.Commit(nil))
+		must(t, first.File.Hold())
+		first.File.Retire()
+		all.Go(func() {
+			defer first.File.Release()
+			for i := range 1000 {
+				expect(first, fmt.Appendf(nil, "%06d", i*37%120), make([]byte, 100))
+			}
+		})
+		all.Go(func() {
+			defer first.File.Release()
+			for i := range 100 {
+				e := Entry{fmt.Appendf(nil, "%06d", i), fmt.Appendf(nil, "%100d", i)}
+				next, err := first.Merge([]Entry{e})
+				if err != nil {
+					t.Error(err)
+				}
+				expect(next, e.Key, e.Value)
+				first.File.Revert()
+			}
+		})
+	}
+	all.Wait()
 	if p.cached.Load() != 0 || len(p.caches) != 0 {
 		t.Errorf("%d bytes are left in %d caches", p.cached.Load(), len(p.caches))
 	}

@@ -227,8 +227,7 @@ func (s *Store) writeState(tx *bolt.Tx, gen *generation) error {
 func (g *group) record() groupRecord {
 	if fault := g.fault(); fault != nil {
 		reason := fault.Error()
-		var q *QuarantineError
-		if errors.As(fault, &q) {
+		if q, ok := errors.AsType[*QuarantineError](fault); ok {
 			reason = q.Reason
 		}
 		reason = reason[:min(len(reason), maxReasonBytes)]

@@ -53,8 +53,7 @@ func newReplay(fs fileSystem, found func(Corrupted)) *replay {
 // file replays one generation. Errors are those of the disk, and *FormatError.
 func (r *replay) file(num uint32, path string) error {
 	p, err := openSealed(r.fs, path)
-	var damage *CorruptionError
-	if errors.As(err, &damage) {
+	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		r.broken = damage
 		r.suspectAll(damage)
 		return nil
@@ -126,8 +125,7 @@ func (r *replay) end(gen *generation, want uint64) {
 
 // absorb turns damage into suspicion of all groups and passes on every other error.
 func (r *replay) absorb(err error) error {
-	var damage *CorruptionError
-	if errors.As(corruption(err), &damage) {
+	if damage, ok := errors.AsType[*CorruptionError](corruption(err)); ok {
 		r.suspectAll(damage)
 		return nil
 	}

@@ -30,8 +30,6 @@ type housekeeper struct {
 	renew bool
 }
 
-func (h *housekeeper) init() { h.ready = make(chan outcome, 1) }
-
 // prepare starts preparing the next file unless one is ready or on its way.
 func (h *housekeeper) prepare(s *Store) {
 	if h.spare != nil || h.pending {

@@ -138,8 +138,7 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{opts: o, lock: lock}
-	s.house.init()
+	s := &Store{opts: o, lock: lock, house: housekeeper{ready: make(chan outcome, 1)}}
 	if err := s.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open log %s: %w", o.Dir, err), s.closeSources(), lock.Close())
 	}

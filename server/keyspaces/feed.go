@@ -65,9 +65,6 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 		life, stop := context.WithCancel(context.Background())
 		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
 		f.running.Go(func() { f.follow(life, now.Revision) })
-		if n.feeds.of == nil {
-			n.feeds.of = map[flotilla.GroupID]*Feed{}
-		}
 		n.feeds.of[g] = f
 	}
 	f.users++

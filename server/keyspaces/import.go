@@ -83,16 +83,13 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 
 // fileError gives an error of package etcdfile its code.
 func fileError(err error) error {
-	var (
-		fault etcdfile.Fault
-		quota *etcdfile.QuotaError
-	)
-	switch {
-	case errors.As(err, &fault):
+	if fault, ok := errors.AsType[etcdfile.Fault](err); ok {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fault.Error(), Cause: flotilla.ErrBadFile}
-	case errors.As(err, &quota):
+	}
+	if quota, ok := errors.AsType[*etcdfile.QuotaError](err); ok {
 		return &wire.Error{Code: wire.CodeTooLarge, Detail: quota.Error()}
-	case diskspace.Full(err):
+	}
+	if diskspace.Full(err) {
 		return &wire.Error{Code: wire.CodeStorage, Detail: "no room for a temporary file: " + err.Error()}
 	}
 	return err

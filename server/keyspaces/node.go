@@ -61,7 +61,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
 	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
-	n := &Node{log: o.Logger, used: make(chan struct{})}
+	n := &Node{log: o.Logger, used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {

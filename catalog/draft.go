@@ -20,7 +20,7 @@ type draft struct {
 // ownGroups makes the elements of s.Groups writable. The lists within them stay shared.
 func (s *draft) ownGroups() {
 	if !s.owned {
-		s.Groups, s.owned = slices.Clone(s.Groups), true
+		s.Groups, s.owned, s.table = slices.Clone(s.Groups), true, nil
 	}
 }
 

@@ -84,8 +84,8 @@ var codeKinds = map[wire.Code]kindOfCode{
 	wire.CodeStorage:        {"storage", ClassUnavailable, "the node's disk refuses writes: see its log"},
 	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/INTERFACES.md lists paths, parameters and limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
-	wire.CodeConflict:       {"conflict", ClassPrecondition, "look at it again, then decide again"},
-	wire.CodeUnsafe:         {"unsafe", ClassFenced, "the message says what would be lost, and what would do"},
+	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's present state rules this out: see flotilla status"},
+	wire.CodeUnsafe:         {"unsafe", ClassFenced, "nothing was changed; the message names the risk or a safe way"},
 	wire.CodeForbidden:      {"forbidden", ClassAuth, "use a certificate with another role: flotilla cert client --help"},
 }
 

@@ -372,7 +372,7 @@ func TestSmallValuesRefused(t *testing.T) {
 }
 
 // A batch may hold MaxBatchMessages messages and no more.
-func TestFitMessages(t *testing.T) {
+func TestBatchLimit(t *testing.T) {
 	beats := make([]Message, MaxBatchMessages+5)
 	for i := range beats {
 		beats[i] = Message{Type: MsgHeartbeat, From: 1, To: 2}

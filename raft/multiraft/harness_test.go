@@ -528,6 +528,7 @@ func (c *cluster) leader(g wire.GroupID) *node {
 	c.t.Helper()
 	for range 200 {
 		if n := c.leaderNow(g); n != nil {
+			time.Sleep(time.Nanosecond) // in a bubble, this lets a leader of this very instant finish applying its first entry
 			return n
 		}
 		time.Sleep(50 * time.Millisecond)

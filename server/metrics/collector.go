@@ -7,9 +7,13 @@
 package metrics
 
 import (
+	"slices"
+	"time"
+
 	"flotilla"
 	"flotilla/internal/latency"
 	"flotilla/quictransport"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/courier"
@@ -26,130 +30,94 @@ type Collector struct {
 // New returns the collector of host.
 func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 
-// described holds every metric, also one that a scrape leaves out. A registry knows a collector by this set.
-var described []*prometheus.Desc
-
-func describe(name, help string, labels ...string) *prometheus.Desc {
-	d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
-	described = append(described, d)
-	return d
+// reading is what one scrape learns from the host.
+type reading struct {
+	flotilla.Stats
+	expires   time.Time // of the node's certificate
+	expiry    pki.Expiry
+	short     int
+	disk      flotilla.DiskUsage
+	transfers []flotilla.Transfer
 }
 
-// The metrics. Scripts rely on the names (docs/INTERFACES.md).
-var (
-	descUp           = describe("up", "1 while the loop runs and the log takes commits.")
-	descEpoch        = describe("epoch", "The applied epoch.")
-	descObserved     = describe("epoch_observed", "The highest epoch heard of.")
-	descRefused      = describe("fence_refused_frames_total", "Frames refused because their epoch was over.")
-	descImplausible  = describe("fence_implausible_frames_total", "Frames refused because their epoch was out of reach.")
-	descTurns        = describe("turns_total", "Passes of the workers.")
-	descTurnTime     = describe("turn_seconds", "Time per turn.")
-	descFsyncs       = describe("log_fdatasyncs_total", "Calls of fdatasync by the log.")
-	descCommits      = describe("log_commits_total", "Disk commits of the log.")
-	descProposals    = describe("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown.", "outcome")
-	descAcquired     = describe("metadata_acquisitions_total", "Acquisitions of the leadership of group 0; each raises the epoch by one.")
-	descErrors       = describe("errors_total", "Failed requests by kind.", "kind")
-	descSnapSent     = describe("snapshot_sent_bytes_total", "Bytes of snapshots sent.")
-	descSnapDone     = describe("snapshot_installed_total", "Snapshots installed.")
-	descSnapMade     = describe("snapshot_made_total", "Snapshots made here.")
-	descSnapFailed   = describe("snapshot_failed_total", "Snapshots that could not be made here.")
-	descScrubs       = describe("scrub_passes_total", "Passes over all files that came to their end.")
-	descScrubBytes   = describe("scrub_bytes_total", "Bytes of records and states read by such passes.")
-	descScrubFailed  = describe("scrub_failed_total", "Passes that ended early.")
-	descScrubFound   = describe("scrub_damaged_total", "Replicas and snapshots found damaged by passes.", "part")
-	descScrubLast    = describe("scrub_last_pass_seconds", "Unix time at which the last pass was done, 0 before.")
-	descLed          = describe("leader_groups", "Groups led by this node.")
-	descGroups       = describe("groups", "Groups with a replica here.")
-	descPending      = describe("pending_groups", "Groups with callers waiting.")
-	descWaiting      = describe("waiting_bytes", "Room taken by everything that waits.")
-	descQuarantined  = describe("quarantined_groups", "Groups out of service on this node.")
-	descFrames       = describe("transport_frames_total", "Frames between nodes.", "direction", "lane")
-	descBytes        = describe("transport_bytes_total", "Bytes of frames between nodes.", "direction", "lane")
-	descDropped      = describe("transport_dropped_messages_total", "Messages turned away by a full lane.", "lane")
-	descPeers        = describe("transport_peers", "Peers connected now.")
-	descClosed       = describe("transport_closed_total", "Ended peer connections.", "reason")
-	descExpiry       = describe("certificate_expiry_seconds", "Unix time at which the node's certificate expires.")
-	descAuthority    = describe("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.")
-	descSyncTime     = describe("log_sync_seconds", "Time per durable write of the log.")
-	descCommitTime   = describe("commit_seconds", "Time from a proposal at this node until it was applied.")
-	descDiskUsed     = describe("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", "kind")
-	descDiskFree     = describe("disk_free_bytes", "Room left on the file system of the data directory.")
-	descSleeping     = describe("sleeping_groups", "Groups whose replica here sleeps.")
-	descLeaderless   = describe("leaderless_groups", "Groups whose replica here is in service and knows no leader.")
-	descShort        = describe("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.")
-	descSnapReceived = describe("snapshot_received_bytes_total", "Bytes of snapshots received.")
-	descSnapResumed  = describe("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.")
-	descSnapMoving   = describe("snapshot_transfers", "Snapshots on their way from and to this node now.", "direction")
-	descSnapLeft     = describe("snapshot_transfers_left_bytes", "Bytes that those still lack at their receivers.", "direction")
-)
-
-// Describe implements prometheus.Collector.
+// Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
+// scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range described {
-		ch <- d
-	}
+	example := reading{expiry: pki.Expiry{Authority: true}} // has every metric
+	example.Engine.Errors = map[wire.Code]uint64{}
+	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
-	send := func(kind prometheus.ValueType) func(*prometheus.Desc, float64, ...string) {
-		return func(d *prometheus.Desc, v float64, labels ...string) {
-			ch <- prometheus.MustNewConstMetric(d, kind, v, labels...)
-		}
+	view, reached, credentials := c.host.View(), c.host.Reached(), c.host.TLS().Current()
+	r := reading{
+		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
+		short: c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas()),
 	}
-	gauge, count := send(prometheus.GaugeValue), send(prometheus.CounterValue)
-	s := c.host.Stats()
-	gauge(descEpoch, float64(s.Epoch.Applied))
-	gauge(descObserved, float64(s.Epoch.Observed))
-	gauge(descExpiry, float64(c.host.TLS().Current().Expires().Unix()))
-	if end := c.host.TLS().Current().Expiry(); end.Authority {
-		gauge(descAuthority, float64(end.At.Unix()))
-	}
-	view, reached := c.host.View(), c.host.Reached()
-	gauge(descShort, float64(c.short.count(view, reached)+shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas())))
-	disk(c.host.DiskUsage(), gauge)
-	ch <- histogram(descCommitTime, &s.CommitTimes)
-	ch <- histogram(descSyncTime, &s.Engine.CommitTimes)
-	count(descSnapSent, float64(s.Snapshots.SentBytes))
-	count(descSnapReceived, float64(s.Snapshots.ReceivedBytes))
-	count(descSnapResumed, float64(s.Snapshots.Resumed))
-	transfers(c.host.Transfers(), gauge)
-	count(descFsyncs, float64(s.Log.Fdatasyncs))
-	count(descCommits, float64(s.Log.Commits))
-	count(descProposals, float64(s.Proposals.Applied), "applied")
-	count(descProposals, float64(s.Proposals.NotApplied), "not_applied")
-	count(descProposals, float64(s.Proposals.Unknown), "unknown")
-	count(descScrubs, float64(s.Scrub.Passes))
-	count(descScrubBytes, float64(s.Scrub.Bytes))
-	count(descScrubFailed, float64(s.Scrub.Failed))
-	count(descScrubFound, float64(s.Scrub.DamagedLogs), "log")
-	count(descScrubFound, float64(s.Scrub.DamagedSnapshots), "snapshots")
-	if at := s.Scrub.Last; at.IsZero() {
-		gauge(descScrubLast, 0)
-	} else {
-		gauge(descScrubLast, float64(at.Unix()))
-	}
-	engine(&s.Engine, ch, gauge, count)
-	transport(&s.Transport, gauge, count)
+	r.collect(ch)
 }
 
-type sendFunc func(*prometheus.Desc, float64, ...string)
+// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/INTERFACES.md).
+type sendFunc func(name, help string, value float64, labels ...string)
 
-func histogram(d *prometheus.Desc, c *latency.Counts) prometheus.Metric {
+func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {
+	return func(name, help string, value float64, labels ...string) {
+		var names, values []string
+		for pair := range slices.Chunk(labels, 2) {
+			names, values = append(names, pair[0]), append(values, pair[1])
+		}
+		ch <- prometheus.MustNewConstMetric(describe(name, help, names...), kind, value, values...)
+	}
+}
+
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("flotilla_"+name, help, labels, nil)
+}
+
+func (r *reading) collect(ch chan<- prometheus.Metric) {
+	gauge, count := sender(ch, prometheus.GaugeValue), sender(ch, prometheus.CounterValue)
+	gauge("epoch", "The applied epoch.", float64(r.Epoch.Applied))
+	gauge("epoch_observed", "The highest epoch heard of.", float64(r.Epoch.Observed))
+	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.", float64(r.expires.Unix()))
+	if r.expiry.Authority {
+		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
+	}
+	gauge("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.", float64(r.short))
+	for kind, n := range map[string]int64{"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog} {
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", float64(n), "kind", kind)
+	}
+	if r.disk.Free >= 0 {
+		gauge("disk_free_bytes", "Room left on the file system of the data directory.", float64(r.disk.Free))
+	}
+	ch <- histogram("commit_seconds", "Time from a proposal at this node until it was applied.", &r.CommitTimes)
+	ch <- histogram("log_sync_seconds", "Time per durable write of the log.", &r.Engine.CommitTimes)
+	count("snapshot_sent_bytes_total", "Bytes of snapshots sent.", float64(r.Snapshots.SentBytes))
+	count("snapshot_received_bytes_total", "Bytes of snapshots received.", float64(r.Snapshots.ReceivedBytes))
+	count("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.", float64(r.Snapshots.Resumed))
+	count("log_fdatasyncs_total", "Calls of fdatasync by the log.", float64(r.Log.Fdatasyncs))
+	count("log_commits_total", "Disk commits of the log.", float64(r.Log.Commits))
+	for outcome, n := range map[string]uint64{"applied": r.Proposals.Applied, "not_applied": r.Proposals.NotApplied, "unknown": r.Proposals.Unknown} {
+		count("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown.", float64(n), "outcome", outcome)
+	}
+	count("scrub_passes_total", "Passes over all files that came to their end.", float64(r.Scrub.Passes))
+	count("scrub_bytes_total", "Bytes of records and states read by such passes.", float64(r.Scrub.Bytes))
+	count("scrub_failed_total", "Passes that ended early.", float64(r.Scrub.Failed))
+	for part, n := range map[string]uint64{"log": r.Scrub.DamagedLogs, "snapshots": r.Scrub.DamagedSnapshots} {
+		count("scrub_damaged_total", "Replicas and snapshots found damaged by passes.", float64(n), "part", part)
+	}
+	gauge("scrub_last_pass_seconds", "Unix time at which the last pass was done, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
+	transfers(r.transfers, gauge)
+	engine(&r.Engine, ch, gauge, count)
+	transport(&r.Transport, gauge, count)
+}
+
+func histogram(name, help string, c *latency.Counts) prometheus.Metric {
 	buckets := map[float64]uint64{}
 	for i, n := range c.UpTo {
 		buckets[latency.Bound(i).Seconds()] = n
 	}
-	return prometheus.MustNewConstHistogram(d, c.Total, c.Seconds, buckets)
-}
-
-func disk(u flotilla.DiskUsage, gauge sendFunc) {
-	gauge(descDiskUsed, float64(u.Log), "log")
-	gauge(descDiskUsed, float64(u.Snapshots), "snapshots")
-	gauge(descDiskUsed, float64(u.Catalog), "catalog")
-	if u.Free >= 0 {
-		gauge(descDiskFree, float64(u.Free))
-	}
+	return prometheus.MustNewConstHistogram(describe(name, help), c.Total, c.Seconds, buckets)
 }
 
 func transfers(moving []flotilla.Transfer, gauge sendFunc) {
@@ -160,51 +128,53 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 		left[x.Direction] += x.Total - min(x.Done, x.Total)
 	}
 	for _, d := range []courier.Direction{courier.In, courier.Out} {
-		gauge(descSnapMoving, float64(number[d]), string(d))
-		gauge(descSnapLeft, float64(left[d]), string(d))
+		gauge("snapshot_transfers", "Snapshots on their way from and to this node now.", float64(number[d]), "direction", string(d))
+		gauge("snapshot_transfers_left_bytes", "Bytes that those still lack at their receivers.", float64(left[d]), "direction", string(d))
 	}
 }
 
 func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFunc) {
-	gauge(descUp, map[bool]float64{true: 1}[s.Up])
-	count(descTurns, float64(s.Turns))
+	gauge("up", "1 while the loop runs and the log takes commits.", map[bool]float64{true: 1}[s.Up])
+	count("turns_total", "Passes of the workers.", float64(s.Turns))
 	buckets, sum := map[float64]uint64{}, uint64(0)
 	for i, bound := range s.TurnBounds {
 		sum += s.TurnTimes[i]
 		buckets[bound.Seconds()] = sum
 	}
-	ch <- prometheus.MustNewConstHistogram(descTurnTime, s.Turns, s.TurnTime.Seconds(), buckets)
-	count(descAcquired, float64(s.Acquisitions))
-	count(descSnapMade, float64(s.SnapshotsMade))
-	count(descSnapFailed, float64(s.SnapshotsFailed))
-	count(descSnapDone, float64(s.SnapshotsInstalled))
-	gauge(descGroups, float64(s.Groups))
-	gauge(descLed, float64(s.Led))
-	gauge(descPending, float64(s.Pending))
-	gauge(descWaiting, float64(s.WaitingBytes))
-	gauge(descQuarantined, float64(s.Quarantined))
-	gauge(descSleeping, float64(s.Asleep))
-	gauge(descLeaderless, float64(s.Leaderless))
+	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per turn."), s.Turns, s.TurnTime.Seconds(), buckets)
+	count("metadata_acquisitions_total", "Acquisitions of the leadership of group 0; each raises the epoch by one.", float64(s.Acquisitions))
+	count("snapshot_made_total", "Snapshots made here.", float64(s.SnapshotsMade))
+	count("snapshot_failed_total", "Snapshots that could not be made here.", float64(s.SnapshotsFailed))
+	count("snapshot_installed_total", "Snapshots installed.", float64(s.SnapshotsInstalled))
+	gauge("groups", "Groups with a replica here.", float64(s.Groups))
+	gauge("leader_groups", "Groups led by this node.", float64(s.Led))
+	gauge("pending_groups", "Groups with callers waiting.", float64(s.Pending))
+	gauge("waiting_bytes", "Room taken by everything that waits.", float64(s.WaitingBytes))
+	gauge("quarantined_groups", "Groups out of service on this node.", float64(s.Quarantined))
+	gauge("sleeping_groups", "Groups whose replica here sleeps.", float64(s.Asleep))
+	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))
 	for _, code := range wire.Codes() {
 		s.Errors[code] += 0 // rate() misses the first error of a series that begins with it
 	}
 	for code, n := range s.Errors {
-		count(descErrors, float64(n), code.String())
+		count("errors_total", "Failed requests by kind.", float64(n), "kind", code.String())
 	}
 }
 
 func transport(s *quictransport.Stats, gauge, count sendFunc) {
-	count(descRefused, float64(s.FenceRefused+s.AuthorityRefused))
-	count(descImplausible, float64(s.FenceImplausible))
-	gauge(descPeers, float64(s.Peers))
+	count("fence_refused_frames_total", "Frames refused because their epoch was over.", float64(s.FenceRefused+s.AuthorityRefused))
+	count("fence_implausible_frames_total", "Frames refused because their epoch was out of reach.", float64(s.FenceImplausible))
+	gauge("transport_peers", "Peers connected now.", float64(s.Peers))
 	for name, lane := range map[string]quictransport.LaneStats{"control": s.Control, "append": s.Append, "forward": s.Forward, "snapshot": s.Snapshot} {
-		count(descFrames, float64(lane.SentFrames), "out", name)
-		count(descFrames, float64(lane.ReceivedFrames), "in", name)
-		count(descBytes, float64(lane.SentBytes), "out", name)
-		count(descBytes, float64(lane.ReceivedBytes), "in", name)
-		count(descDropped, float64(lane.Dropped), name)
+		traffic := func(direction string, frames, bytes uint64) {
+			count("transport_frames_total", "Frames between nodes.", float64(frames), "direction", direction, "lane", name)
+			count("transport_bytes_total", "Bytes of frames between nodes.", float64(bytes), "direction", direction, "lane", name)
+		}
+		traffic("out", lane.SentFrames, lane.SentBytes)
+		traffic("in", lane.ReceivedFrames, lane.ReceivedBytes)
+		count("transport_dropped_messages_total", "Messages turned away by a full lane.", float64(lane.Dropped), "lane", name)
 	}
 	for _, reason := range quictransport.Reasons() {
-		count(descClosed, float64(s.Closed[reason]), reason.String())
+		count("transport_closed_total", "Ended peer connections.", float64(s.Closed[reason]), "reason", reason.String())
 	}
 }

@@ -15,7 +15,7 @@ import (
 func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, command []byte) (kv.Result, *wire.Error) {
 	began := time.Now()
 	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
-	s.metrics.wrote(began, err)
+	s.Wrote(began, err)
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
 	}

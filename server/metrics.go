@@ -48,15 +48,12 @@ func newMetrics(r prometheus.Registerer) metrics {
 // read times a read that ends now.
 func (m *metrics) read(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
 
-// Wrote counts a write that another front of this node has just answered, in the status's traffic and the request times.
-func (s *Server) Wrote(began time.Time, err error) { s.metrics.wrote(began, err) }
-
-// wrote times a write that ends now with err.
-func (m *metrics) wrote(began time.Time, err error) {
+// Wrote counts a write that has just been answered, in the status's traffic and the request times. Other fronts of this node call it too.
+func (s *Server) Wrote(began time.Time, err error) {
 	took := time.Since(began)
-	m.writes.Observe(took.Seconds())
+	s.metrics.writes.Observe(took.Seconds())
 	if err == nil {
-		m.written.Observe(began.Add(took), took)
+		s.metrics.written.Observe(began.Add(took), took)
 	}
 }
 

@@ -23,8 +23,6 @@ const reportPatience = 2 * time.Second
 // secondLook is the pause before a survey that met an unsettled group is repeated. Routine changes end sooner, and are no fault.
 const secondLook = 200 * time.Millisecond
 
-var errStranger = errors.New("another node answers at its address")
-
 // reporter is a Host that takes part in surveys. For any other Host, its plain status stands in for reports and surveys.
 type reporter interface {
 	// report returns the status with all that the node knows by itself.
@@ -134,7 +132,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 		case reports[i].Err != nil:
 			silent[id] = reports[i].Err
 		case reports[i].Status.Node != id || reports[i].Status.ClusterID != own.ClusterID:
-			silent[id] = errStranger
+			silent[id] = errors.New("another node answers at its address")
 		default:
 			others = append(others, reports[i].Status)
 		}

@@ -41,7 +41,8 @@ type conn struct {
 	*link
 	addr string
 	out  *protocol.Writer
-	done chan struct{} // closed when the connection has failed
+	// failed is set when the connection has ended.
+	failed atomic.Bool
 	// silent is set while calls wait and no reply arrives. Other nodes are preferred then.
 	silent atomic.Bool
 	mu     struct {
@@ -86,7 +87,7 @@ func (l *link) handshake(ctx context.Context) error {
 }
 
 func newConn(addr string, l *link) *conn {
-	c := &conn{link: l, addr: addr, out: protocol.NewWriter(maxBacklogBytes, writeTimeout), done: make(chan struct{})}
+	c := &conn{link: l, addr: addr, out: protocol.NewWriter(maxBacklogBytes, writeTimeout)}
 	c.mu.calls = make(map[uint64]*call)
 	return c
 }
@@ -106,37 +107,31 @@ func (c *conn) read() {
 		if err == nil {
 			err = protocol.DecodeReply(body, &reply)
 		}
-		if err == nil {
-			err = c.deliver(body, &reply)
-		}
 		if err != nil {
 			c.fail(err)
 			return
 		}
+		c.deliver(body, &reply)
 	}
 }
 
 // deliver hands a reply to its call, unless the caller has given up.
-func (c *conn) deliver(body []byte, reply *protocol.Reply) error {
+func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 	c.mu.Lock()
 	w := c.mu.calls[reply.ID]
 	delete(c.mu.calls, reply.ID)
 	c.mu.replies++
 	c.mu.Unlock()
 	if w == nil {
-		return nil
+		return
 	}
-	var err error
-	switch reply.Kind { // copy what aliases the frame: the next frame overwrites it
-	case protocol.ReplyPage:
-		err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
-		w.err = err
-	default:
+	if reply.Kind == protocol.ReplyPage { // copy what aliases the frame: the next frame overwrites it
+		w.err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
+	} else {
 		w.reply = *reply
 		w.reply.Items, w.reply.Value = nil, bytes.Clone(reply.Value)
 	}
 	w.done <- struct{}{} // from here on the caller owns w
-	return err
 }
 
 // fail ends the connection and fails all pending calls with errLost.
@@ -151,7 +146,7 @@ func (c *conn) fail(err error) {
 	calls := c.mu.calls
 	c.mu.calls = nil
 	c.mu.Unlock()
-	close(c.done)
+	c.failed.Store(true)
 	c.out.Close()
 	c.close()
 	for _, w := range calls {

@@ -116,13 +116,8 @@ func (p *peer) connected() *conn {
 
 // live returns the open connection, or nil; p.mu is held.
 func (p *peer) live() *conn {
-	if p.mu.conn == nil {
-		return nil
-	}
-	select {
-	case <-p.mu.conn.done:
+	if p.mu.conn != nil && p.mu.conn.failed.Load() {
 		p.mu.conn = nil
-	default:
 	}
 	return p.mu.conn
 }

@@ -47,13 +47,11 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 	p := newBackoff()
 	for begun := 0; ; {
 		moved, at := false, c.exporter(g, likely, err)
-		err = c.exportOnce(ctx, links, at, g, func() { moved = true; heard() }, take)
-		switch own, ofTake := errors.AsType[*takeError](err); {
-		case err == nil:
-			return nil
-		case ofTake:
-			return own.err
-		case at != nil:
+		var final bool
+		if final, err = c.exportOnce(ctx, links, at, g, func() { moved = true; heard() }, take); err == nil || final {
+			return err
+		}
+		if at != nil {
 			at.avoid()
 		}
 		if moved {
@@ -101,18 +99,13 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, e
 	}, nil
 }
 
-// takeError marks an error of Export's take function, which is returned unchanged.
-type takeError struct{ err error }
-
-func (e *takeError) Error() string { return e.err.Error() }
-
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
-// heard for each piece.
-func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) (err error) {
+// heard for each piece. final says that err is take's own, which ends the export.
+func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) (final bool, err error) {
 	l := links[p]
 	if delete(links, p); l == nil {
 		if l, err = c.connectExport(ctx, p); err != nil {
-			return err
+			return false, err
 		}
 	}
 	pieces, detach := &pieces{ctx: ctx, link: l, heard: heard}, context.AfterFunc(ctx, l.close)
@@ -124,15 +117,15 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 		}
 	}()
 	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g}); err != nil {
-		return err
+		return false, err
 	}
 	err = take(pieces)
 	if err == nil {
 		_, err = io.Copy(io.Discard, pieces) // take may have stopped before the end
 	} else if pieces.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
-		return &takeError{err}
+		return true, err
 	}
-	return cmp.Or(pieces.err, err) // if the stream failed, take's error is only a consequence
+	return false, cmp.Or(pieces.err, err) // if the stream failed, take's error is only a consequence
 }
 
 // connectExport makes a new connection to p.

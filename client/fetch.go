@@ -27,8 +27,6 @@ const (
 	aheadLeaders = 8
 )
 
-var errTooLarge = errors.New("too large to fetch ahead")
-
 // fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it fetches
 // them ahead from several leaders at once. Others are streamed when it is their turn.
 type fetcher struct {
@@ -92,7 +90,7 @@ func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {
 		return err
 	}
 	if len(b) > aheadBytes {
-		return errTooLarge
+		return errors.New("too large to fetch ahead")
 	}
 	if _, err := snapshotstream.Verify(bytes.NewReader(b)); err != nil {
 		return err

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -16,12 +15,6 @@ import (
 	"flotilla/internal/udpaddr"
 	"flotilla/raft/wire"
 )
-
-// errBackoff says that an address failed too recently to be dialled again.
-var errBackoff = errors.New("not tried again yet")
-
-// errForgotten says that an address was given up between being chosen and being dialled.
-var errForgotten = errors.New("no node of the cluster has this address any more")
 
 // peer is one address: its connection, or the pause before the next attempt.
 type peer struct {
@@ -154,10 +147,10 @@ func (c *Client) startDial(p *peer) error {
 		return nil
 	}
 	if p.mu.gone {
-		return fmt.Errorf("%s: %w", p.addr, errForgotten)
+		return fmt.Errorf("%s: no node of the cluster has this address any more", p.addr)
 	}
 	if time.Now().Before(p.mu.again) {
-		return fmt.Errorf("%s: %w: %w", p.addr, errBackoff, p.mu.failed)
+		return fmt.Errorf("%s: not tried again yet: %w", p.addr, p.mu.failed)
 	}
 	p.mu.dialing = make(chan struct{})
 	if !c.spawn(func() { c.dial(p) }) {

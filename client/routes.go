@@ -156,7 +156,7 @@ func (c *Client) wantRoutes() { bell.Ring(c.stale) }
 func (c *Client) keepRoutes() {
 	every := time.NewTicker(refreshEvery)
 	defer every.Stop()
-	var gap gap
+	var gap time.Duration
 	for {
 		idle := time.Now()
 		select {
@@ -165,26 +165,22 @@ func (c *Client) keepRoutes() {
 		case <-every.C:
 		case <-c.stale:
 		}
-		delay := gap.after(time.Since(idle))
+		gap = nextGap(gap, time.Since(idle))
 		_ = c.refresh(attemptTimeout) // the old routes stay; requests find their way by hints
 		c.forgetPeers()
-		if pause.For(c.life, delay) != nil {
+		if pause.For(c.life, gap) != nil {
 			return
 		}
 	}
 }
 
-// gap is the pause between two refreshes. It grows while refreshes are requested back to back.
-type gap time.Duration
-
-// after returns the pause to follow a refresh. idle is how long no refresh was requested before it.
-func (g *gap) after(idle time.Duration) time.Duration {
-	if last := time.Duration(*g); idle > last {
-		*g = gap(refreshGap)
-	} else {
-		*g = gap(min(max(2*last, refreshGap), maxRefreshGap))
+// nextGap returns the pause to follow a refresh. It grows while refreshes are requested back to back. last is the previous pause,
+// and idle is how long no refresh was requested after it.
+func nextGap(last, idle time.Duration) time.Duration {
+	if idle > last {
+		return refreshGap
 	}
-	return time.Duration(*g)
+	return min(max(2*last, refreshGap), maxRefreshGap)
 }
 
 // refresh asks one node for routes and adopts them.

@@ -82,18 +82,19 @@ func TestHintToUnknownNode(t *testing.T) {
 // Routes that are wanted again and again, as by every request while a group has no leader, are asked for ever more rarely; after a quiet
 // moment the first one is soon followed by another.
 func TestRefreshesGrowRare(t *testing.T) {
-	var g gap
+	var gap time.Duration
 	asked, at := 0, time.Duration(0)
 	for ; at < 10*time.Second; asked++ {
-		at += g.after(0)
+		gap = nextGap(gap, 0)
+		at += gap
 	}
 	if asked > 15 {
 		t.Errorf("%d refreshes in ten seconds in which they were always wanted", asked)
 	}
-	if got := g.after(2 * time.Second); got != refreshGap {
+	if got := nextGap(gap, 2*time.Second); got != refreshGap {
 		t.Errorf("after a quiet moment the pause is %v", got)
 	}
-	if got := g.after(refreshGap * 2); got != refreshGap {
+	if got := nextGap(refreshGap, refreshGap*2); got != refreshGap {
 		t.Errorf("wanted now and then, the pause is %v", got)
 	}
 }

@@ -55,7 +55,7 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 		return r.Text, err
 	}
 	for _, addr := range c.routes.Load().every {
-		attempt, cancel := context.WithTimeoutCause(ctx, tokenPatience, noAnswer(tokenPatience))
+		attempt, cancel := context.WithTimeoutCause(ctx, tokenPatience, protocol.NoAnswer(tokenPatience))
 		r, doubt, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {

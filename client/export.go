@@ -90,7 +90,7 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, e
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	detach := context.AfterFunc(c.life, func() { cancel(ErrClosed) })
-	quiet := time.AfterFunc(exportPatience, func() { cancel(noAnswer(exportPatience)) })
+	quiet := time.AfterFunc(exportPatience, func() { cancel(protocol.NoAnswer(exportPatience)) })
 	return ctx, func() { quiet.Reset(exportPatience) }, func() {
 		quiet.Stop()
 		detach()

@@ -240,7 +240,7 @@ func (l *link) why(ctx context.Context, err error) error {
 
 // connect makes one connection within dialTimeout, to whichever address of HOST:PORT answers first for the client's cluster.
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, noAnswer(dialTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
 	defer cancel()
 	return c.race(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
 		l, err := c.connectTo(ctx, to)

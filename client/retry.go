@@ -123,14 +123,6 @@ func wrapEnd(ctx context.Context, ended, last error) error {
 	return fmt.Errorf("%w; last error: %w", ended, last)
 }
 
-// noAnswer is context.DeadlineExceeded of one attempt. It says how long that waited.
-type noAnswer time.Duration
-
-func (d noAnswer) Error() string { return fmt.Sprintf("no answer within %v", time.Duration(d)) }
-
-// Is matches context.DeadlineExceeded.
-func (noAnswer) Is(target error) bool { return target == context.DeadlineExceeded }
-
 // read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
 // because routes change. Otherwise it asks q.Group.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (protocol.Reply, error) {

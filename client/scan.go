@@ -82,7 +82,7 @@ func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*
 func (k *cursor) fetch(ctx context.Context) error {
 	if k.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, noAnswer(k.timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, protocol.NoAnswer(k.timeout))
 		defer cancel()
 	}
 	r, err := k.client.read(ctx, nil, &k.request)

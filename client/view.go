@@ -72,7 +72,7 @@ func led(view *protocol.Reply) bool {
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	pause := newBackoff()
 	for patience := firstPatience; ; patience = min(2*patience, attemptTimeout) {
-		attempt, cancel := context.WithTimeoutCause(ctx, patience, noAnswer(patience))
+		attempt, cancel := context.WithTimeoutCause(ctx, patience, protocol.NoAnswer(patience))
 		p := c.anyPeer()
 		r, err := c.view(attempt, p, kind)
 		cancel()

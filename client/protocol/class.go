@@ -2,7 +2,9 @@ package protocol
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"time"
 
 	"flotilla/raft/wire"
 )
@@ -101,3 +103,12 @@ func ProblemOf(e *wire.Error) Problem {
 	}
 	return p
 }
+
+// NoAnswer is a context.DeadlineExceeded that says how long was waited.
+type NoAnswer time.Duration
+
+// Error implements error.
+func (d NoAnswer) Error() string { return fmt.Sprintf("no answer within %v", time.Duration(d)) }
+
+// Is matches context.DeadlineExceeded.
+func (NoAnswer) Is(target error) bool { return target == context.DeadlineExceeded }

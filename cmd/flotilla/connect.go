@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -55,7 +56,7 @@ func withClient(ctx context.Context, sh *shell, s *settings, fn func(context.Con
 
 // operation returns a context with the whole timeout, for one of several operations of a command.
 func (c connection) operation() (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(c.base, c.timeout, noAnswer(c.timeout))
+	return context.WithTimeoutCause(c.base, c.timeout, protocol.NoAnswer(c.timeout))
 }
 
 // withEndpoints runs fn within the timeout, with a connection that has no client yet. Faults of the settings found before it are
@@ -94,15 +95,6 @@ func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.
 func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
-
-// noAnswer is context.DeadlineExceeded in the user's words.
-type noAnswer time.Duration
-
-// Error says how long was waited.
-func (d noAnswer) Error() string { return fmt.Sprintf("no answer within %v", time.Duration(d)) }
-
-// Is matches context.DeadlineExceeded.
-func (noAnswer) Is(target error) bool { return target == context.DeadlineExceeded }
 
 func interruptedHint(err error) string {
 	if e := classify(err); e.code == exitUnknown {

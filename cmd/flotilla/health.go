@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/client/protocol"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -70,7 +71,7 @@ func (sh *shell) health(ctx context.Context, s *settings) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, noAnswer(timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
 	defer cancel()
 	h, err := p.ask(ctx, live)
 	if err != nil {

@@ -30,8 +30,6 @@ const (
 	ClassOutcomeUnknown Class = 7
 	// ClassFenced: refused as fenced or unsafe.
 	ClassFenced Class = 8
-
-	maxClass = ClassFenced
 )
 
 var classText = [...]string{
@@ -63,14 +61,12 @@ type Problem struct {
 	Hint string `json:"hint"`
 }
 
-// kindOfCode is how a wire code is presented to callers.
-type kindOfCode struct {
+// codeKinds says how each wire code is presented to callers.
+var codeKinds = map[wire.Code]struct {
 	name  string
 	class Class
 	hint  string
-}
-
-var codeKinds = map[wire.Code]kindOfCode{
+}{
 	wire.CodeInternal:       {"internal", ClassInternal, "see the node's log"},
 	wire.CodeNotLeader:      {"not_leader", ClassUnavailable, "ask the leader, or try again"},
 	wire.CodeNoLeader:       {"no_leader", ClassUnavailable, "an election is under way, or too few nodes are up for one: see flotilla status, then try again"},

@@ -120,7 +120,7 @@ func TestHostileBodies(t *testing.T) {
 
 // TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has.
 func TestUnknownErrorCodes(t *testing.T) {
-	for class := ClassInternal; class <= maxClass; class++ {
+	for class := ClassInternal; class <= ClassFenced; class++ {
 		b := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 7), uint64(ReplyError)), 1)
 		b = wire.AppendUint(wire.AppendUint(b, uint64(class)), 200)
 		b = wire.AppendString(wire.AppendUint(wire.AppendUint(b, 0), 0), "new")

@@ -107,7 +107,7 @@ func (s *Status) Led() bool {
 // Normalize makes nil slices empty ones, so that JSON has [] and never null. In a survey it also spells out the ids.
 func (s *Status) Normalize() {
 	if s.Verdict != "" {
-		s.Findings, s.AllTransfers = append([]Finding{}, s.Findings...), append([]NodeTransfer{}, s.AllTransfers...)
+		s.Findings, s.AllTransfers = orEmpty(s.Findings), orEmpty(s.AllTransfers)
 		for i := range s.Nodes {
 			s.Nodes[i].IDText = s.Nodes[i].ID.String()
 		}
@@ -115,23 +115,19 @@ func (s *Status) Normalize() {
 			s.Groups[i].LeaderText = s.Groups[i].Leader.String()
 		}
 	}
-	if s.Nodes == nil {
-		s.Nodes = []NodeStatus{}
-	}
-	if s.Groups == nil {
-		s.Groups = []GroupStatus{}
-	}
-	if s.Transfers == nil {
-		s.Transfers = []TransferStatus{}
-	}
+	s.Nodes, s.Groups, s.Transfers = orEmpty(s.Nodes), orEmpty(s.Groups), orEmpty(s.Transfers)
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		for _, list := range []*[]wire.NodeID{&g.Voters, &g.Learners, &g.WantedVoters, &g.WantedLearners} {
-			if *list == nil {
-				*list = []wire.NodeID{}
-			}
-		}
+		g.Voters, g.Learners = orEmpty(g.Voters), orEmpty(g.Learners)
+		g.WantedVoters, g.WantedLearners = orEmpty(g.WantedVoters), orEmpty(g.WantedLearners)
 	}
+}
+
+func orEmpty[T any](list []T) []T {
+	if list == nil {
+		return []T{}
+	}
+	return list
 }
 
 func appendStatus(dst []byte, s *Status) []byte {

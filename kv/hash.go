@@ -30,9 +30,5 @@ func (m *Machine) Hash() [sha256.Size]byte {
 }
 
 func putNumbers(h hash.Hash, vs ...uint64) {
-	var b [8]byte
-	for _, v := range vs {
-		binary.BigEndian.PutUint64(b[:], v)
-		_, _ = h.Write(b[:])
-	}
+	_ = binary.Write(h, binary.BigEndian, vs)
 }

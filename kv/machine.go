@@ -26,7 +26,7 @@ type Machine struct {
 
 // New returns an empty machine, the state before the first command.
 func New() *Machine {
-	return &Machine{tree: btree.NewMap[string, item](0), sessions: newSessions()}
+	return &Machine{tree: btree.NewMap[string, item](0), sessions: &sessions{byID: make(map[SessionID]*session)}}
 }
 
 // Apply implements multiraft.StateMachine. A command that cannot be understood is an error, never skipped: it

@@ -35,10 +35,6 @@ type sessions struct {
 	era uint64
 }
 
-func newSessions() *sessions {
-	return &sessions{byID: make(map[SessionID]*session)}
-}
-
 // oldest returns the least recently used session. The table must not be empty.
 func (t *sessions) oldest() *session { return t.byUse.Back().Value.(*session) }
 

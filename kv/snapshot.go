@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bufio"
 	"io"
 
 	"github.com/tidwall/btree"
@@ -45,21 +46,28 @@ func (f *frozen) Close() error {
 
 // WriteTo implements io.WriterTo; see docs/format.md, "kv state". Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	out := stateWriter{w: w, buf: make([]byte, 0, flushBytes+itemOverhead)}
-	b := wire.AppendUint(wire.AppendArray(out.buf, 5), stateVersion)
+	out := bufio.NewWriterSize(w, flushBytes) // keeps its first error
+	var accepted int64
+	put := func(record []byte) bool {
+		n, err := out.Write(record)
+		accepted += int64(n)
+		return err == nil
+	}
+	b := wire.AppendUint(wire.AppendArray(nil, 5), stateVersion)
 	b = wire.AppendUint(wire.AppendUint(b, uint64(f.revision)), uint64(f.last))
 	b = wire.AppendUint(wire.AppendUint(b, uint64(len(f.sessions))), uint64(f.tree.Len()))
-	out.put(b)
+	put(b)
 	for i := range f.sessions {
-		out.put(appendSession(out.buf, &f.sessions[i]))
+		b = appendSession(b[:0], &f.sessions[i])
+		put(b)
 	}
 	f.tree.Scan(func(key string, it item) bool {
-		b := appendText(appendText(wire.AppendArray(out.buf, 3), key), it.value)
-		out.put(wire.AppendUint(b, uint64(it.revision)))
-		return out.err == nil
+		b = appendText(appendText(wire.AppendArray(b[:0], 3), key), it.value)
+		b = wire.AppendUint(b, uint64(it.revision))
+		return put(b)
 	})
-	out.flush()
-	return out.written, out.err
+	err := out.Flush()
+	return accepted - int64(out.Buffered()), err
 }
 
 // appendSession encodes s without the empty slots after its last result.
@@ -75,28 +83,4 @@ func appendSession(b []byte, s *session) []byte {
 		b = wire.AppendUint(wire.AppendUint(b, uint64(o.status)), uint64(o.revision))
 	}
 	return b
-}
-
-// stateWriter batches small records into larger writes. It keeps the first error.
-type stateWriter struct {
-	w       io.Writer
-	buf     []byte
-	written int64
-	err     error
-}
-
-// put stores b, which is buf with a record appended, and flushes it if it is full.
-func (w *stateWriter) put(b []byte) {
-	if w.buf = b; len(b) >= flushBytes {
-		w.flush()
-	}
-}
-
-func (w *stateWriter) flush() {
-	if w.err == nil && len(w.buf) > 0 {
-		var n int
-		n, w.err = w.w.Write(w.buf)
-		w.written += int64(n)
-	}
-	w.buf = w.buf[:0]
 }

@@ -43,31 +43,19 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	counted := &counter{Writer: to}
-	w := bufio.NewWriterSize(counted, bufferBytes)
-	_, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
+	w := bufio.NewWriterSize(to, bufferBytes)
+	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {
 		err = f.accounts.ForEach(func(account, balance []byte) error {
-			_, err := w.Write(append(append(w.AvailableBuffer(), account...), balance...))
+			n, err := w.Write(append(append(w.AvailableBuffer(), account...), balance...))
+			accepted += n
 			return err
 		})
 	}
 	if err == nil {
 		err = w.Flush()
 	}
-	return counted.n, err
-}
-
-type counter struct {
-	io.Writer
-	n int64
-}
-
-// Write implements io.Writer.
-func (c *counter) Write(b []byte) (int, error) {
-	n, err := c.Writer.Write(b)
-	c.n += int64(n)
-	return n, err
+	return int64(accepted - w.Buffered()), err
 }
 
 // Restore implements flotilla.Snapshotter. It fills the spare account bucket in many transactions, then switches bucket and

@@ -201,20 +201,18 @@ func (b *bench) progress(ctx context.Context) {
 
 func (b *bench) report(c connection, h *latencies, took time.Duration) error {
 	rate := float64(h.total) / took.Seconds()
-	if c.mode == "json" {
-		return printJSON(b.sh.out, struct {
-			Ops    uint64  `json:"ops"`
-			Rate   float64 `json:"ops_per_second"`
-			P50    float64 `json:"p50_ms"`
-			P99    float64 `json:"p99_ms"`
-			Max    float64 `json:"max_ms"`
-			Errors uint64  `json:"errors"`
-		}{h.total, math.Round(10*rate) / 10, ms(h.quantile(0.5)), ms(h.quantile(0.99)), ms(h.quantile(1)), b.errors.Load()})
-	}
-	t := newTable(b.sh.out, "bench", "ops", "ops/s", "p50", "p99", "max", "errors")
+	p50, p99, slowest, failed := h.quantile(0.5), h.quantile(0.99), h.quantile(1), b.errors.Load()
 	round := func(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
-	t.row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(h.quantile(0.5)), round(h.quantile(0.99)), round(h.quantile(1)), b.errors.Load())
-	return t.flush()
+	t := newTable("bench", "ops", "ops/s", "p50", "p99", "max", "errors")
+	t.row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(p50), round(p99), round(slowest), failed)
+	return b.sh.show(c.mode, t.String(), struct {
+		Ops    uint64  `json:"ops"`
+		Rate   float64 `json:"ops_per_second"`
+		P50    float64 `json:"p50_ms"`
+		P99    float64 `json:"p99_ms"`
+		Max    float64 `json:"max_ms"`
+		Errors uint64  `json:"errors"`
+	}{h.total, math.Round(10*rate) / 10, ms(p50), ms(p99), ms(slowest), failed})
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

@@ -204,14 +204,7 @@ func (sh *shell) certInspect(s *settings, mode string) error {
 		if name, rights, err := pki.ParseRights(c.Name); err == nil && name.Role == pki.RoleClient {
 			role = rights.String()
 		}
-		if mode == "json" {
-			err = errors.Join(err, printJSON(sh.out, struct {
-				pki.Info
-				Role string `json:"role,omitempty"`
-			}{c, role}))
-			continue
-		}
-		t := newTable(sh.out, "field", "value")
+		t := newTable("field", "value")
 		t.row("name", orDash(c.Name))
 		t.row("subject", c.Subject)
 		t.row("issuer", c.Issuer)
@@ -225,7 +218,10 @@ func (sh *shell) certInspect(s *settings, mode string) error {
 		if role != "" {
 			t.row("role", role)
 		}
-		err = errors.Join(err, t.flush())
+		err = errors.Join(err, sh.show(mode, t.String(), struct {
+			pki.Info
+			Role string `json:"role,omitempty"`
+		}{c, role}))
 	}
 	return err
 }

@@ -38,7 +38,7 @@ func printSettings(sh *shell, mode string, list []setting) error {
 		From  origin `json:"from"`
 		Where string `json:"where,omitempty"`
 	}
-	t := newTable(sh.out, "setting", "value", "from")
+	t := newTable("setting", "value", "from")
 	var lines []line
 	for _, x := range list {
 		from := string(x.origin)
@@ -51,7 +51,7 @@ func printSettings(sh *shell, mode string, list []setting) error {
 		lines = append(lines, line{x.name, x.value, x.origin, x.where})
 		t.row(x.name, orDash(x.value), from)
 	}
-	return eachOr(sh, mode, lines, t.flush)
+	return eachOr(sh, mode, lines, t)
 }
 
 func orDash(s string) string { return cmp.Or(s, "-") }

@@ -22,7 +22,7 @@ func groupCommand(sh *shell) *cli.Command {
 			{
 				Name: "list", Usage: "list the groups, and where those that move are going", Flags: clientFlags(),
 				Action: action(statusAction(sh, func(c connection, st client.Status) error {
-					return eachOr(sh, c.mode, st.Groups, func() error { return printGroups(sh, st.Node, st.Groups) })
+					return eachOr(sh, c.mode, st.Groups, groupTable(sh, st.Node, st.Groups))
 				})),
 			},
 			{

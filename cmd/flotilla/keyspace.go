@@ -199,7 +199,7 @@ func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
 		if err != nil {
 			return err
 		}
-		return eachOr(sh, c.mode, all, func() error { return printKeyspaces(sh.out, all) })
+		return eachOr(sh, c.mode, all, keyspaceTable(all))
 	})
 }
 

@@ -137,7 +137,7 @@ func (sh *shell) kvScan(ctx context.Context, s *settings) error {
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		o.PageTimeout = c.timeout
-		t := newTable(sh.out, "key", "value", "revision", "group")
+		t := newTable("key", "value", "revision", "group")
 		for item, err := range c.Scan(c.base, []byte(s.args[0]), o) {
 			if err != nil {
 				return err
@@ -151,7 +151,7 @@ func (sh *shell) kvScan(ctx context.Context, s *settings) error {
 		if c.mode == "json" {
 			return nil
 		}
-		return t.flush()
+		return t.print(sh.out)
 	})
 }
 

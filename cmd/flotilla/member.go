@@ -26,7 +26,7 @@ func memberCommand(sh *shell) *cli.Command {
 			{
 				Name: "list", Usage: "list the nodes", Flags: clientFlags(),
 				Action: action(statusAction(sh, func(c connection, st client.Status) error {
-					return eachOr(sh, c.mode, st.Nodes, func() error { return printNodes(sh, st.Nodes) })
+					return eachOr(sh, c.mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",

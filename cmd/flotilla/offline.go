@@ -78,25 +78,20 @@ func (sh *shell) offlineDump(mode, dir string) error {
 	if err != nil {
 		return err
 	}
-	if mode == "json" {
-		return dumpJSON(sh, v)
-	}
 	id := v.Identity
-	fmt.Fprintf(sh.out, "node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
+	head := fmt.Sprintf("node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
 		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
-	fmt.Fprintf(sh.out, "group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x\n\n",
+	head += fmt.Sprintf("group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x",
 		v.Applied, v.Epoch, v.Topology.Version, v.Routing.Version, v.Digest())
-	nodes := newTable(sh.out, "node", "address", "http", "state", "generation")
+	nodes := newTable("node", "address", "http", "state", "generation")
 	for _, n := range v.Topology.Nodes {
 		nodes.row(n.ID, n.Addr, orDash(n.HTTP), n.State, n.Generation)
 	}
-	groups := newTable(sh.out, lastIf(v.UsesKeyspaces, "keyspace", "group", "voters", "learners", "shards")...)
+	groups := newTable(columns(v.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace")...)
 	for _, g := range v.Groups {
-		groups.row(lastIf[any](v.UsesKeyspaces, orDash(g.Name), g.ID, list(g.Voters), list(g.Learners), shardsOf(v, g.ID))...)
+		groups.row(columns[any](v.UsesKeyspaces, []any{g.ID, list(g.Voters), list(g.Learners), shardsOf(v, g.ID)}, orDash(g.Name))...)
 	}
-	err = nodes.flush()
-	fmt.Fprintln(sh.out)
-	return errors.Join(err, groups.flush())
+	return sh.show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(v))
 }
 
 func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
@@ -108,8 +103,8 @@ func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
 	return n
 }
 
-// dumpJSON writes one object with everything.
-func dumpJSON(sh *shell, v *catalog.View) error {
+// dumpJSON returns one object with everything.
+func dumpJSON(v *catalog.View) any {
 	type node struct {
 		nodeJSON
 		Generation uint64 `json:"generation"`
@@ -147,5 +142,5 @@ func dumpJSON(sh *shell, v *catalog.View) error {
 		voters, learners := append([]wire.NodeID{}, g.Voters...), append([]wire.NodeID{}, g.Learners...) // [], never null
 		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(v, g.ID), g.Name})
 	}
-	return printJSON(sh.out, out)
+	return out
 }

@@ -106,34 +106,28 @@ func printSalvage(sh *shell, mode, path string, r *salvage.Report) error {
 	if saved {
 		checksum = hex.EncodeToString(r.Sum[:])
 	}
-	if mode == "json" {
-		return printJSON(sh.out, struct {
-			File     string          `json:"file"`
-			Saved    bool            `json:"saved"`
-			Cluster  string          `json:"cluster"`
-			Bytes    uint64          `json:"bytes"`
-			Checksum string          `json:"checksum"`
-			Groups   []salvage.Group `json:"groups"`
-			Notes    []string        `json:"notes"`
-		}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
-	}
 	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
-	t := newTable(sh.out, lastIf(named, "keyspace", "group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks")...)
+	t := newTable(columns(named, []string{"group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks"}, "keyspace")...)
 	for _, g := range r.Groups {
 		written := "-"
 		if !g.Written.IsZero() {
 			written = g.Written.Format(time.RFC3339)
 		}
-		t.row(lastIf[any](named, orDash(g.Keyspace), g.ID, g.Verdict, g.Index, g.Committed, list(g.Voters), list(g.Absent), orDash(g.From), written, lacks(&g))...)
+		t.row(columns[any](named, []any{g.ID, g.Verdict, g.Index, g.Committed, list(g.Voters), list(g.Absent), orDash(g.From), written, lacks(&g)}, orDash(g.Keyspace))...)
 	}
-	err := t.flush()
-	for _, note := range r.Notes {
-		fmt.Fprintln(sh.out, note)
-	}
+	lines := append([]string{t.String()}, r.Notes...)
 	if saved {
-		fmt.Fprintf(sh.out, "%s: cluster %s, %s; next: flotilla snapshot restore\n", path, r.Cluster, progress.Size(int64(r.Bytes)))
+		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla snapshot restore", path, r.Cluster, progress.Size(int64(r.Bytes))))
 	}
-	return err
+	return sh.show(mode, strings.Join(lines, "\n"), struct {
+		File     string          `json:"file"`
+		Saved    bool            `json:"saved"`
+		Cluster  string          `json:"cluster"`
+		Bytes    uint64          `json:"bytes"`
+		Checksum string          `json:"checksum"`
+		Groups   []salvage.Group `json:"groups"`
+		Notes    []string        `json:"notes"`
+	}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
 }
 
 // lacks says in words what a saved group does not have.

@@ -53,7 +53,7 @@ func (sh *shell) printing(fn func(s *settings, mode string) error) func(context.
 	}
 }
 
-// show prints result as JSON, or else the line said.
+// show prints result as JSON, or else the text said and a line feed.
 func (sh *shell) show(mode, said string, result any) error {
 	if mode == "json" {
 		return printJSON(sh.out, result)
@@ -83,13 +83,11 @@ func printJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// table writes rows in columns.
-type table struct{ w *tabwriter.Writer }
+// table sets rows in columns.
+type table struct{ lines []string }
 
-func newTable(w io.Writer, heads ...string) *table {
-	t := &table{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
-	fmt.Fprintln(t.w, strings.ToUpper(strings.Join(heads, "\t")))
-	return t
+func newTable(heads ...string) *table {
+	return &table{[]string{strings.ToUpper(strings.Join(heads, "\t"))}}
 }
 
 func (t *table) row(cells ...any) {
@@ -97,10 +95,23 @@ func (t *table) row(cells ...any) {
 	for i, c := range cells {
 		texts[i] = escape.Line(fmt.Sprint(c))
 	}
-	fmt.Fprintln(t.w, strings.Join(texts, "\t"))
+	t.lines = append(t.lines, strings.Join(texts, "\t"))
 }
 
-func (t *table) flush() error { return t.w.Flush() }
+func (t *table) print(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, line := range t.lines {
+		fmt.Fprintln(w, line)
+	}
+	return w.Flush()
+}
+
+// String returns the table without its last line feed.
+func (t *table) String() string {
+	var b strings.Builder
+	_ = t.print(&b) // a Builder never fails
+	return strings.TrimSuffix(b.String(), "\n")
+}
 
 // list prints ids as "1 2 3", or "-".
 func list[T any](ids []T) string {
@@ -110,10 +121,10 @@ func list[T any](ids []T) string {
 	return strings.Trim(fmt.Sprint(ids), "[]")
 }
 
-// lastIf returns cells, with last after them if wanted. A cluster without keyspaces gets no column for their names.
-func lastIf[T any](wanted bool, last T, cells ...T) []T {
+// columns returns the cells of a row, with the extra ones after them if wanted.
+func columns[T any](wanted bool, cells []T, extra ...T) []T {
 	if wanted {
-		return append(cells, last)
+		return append(cells, extra...)
 	}
 	return cells
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -31,25 +30,20 @@ func (sh *shell) snapshotInspect(s *settings, mode string) error {
 
 // printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
 func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
-	if mode == "json" {
-		return summaryJSON(sh, path, &sum)
-	}
 	m, c := sum.Manifest, sum.Catalog
-	fmt.Fprintf(sh.out, "%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), orDash(m.Program))
-	fmt.Fprintf(sh.out, "%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
-	fmt.Fprintf(sh.out, "%d groups, %d nodes, replication %d\n\n", len(sum.Groups), present(c), c.Settings.Replication)
-	groups := newTable(sh.out, lastIf(c.UsesKeyspaces, "keyspace", "group", "kind", "index", "term", "epoch", "bytes", "shards")...)
+	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), orDash(m.Program))
+	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
+	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Settings.Replication)
+	groups := newTable(columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
 	for _, h := range sum.Groups {
 		g, _ := c.FindGroup(h.Group)
-		groups.row(lastIf[any](c.UsesKeyspaces, orDash(g.Name), h.Group, orDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group))...)
+		groups.row(columns[any](c.UsesKeyspaces, []any{h.Group, orDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group)}, orDash(g.Name))...)
 	}
-	nodes := newTable(sh.out, "node", "address", "http", "state")
+	nodes := newTable("node", "address", "http", "state")
 	for _, n := range c.Topology.Nodes {
 		nodes.row(n.ID, n.Addr, orDash(n.HTTP), n.State)
 	}
-	err := groups.flush()
-	fmt.Fprintln(sh.out)
-	return errors.Join(err, nodes.flush())
+	return sh.show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, groups, nodes), summaryJSON(path, &sum))
 }
 
 // present counts the nodes that were not removed.
@@ -70,8 +64,8 @@ type nodeJSON struct {
 	State   string      `json:"state"`
 }
 
-// summaryJSON writes one object with everything.
-func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
+// summaryJSON returns one object with everything.
+func summaryJSON(path string, sum *archive.Summary) any {
 	type group struct {
 		ID     uint64 `json:"id"`
 		Kind   string `json:"kind"`
@@ -109,5 +103,5 @@ func summaryJSON(sh *shell, path string, sum *archive.Summary) error {
 			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength, shardsOf(c, h.Group), g.Name,
 		})
 	}
-	return printJSON(sh.out, out)
+	return out
 }

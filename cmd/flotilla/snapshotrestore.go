@@ -51,29 +51,25 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 }
 
 func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
-	if mode == "json" {
-		return printJSON(sh.out, struct {
-			Data      string `json:"data"`
-			NodeID    uint64 `json:"node_id"`
-			Cluster   string `json:"cluster"`
-			ClusterID string `json:"cluster_id"`
-			Epoch     uint64 `json:"epoch"`
-			Nodes     int    `json:"nodes"`
-			Groups    int    `json:"groups"`
-			Replicas  int    `json:"replicas"`
-			Bytes     uint64 `json:"bytes"`
-			Checksum  string `json:"checksum"`
-		}{
-			cfg.Dir, uint64(r.Identity.NodeID), r.Identity.ClusterName, r.Identity.ClusterID.String(), uint64(r.Epoch), r.Nodes, r.Groups, r.Here,
-			r.Bytes, hex.EncodeToString(r.Sum[:]),
-		})
-	}
-	fmt.Fprintf(sh.out, "%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
+	said := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	hint := fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", cfg.Dir, cfg.Nodes[cfg.NodeID])
+	said += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", cfg.Dir, cfg.Nodes[cfg.NodeID])
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
-		hint += " --tls-dir " + cfg.TLSDir
+		said += " --tls-dir " + cfg.TLSDir
 	}
-	_, err := fmt.Fprintln(sh.out, hint)
-	return err
+	return sh.show(mode, said, struct {
+		Data      string `json:"data"`
+		NodeID    uint64 `json:"node_id"`
+		Cluster   string `json:"cluster"`
+		ClusterID string `json:"cluster_id"`
+		Epoch     uint64 `json:"epoch"`
+		Nodes     int    `json:"nodes"`
+		Groups    int    `json:"groups"`
+		Replicas  int    `json:"replicas"`
+		Bytes     uint64 `json:"bytes"`
+		Checksum  string `json:"checksum"`
+	}{
+		cfg.Dir, uint64(r.Identity.NodeID), r.Identity.ClusterName, r.Identity.ClusterID.String(), uint64(r.Epoch), r.Nodes, r.Groups, r.Here,
+		r.Bytes, hex.EncodeToString(r.Sum[:]),
+	})
 }

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -42,10 +44,10 @@ func statusAction(sh *shell, show func(connection, client.Status) error) func(co
 	}
 }
 
-// eachOr prints one JSON object a line, or what table prints.
-func eachOr[T any](sh *shell, mode string, rows []T, table func() error) error {
+// eachOr prints one JSON object a line, or else t.
+func eachOr[T any](sh *shell, mode string, rows []T, t *table) error {
 	if mode != "json" {
-		return table()
+		return t.print(sh.out)
 	}
 	for _, r := range rows {
 		if err := printJSON(sh.out, r); err != nil {
@@ -57,69 +59,50 @@ func eachOr[T any](sh *shell, mode string, rows []T, table func() error) error {
 
 // printStatus gives a terminal the verdict first. Elsewhere the verdict comes last, because scripts count the lines above the tables.
 func printStatus(sh *shell, st *client.Status) error {
-	fmt.Fprintf(sh.out, "cluster %s (%s), epoch %d, as node %d sees it\n", st.Cluster, st.ClusterID, st.Epoch, st.Node)
+	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
+	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupPart(sh, st)}, keyspaceParts(sh, st), transferParts(st))
 	if sh.terminal {
-		printVerdict(sh, st)
-		return printTables(sh, st)
+		parts[0] += "\n" + verdict(st)
+	} else {
+		parts = append(parts, verdict(st))
 	}
-	if err := printTables(sh, st); err != nil {
-		return err
-	}
-	fmt.Fprintln(sh.out)
-	printVerdict(sh, st)
-	return nil
+	_, err := fmt.Fprintln(sh.out, strings.Join(parts, "\n\n"))
+	return err
 }
 
-func printTables(sh *shell, st *client.Status) error {
-	fmt.Fprintln(sh.out)
-	if err := printNodes(sh, st.Nodes); err != nil {
-		return err
-	}
-	fmt.Fprintln(sh.out)
+func groupPart(sh *shell, st *client.Status) string {
 	groups := st.Groups
 	if sh.terminal && st.Verdict != "" && len(groups) > groupsShown {
 		groups = survey.WorstFirst(groups, groupsShown)
 	}
-	if err := printGroups(sh, st.Node, groups); err != nil {
-		return err
-	}
+	text := groupTable(sh, st.Node, groups).String()
 	if more := len(st.Groups) - len(groups); more > 0 {
-		fmt.Fprintf(sh.out, "and %d more, none of them worse: flotilla group list\n", more)
+		text += fmt.Sprintf("\nand %d more, none of them worse: flotilla group list", more)
 	}
-	if err := printStatusKeyspaces(sh, st); err != nil {
-		return err
-	}
-	return printTransfers(sh, st)
+	return text
 }
 
 // groupsShown bounds the table of groups on a terminal, so that the verdict stays in sight.
 const groupsShown = 100
 
-func printVerdict(sh *shell, st *client.Status) {
+func verdict(st *client.Status) string {
 	if st.Verdict == "" {
-		fmt.Fprintf(sh.out, "no verdict: node %d is too old to survey the cluster, or did not finish in time\n", st.Node)
-		return
+		return fmt.Sprintf("no verdict: node %d is too old to survey the cluster, or did not finish in time", st.Node)
 	}
 	n := st.Summary
-	fmt.Fprintf(sh.out, "%s: %d of %d nodes up, %d of %d groups led, %d short of replicas\n", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
+	text := fmt.Sprintf("%s: %d of %d nodes up, %d of %d groups led, %d short of replicas", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
 	for _, f := range st.Findings {
-		fmt.Fprintf(sh.out, "  %-8s %s\n", f.Level, f.Text)
+		text += fmt.Sprintf("\n  %-8s %s", f.Level, f.Text)
 		if f.Next != "" {
-			fmt.Fprintf(sh.out, "  %-8s next: %s\n", "", f.Next)
+			text += fmt.Sprintf("\n  %-8s next: %s", "", f.Next)
 		}
 	}
+	return text
 }
 
-// columns returns the cells of a row. Only a terminal gets the extra ones, because scripts read the last column to the end of the line.
-func columns[T any](sh *shell, cells []T, extra ...T) []T {
-	if sh.terminal {
-		return append(cells, extra...)
-	}
-	return cells
-}
-
-func printNodes(sh *shell, nodes []client.NodeStatus) error {
-	t := newTable(sh.out, columns(sh, []string{"node", "address", "state", "replicas", "leads", "version"}, "disk used", "disk free", "certificate until")...)
+// nodeTable gives only a terminal the extra columns, because scripts read the last column to the end of the line. So does groupTable.
+func nodeTable(sh *shell, nodes []client.NodeStatus) *table {
+	t := newTable(columns(sh.terminal, []string{"node", "address", "state", "replicas", "leads", "version"}, "disk used", "disk free", "certificate until")...)
 	for _, n := range nodes {
 		used, free, until := "-", "-", "-"
 		if r := n.Report; r != nil {
@@ -128,14 +111,14 @@ func printNodes(sh *shell, nodes []client.NodeStatus) error {
 				free = progress.Size(r.DiskFreeBytes)
 			}
 		}
-		t.row(columns[any](sh, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version)}, used, free, until)...)
+		t.row(columns[any](sh.terminal, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version)}, used, free, until)...)
 	}
-	return t.flush()
+	return t
 }
 
-// printGroups prints the groups in the answer of node self. What no replica has reported is a dash.
-func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error {
-	t := newTable(sh.out, columns(sh, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")...)
+// groupTable lists the groups in the answer of node self. What no replica has reported is a dash.
+func groupTable(sh *shell, self wire.NodeID, groups []client.GroupStatus) *table {
+	t := newTable(columns(sh.terminal, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")...)
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
@@ -152,9 +135,9 @@ func printGroups(sh *shell, self wire.NodeID, groups []client.GroupStatus) error
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
-		t.row(columns[any](sh, []any{g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g)}, list(lags(g)), state)...)
+		t.row(columns[any](sh.terminal, []any{g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g)}, list(lags(g)), state)...)
 	}
-	return t.flush()
+	return t
 }
 
 // lags returns the lag of each voter and learner, or its state if that says more.
@@ -169,15 +152,16 @@ func lags(g client.GroupStatus) (cells []any) {
 	return cells
 }
 
-// printTransfers prints the transfers of the node that answered, then those between other nodes.
-func printTransfers(sh *shell, st *client.Status) error {
-	var own, others [][]any
+// transferParts returns a title and a table for the transfers of the node that answered, and for those between other nodes.
+func transferParts(st *client.Status) (parts []string) {
+	heads := []string{"group", "snapshot", "way", "progress"}
+	own, others := newTable(heads...), newTable(heads...)
 	for _, x := range st.Transfers {
 		way := "from node "
 		if x.Direction == "out" {
 			way = "to node "
 		}
-		own = append(own, transferRow(x, way+x.Peer.String()))
+		addTransfer(own, x, way+x.Peer.String())
 	}
 	for _, x := range st.AllTransfers {
 		from, to := x.Peer, x.Node
@@ -185,30 +169,21 @@ func printTransfers(sh *shell, st *client.Status) error {
 			from, to = to, from
 		}
 		if from != st.Node && to != st.Node {
-			others = append(others, transferRow(x.TransferStatus, fmt.Sprintf("node %d to %d", from, to)))
+			addTransfer(others, x.TransferStatus, fmt.Sprintf("node %d to %d", from, to))
 		}
 	}
-	if err := printTransferRows(sh, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), own); err != nil {
-		return err
+	if len(own.lines) > 1 {
+		parts = append(parts, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), own.String())
 	}
-	return printTransferRows(sh, "snapshots between other nodes", others)
+	if len(others.lines) > 1 {
+		parts = append(parts, "snapshots between other nodes", others.String())
+	}
+	return parts
 }
 
-func transferRow(x client.TransferStatus, way string) []any {
+func addTransfer(t *table, x client.TransferStatus, way string) {
 	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
-	return []any{x.Group, x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took)}
-}
-
-func printTransferRows(sh *shell, title string, rows [][]any) error {
-	if len(rows) == 0 {
-		return nil
-	}
-	fmt.Fprintf(sh.out, "\n%s\n\n", title)
-	t := newTable(sh.out, "group", "snapshot", "way", "progress")
-	for _, cells := range rows {
-		t.row(cells...)
-	}
-	return t.flush()
+	t.row(x.Group, x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
 }
 
 // movingTo lists the nodes that a group is moving to, or "-" if it is settled.

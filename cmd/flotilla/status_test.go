@@ -15,12 +15,12 @@ import (
 // what there is, zeros and no leader included.
 func TestGroupsElsewhere(t *testing.T) {
 	var out bytes.Buffer
-	err := printGroups(&shell{out: &out}, 4, []client.GroupStatus{
+	err := groupTable(&shell{}, 4, []client.GroupStatus{
 		{ID: 1, Voters: []wire.NodeID{1, 2, 3}},
 		{ID: 2, Voters: []wire.NodeID{1, 2, 3}, Leader: 2},
 		{ID: 3, Voters: []wire.NodeID{1, 2, 4}},
 		{ID: 5, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{4}, Term: 7},
-	})
+	}).print(&out)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
@@ -13,8 +12,8 @@ import (
 // keyspacesShown bounds the table of keyspaces in a status on a terminal.
 const keyspacesShown = 20
 
-// printStatusKeyspaces prints the part of a status about keyspaces, if there are any.
-func printStatusKeyspaces(sh *shell, st *client.Status) error {
+// keyspaceParts returns the totals and the table of the keyspaces in a status, if there are any.
+func keyspaceParts(sh *shell, st *client.Status) []string {
 	shown, all := st.Keyspaces, st.KeyspaceTotals
 	if all.Count == 0 {
 		return nil
@@ -22,19 +21,17 @@ func printStatusKeyspaces(sh *shell, st *client.Status) error {
 	if sh.terminal && len(shown) > keyspacesShown {
 		shown = survey.TroubledFirst(shown, keyspacesShown)
 	}
-	fmt.Fprintf(sh.out, "\nkeyspaces: %d, size: %s, writes/s: %.1f, watches: %d\n\n", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
-	if err := printKeyspaces(sh.out, shown); err != nil {
-		return err
-	}
+	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
+	text := keyspaceTable(shown).String()
 	if more := all.Count - int64(len(shown)); more > 0 {
-		fmt.Fprintf(sh.out, "and %d more: flotilla keyspace list\n", more)
+		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}
-	return nil
+	return []string{totals, text}
 }
 
-// printKeyspaces prints a table of keyspaces. What no replica has reported is a dash.
-func printKeyspaces(w io.Writer, keyspaces []protocol.KeyspaceStatus) error {
-	t := newTable(w, "keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm")
+// keyspaceTable lists keyspaces. What no replica has reported is a dash.
+func keyspaceTable(keyspaces []protocol.KeyspaceStatus) *table {
+	t := newTable("keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm")
 	for _, k := range keyspaces {
 		if !k.Measured {
 			t.row(k.Name, k.Group, orDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-")
@@ -43,5 +40,5 @@ func printKeyspaces(w io.Writer, keyspaces []protocol.KeyspaceStatus) error {
 		t.row(k.Name, k.Group, orDash(k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
 			fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, orDash(k.Alarm))
 	}
-	return t.flush()
+	return t
 }

@@ -5,15 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 )
 
 // maxAnswer bounds what is read of an answer: a line typed by a person.
 const maxAnswer = 256
-
-// attended reports whether a person can be prompted: stdin and stderr are both terminals.
-func attended() bool { return isTerminal(os.Stdin) && isTerminal(os.Stderr) }
 
 // confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a signal ends, so that --timeout does not
 // limit the time to think.

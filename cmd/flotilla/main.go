@@ -17,7 +17,7 @@ func main() {
 	log.SetOutput(io.Discard) // stderr of a command is for its error; a node sends the lines of libraries to its log
 	os.Exit(run(os.Args, &shell{
 		in: os.Stdin, out: escape.Writer{To: os.Stdout, Keep: "\n\t"}, err: escape.Writer{To: os.Stderr, Keep: "\n\t"},
-		terminal: isTerminal(os.Stdout), live: progress.Mode(isTerminal(os.Stderr)), attended: attended(),
+		terminal: isTerminal(os.Stdout), live: isTerminal(os.Stderr), attended: isTerminal(os.Stdin) && isTerminal(os.Stderr),
 	}))
 }
 
@@ -29,8 +29,8 @@ type shell struct {
 	// terminal is set if out is a terminal. Results are tables then, and JSON otherwise.
 	terminal bool
 	// live is set if err is a terminal.
-	live progress.Mode
-	// attended is set if a person can be prompted.
+	live bool
+	// attended is set if a person can be prompted: in and err are both terminals.
 	attended bool
 }
 

@@ -1,7 +1,7 @@
 // Package progress shows the size, rate and remaining time of a long transfer. On a terminal it redraws one line; elsewhere it
 // prints a line now and then.
 //
-//	p := progress.New(os.Stderr, progress.Live)
+//	p := progress.New(os.Stderr, onTerminal)
 //	defer p.End()
 //	p.Moved("group 3", done, total)
 //	p.Step("group 3 is saved")
@@ -14,27 +14,16 @@ import (
 	"time"
 )
 
-// The intervals between updates in the modes Live and Lines.
+// The intervals between updates on a terminal and elsewhere.
 const (
 	liveEvery  = 200 * time.Millisecond
 	linesEvery = 10 * time.Second
 )
 
-// Mode is the kind of output.
-type Mode bool
-
-// The modes.
-const (
-	// Lines is for files and pipes.
-	Lines Mode = false
-	// Live is for a terminal, where a line can change.
-	Live Mode = true
-)
-
 // Progress reports on a transfer. One goroutine at a time uses it.
 type Progress struct {
 	w    io.Writer
-	mode Mode
+	live bool // w is a terminal, where a line can change
 	now  func() time.Time
 
 	told time.Time
@@ -45,9 +34,9 @@ type Progress struct {
 	width int // of the line on the terminal
 }
 
-// New returns a Progress that writes to w and ignores write errors.
-func New(w io.Writer, mode Mode) *Progress {
-	return &Progress{w: w, mode: mode, now: time.Now, told: time.Now()}
+// New returns a Progress that writes to w and ignores write errors. live says that w is a terminal.
+func New(w io.Writer, live bool) *Progress {
+	return &Progress{w: w, live: live, now: time.Now, told: time.Now()}
 }
 
 // Moved reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
@@ -56,7 +45,7 @@ func (p *Progress) Moved(what string, done, total int64) {
 	if what != p.what {
 		p.what, p.since, p.from = what, now, done
 	}
-	if p.mode == Live {
+	if p.live {
 		every = liveEvery
 	}
 	if now.Sub(p.told) < every {
@@ -68,7 +57,7 @@ func (p *Progress) Moved(what string, done, total int64) {
 
 // Waits shows what the transfer is waiting for, on a terminal only.
 func (p *Progress) Waits(text string) {
-	if p.mode == Live {
+	if p.live {
 		p.say(text)
 	}
 }
@@ -90,7 +79,7 @@ func (p *Progress) End() {
 
 // say writes text, which replaces the previous line on a terminal.
 func (p *Progress) say(text string) {
-	if p.mode == Lines {
+	if !p.live {
 		fmt.Fprintln(p.w, text)
 		return
 	}

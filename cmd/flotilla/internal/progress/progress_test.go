@@ -51,7 +51,7 @@ func TestBar(t *testing.T) {
 
 // TestProgress: one line that changes where somebody looks, lines now and then elsewhere.
 func TestProgress(t *testing.T) {
-	for _, live := range []Mode{Live, Lines} {
+	for _, live := range []bool{true, false} {
 		var out bytes.Buffer
 		p := New(&out, live)
 		now := time.Now()
@@ -63,7 +63,7 @@ func TestProgress(t *testing.T) {
 		p.Step("group 1 is done")
 		p.End()
 		lines, changes := strings.Count(out.String(), "\n"), strings.Count(out.String(), "\rgroup")
-		if live == Live && (lines != 1 || changes != 51) || live == Lines && (lines != 2 || changes != 0) {
+		if live && (lines != 1 || changes != 51) || !live && (lines != 2 || changes != 0) {
 			t.Errorf("on a terminal: %t; %d lines, %d changes of one:\n%q", live, lines, changes, out.String())
 		}
 	}

@@ -17,35 +17,31 @@ import (
 )
 
 func certCommand(sh *shell) *cli.Command {
-	cluster := func() cli.Flag {
-		return text("cluster", "", "`NAME` of the cluster the certificate is for (default: the authority's)")
-	}
-	ca := func() cli.Flag { return text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init") }
-	out := func() cli.Flag { return text("out", "", "`DIR` to write to; made with mode 0700") }
-	validity := func() cli.Flag {
-		return text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
-	}
+	cluster := text("cluster", "", "`NAME` of the cluster the certificate is for (default: the authority's)")
+	ca := text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
+	out := text("out", "", "`DIR` to write to; made with mode 0700")
+	validity := text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
 	return &cli.Command{
 		Name: "cert", Usage: "make and look at certificates; private keys are written with mode 0600",
 		Subcommands: []*cli.Command{
 			{
 				Name: "init", Usage: "make a certificate authority: ca.crt and ca.key; keep the key off the nodes",
-				Flags:  []cli.Flag{text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out(), outputFlag()},
+				Flags:  []cli.Flag{text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out, outputFlag()},
 				Action: action(sh.certInit),
 			}, {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
-					ca(), text("node-id", "", "the node's `ID`"),
+					ca, text("node-id", "", "the node's `ID`"),
 					text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
-					cluster(), validity(), out(), outputFlag(),
+					cluster, validity, out, outputFlag(),
 				},
 				Action: action(sh.certNode),
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
-					ca(), text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
+					ca, text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
 					text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), toggle("read-only", "change nothing"),
-					cluster(), validity(), out(), outputFlag(),
+					cluster, validity, out, outputFlag(),
 				},
 				Action: action(sh.certClient),
 			}, {

@@ -29,15 +29,13 @@ const (
 func keyspaceCommand(sh *shell) *cli.Command {
 	const each = "how long to try for each keyspace, a `DURATION`"
 	const reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
-	quota := func() cli.Flag {
-		return text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
-	}
+	quota := text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
 	return &cli.Command{
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
-				Flags: patientFlags(each, quota()), Action: action(sh.keyspaceCreate),
+				Flags: patientFlags(each, quota), Action: action(sh.keyspaceCreate),
 			},
 			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: action(sh.keyspaceList)},
 			{
@@ -47,7 +45,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
-				Flags: patientFlags(reach, quota()), Action: action(sh.keyspaceImport),
+				Flags: patientFlags(reach, quota), Action: action(sh.keyspaceImport),
 			},
 			{
 				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",

@@ -14,19 +14,17 @@ import (
 )
 
 func kvCommand(sh *shell) *cli.Command {
-	expect := func() cli.Flag {
-		return text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
-	}
-	consistency := func() cli.Flag { return text("consistency", "linearizable", "`LEVEL`: linearizable or stale") }
+	expect := text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
+	consistency := text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
 		Name: "kv", Usage: "write and read keys",
 		Subcommands: []*cli.Command{
-			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect()), Action: action(sh.kvPut)},
-			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency()), Action: action(sh.kvGet)},
-			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect()), Action: action(sh.kvDel)},
+			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect), Action: action(sh.kvPut)},
+			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency), Action: action(sh.kvGet)},
+			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect), Action: action(sh.kvDel)},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency()), Action: action(sh.kvScan),
+				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency), Action: action(sh.kvScan),
 			},
 		},
 	}

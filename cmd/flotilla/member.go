@@ -17,9 +17,7 @@ func memberCommand(sh *shell) *cli.Command {
 	node := func(name, args, usage string, run func(context.Context, *settings) error, flags ...cli.Flag) *cli.Command {
 		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: clientFlags(flags...), Action: action(run)}
 	}
-	wait := func() cli.Flag {
-		return toggle("wait", "until it is done, within --timeout; each step of progress is a line")
-	}
+	wait := toggle("wait", "until it is done, within --timeout; each step of progress is a line")
 	return &cli.Command{
 		Name: "member", Usage: "show and change the nodes of the cluster",
 		Subcommands: []*cli.Command{
@@ -32,9 +30,9 @@ func memberCommand(sh *shell) *cli.Command {
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
 				sh.memberAddress((*client.Client).AddNode, "node %d may join from %s")),
 			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
-				toggle("undo", "let the node have replicas again"), toggle("force", "although groups are left with fewer replicas than wanted"), wait()),
+				toggle("undo", "let the node have replicas again"), toggle("force", "although groups are left with fewer replicas than wanted"), wait),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
-				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait()),
+				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),

@@ -107,7 +107,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	d.beginEtcd(ctx)
 	file := devFile{Endpoints: d.endpoints(), TLSDir: d.tlsDir}
 	for _, n := range d.nodes {
-		file.HTTP = append(file.HTTP, n.http.addr())
+		file.HTTP = append(file.HTTP, n.httpAddr)
 	}
 	holder, err := file.write()
 	if err != nil {

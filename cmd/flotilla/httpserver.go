@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"time"
@@ -31,47 +30,26 @@ const (
 	idleTimeout       = 2 * time.Minute
 )
 
-// httpServer is a node's listening HTTP side.
-type httpServer struct {
-	listener net.Listener
-	server   http.Server
-	done     chan error
-}
-
-// listenHTTP binds the address at once, so that a busy port is found before the node starts; serve follows.
-func listenHTTP(o httpOptions) (*httpServer, error) {
-	l, err := net.Listen("tcp", o.addr)
-	if err != nil {
-		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.addr, err)
-	}
-	return &httpServer{listener: l, done: make(chan error, 1)}, nil
-}
-
-// addr is the address bound, with its real port.
-func (h *httpServer) addr() string { return h.listener.Addr().String() }
-
-// serve starts answering with handler.
-func (h *httpServer) serve(o httpOptions, source *pki.Source, handler http.Handler) {
-	l := h.listener
+// serveHTTP starts answering on l. stop finishes what is under way until its context ends, and joins the serving goroutine.
+func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.Handler) (stop func(context.Context) error) {
 	if o.tls {
 		l = tls.NewListener(l, source.HTTPConfigWithRights())
 	}
-	h.server = http.Server{
+	server := &http.Server{
 		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 	}
-	httplimit.Apply(&h.server, maxHTTPConns)
-	go func() { h.done <- h.server.Serve(l) }()
-}
-
-// close finishes what is under way until ctx ends, and joins the serving goroutine.
-func (h *httpServer) close(ctx context.Context) error {
-	err := h.server.Shutdown(ctx)
-	if err != nil {
-		err = errors.Join(err, h.server.Close())
+	httplimit.Apply(server, maxHTTPConns)
+	done := make(chan error, 1)
+	go func() { done <- server.Serve(l) }()
+	return func(ctx context.Context) error {
+		err := server.Shutdown(ctx)
+		if err != nil {
+			err = errors.Join(err, server.Close())
+		}
+		if e := <-done; !errors.Is(e, http.ErrServerClosed) {
+			err = errors.Join(err, e)
+		}
+		return err
 	}
-	if e := <-h.done; !errors.Is(e, http.ErrServerClosed) {
-		err = errors.Join(err, e)
-	}
-	return err
 }

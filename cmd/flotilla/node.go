@@ -29,8 +29,9 @@ import (
 type node struct {
 	host    *flotilla.Host
 	clients *server.Server
-	http    *httpServer
-	cluster string
+	// httpAddr is the address bound, with its real port.
+	httpAddr string
+	stopHTTP func(context.Context) error
 
 	keyspaces *keyspaces.Node
 	// etcd is nil if the node does not serve etcd's API.
@@ -39,15 +40,15 @@ type node struct {
 
 // startNode opens a node. HTTP is served at once; paths that need readiness answer 503 until then.
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {
-	web, err := listenHTTP(o.http)
+	web, err := net.Listen("tcp", o.http.addr) // first, so that a busy port is found before the node starts
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.http.addr, err)
 	}
-	n := &node{http: web}
+	n := &node{httpAddr: web.Addr().String()}
 	var etcdListener net.Listener
 	if o.etcd.listen != nil {
 		if etcdListener, err = o.etcd.listen(); err != nil {
-			return nil, errors.Join(fmt.Errorf("listen for etcd clients: %w", err), web.listener.Close())
+			return nil, errors.Join(fmt.Errorf("listen for etcd clients: %w", err), web.Close())
 		}
 		o.node.EtcdAddr = o.etcd.url(etcdListener.Addr().String(), o.node)
 	}
@@ -55,8 +56,9 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		if etcdListener != nil {
 			err = errors.Join(err, etcdListener.Close())
 		}
-		return nil, errors.Join(err, web.listener.Close())
+		return nil, errors.Join(err, web.Close())
 	}
+	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler())
 	if etcdListener != nil {
 		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
 		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
@@ -77,7 +79,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	// Connections of clients can come before there is a server; they are refused until then.
 	var clients atomic.Pointer[server.Server]
 	c := o.node
-	c.HTTPAddr, c.Logger, c.Version = n.http.addr(), log, versionInfo().Version
+	c.HTTPAddr, c.Logger, c.Version = n.httpAddr, log, versionInfo().Version
 	c.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 	c.Vet = kv.Vet
 	c.NoGoexit = true
@@ -97,7 +99,6 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	}
 	n.keyspaces.Start(n.host)
 	n.keyspaces.AutoCompact(o.etcd.retention)
-	n.cluster = n.host.Status().Cluster
 	registry.MustRegister(metrics.New(n.host))
 	n.clients = server.New(n.host, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
@@ -105,14 +106,13 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		LeaderWait: 3 * c.ElectionTimeout, Keyspaces: n.keyspaces.Figures,
 	})
 	clients.Store(n.clients)
-	n.http.serve(o.http, n.host.TLS(), n.clients.Handler())
 	return nil
 }
 
 // readyLine is the first line on stdout that scripts wait for.
 func (n *node) readyLine() string {
 	return fmt.Sprintf("ready node=%d cluster=%s epoch=%d listen=%s http=%s",
-		n.host.NodeID(), n.cluster, n.host.Epoch(), n.host.Addr(), n.http.addr())
+		n.host.NodeID(), n.host.View().Identity.ClusterName, n.host.Epoch(), n.host.Addr(), n.httpAddr)
 }
 
 // etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time to hand over.
@@ -127,7 +127,7 @@ func (n *node) close(ctx context.Context) error {
 		defer cancel()
 		err = n.etcd.Close(ctx)
 	}
-	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.http.close(ctx), n.keyspaces.Close())
+	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close())
 }
 
 // stop closes the node within the drain time; a second signal ends the process at once.

@@ -37,6 +37,10 @@ func (d *devCluster) welcome(holder int) {
 	if holder != 0 {
 		where, suffix = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder), flags
 	}
+	title := "flotilla dev"
+	if d.sh.terminal {
+		title = "\x1b[1m" + title + "\x1b[0m" // bold
+	}
 	fmt.Fprintf(escape.Bypass(d.sh.out), `
 %[1]s  %[2]d nodes, %[3]d data groups, data in %[4]s
 
@@ -54,14 +58,7 @@ func (d *devCluster) welcome(holder int) {
   as an etcd:       etcdctl --endpoints %[9]s put greeting hello
   stop with Ctrl-C
 
-`, d.bold("flotilla dev"), d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, d.etcdEndpoints())
-}
-
-func (d *devCluster) bold(s string) string {
-	if !d.sh.terminal {
-		return s
-	}
-	return "\x1b[1m" + s + "\x1b[0m"
+`, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, d.etcdEndpoints())
 }
 
 // live waits for a signal; on a terminal it shows meanwhile how the cluster is doing, redrawn in place.

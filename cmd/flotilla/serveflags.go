@@ -94,7 +94,9 @@ func readServe(s *settings) serveOptions {
 	}
 	s.refuseWildcard(o.node)
 	s.refuseExposedHTTP(o.http)
-	s.refuseElections(o.node)
+	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
+		s.fault(s.find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
+	}
 	return o
 }
 
@@ -122,12 +124,6 @@ func (s *settings) birthOnly(c *flotilla.Config) {
 			s.fault(x, "%v", err)
 		}
 		c.JoinToken = token
-	}
-}
-
-func (s *settings) refuseElections(c flotilla.Config) {
-	if c.ElectionTimeout < 3*c.Heartbeat {
-		s.fault(s.find("election-timeout"), "%v is less than three heartbeats of %v", c.ElectionTimeout, c.Heartbeat)
 	}
 }
 

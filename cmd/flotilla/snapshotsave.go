@@ -15,7 +15,7 @@ import (
 )
 
 func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
-	policy := archive.Fresh
+	path, policy := s.args[0], archive.Fresh
 	if s.on("force") {
 		policy = archive.Replace
 	}
@@ -28,26 +28,21 @@ func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
 		if err != nil {
 			return err
 		}
-		f, err := archive.Create(s.args[0], m, policy)
+		f, err := archive.Create(path, m, policy)
 		if err != nil {
 			return err
 		}
-		return c.save(sh, s.args[0], f, m)
-	})
-}
-
-// save fills f. It has no overall timeout, because there may be much to save; it fails if data stops coming.
-func (c connection) save(sh *shell, path string, f *archive.File, m archive.Manifest) error {
-	p := sh.progress()
-	defer p.End()
-	groups, err := c.Save(c.base, f, func(now client.Saving) { tellSaving(p, &now) })
-	if err != nil {
-		return errors.Join(savingFault(err), f.Abort())
-	}
-	p.End()
-	return sh.done("saved to "+path, func() error {
-		sh.noteDash(path)
-		return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+		p := sh.progress()
+		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
+		groups, err := c.Save(c.base, f, func(now client.Saving) { tellSaving(p, &now) })
+		p.End()
+		if err != nil {
+			return errors.Join(savingFault(err), f.Abort())
+		}
+		return sh.done("saved to "+path, func() error {
+			sh.noteDash(path)
+			return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+		})
 	})
 }
 

@@ -63,14 +63,22 @@ func (c *Client) slowConns(now time.Time) []*conn {
 	return slow
 }
 
-// moveCalls takes back the calls on cn whose group is now led by another, connected node.
+// moveCalls fails the slow calls on cn with errMoved if their group is now led by another, connected node. If cn is silent, all its
+// calls count as slow.
 func (c *Client) moveCalls(cn *conn) {
-	elsewhere := cn.waitingGroups()
-	for g := range elsewhere {
-		p := c.leaderPeer(g)
-		elsewhere[g] = p != nil && p.addr != cn.addr
+	limit := time.Now().Add(-slowAfter)
+	cn.mu.Lock() // before the locks in leaderPeer; their holders never lock a conn
+	defer cn.mu.Unlock()
+	for id, w := range cn.mu.calls {
+		if w.group == wire.MetadataGroup { // any node can answer it
+			continue
+		}
+		if p := c.leaderPeer(w.group); p != nil && p.addr != cn.addr && (cn.silent.Load() || w.since.Before(limit)) {
+			delete(cn.mu.calls, id)
+			w.err = errMoved
+			w.done <- struct{}{} // never blocks
+		}
 	}
-	cn.takeBack(elsewhere)
 }
 
 // slow reports whether calls wait for too long, and notes whether the node has been silent meanwhile.
@@ -86,30 +94,4 @@ func (c *conn) slow(now time.Time) bool {
 	}
 	c.silent.Store(slow && now.Sub(c.mu.quietSince) >= slowAfter)
 	return slow
-}
-
-// waitingGroups returns the groups of the calls under way that only their leader serves.
-func (c *conn) waitingGroups() map[wire.GroupID]bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	groups := make(map[wire.GroupID]bool)
-	for _, w := range c.mu.calls {
-		groups[w.group] = true
-	}
-	delete(groups, wire.MetadataGroup)
-	return groups
-}
-
-// takeBack fails the slow calls of the given groups with errMoved. If the node is silent, all their calls count as slow.
-func (c *conn) takeBack(groups map[wire.GroupID]bool) {
-	limit := time.Now().Add(-slowAfter)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for id, w := range c.mu.calls {
-		if groups[w.group] && (c.silent.Load() || w.since.Before(limit)) {
-			delete(c.mu.calls, id)
-			w.err = errMoved
-			w.done <- struct{}{} // never blocks
-		}
-	}
 }

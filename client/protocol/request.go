@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -70,48 +71,39 @@ type Request struct {
 
 // AppendRequest appends the body of a frame with q.
 func AppendRequest(dst []byte, q *Request) []byte {
+	dst = wire.AppendArray(dst, cmp.Or(requestLengths[q.Kind], 3)) // an unknown kind has only these three
+	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Kind)), q.ID)
+	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
 	switch q.Kind {
-	case KindPut:
-		return wire.AppendBytes(appendWrite(appendHead(dst, 10, q), q), q.Value)
-	case KindDelete:
-		return appendWrite(appendHead(dst, 9, q), q)
+	case KindPut, KindDelete:
+		dst = kvwire.AppendWrite(wire.AppendUint(dst, uint64(q.Group)), q.Session, q.Sequence, q.Acked, q.Require, q.Key)
+		if q.Kind == KindPut {
+			dst = wire.AppendBytes(dst, q.Value)
+		}
 	case KindGet:
-		dst = wire.AppendUint(appendHead(dst, 5, q), uint64(q.Consistency))
-		return wire.AppendBytes(dst, q.Key)
+		dst = wire.AppendBytes(wire.AppendUint(dst, uint64(q.Consistency)), q.Key)
 	case KindScan:
-		dst = wire.AppendUint(appendHead(dst, 8, q), uint64(q.Group))
+		dst = wire.AppendUint(dst, uint64(q.Group))
 		dst = wire.AppendUint(dst, uint64(q.Consistency))
 		dst = wire.AppendBytes(wire.AppendBytes(dst, q.Key), q.After)
-		return wire.AppendUint(dst, uint64(max(q.Limit, 0)))
-	case KindOpenSession, KindExport:
-		return wire.AppendUint(appendHead(dst, 4, q), uint64(q.Group))
-	case KindCloseSession:
-		dst = wire.AppendUint(appendHead(dst, 5, q), uint64(q.Group))
-		return wire.AppendUint(dst, uint64(q.Session))
-	case KindKeyspace:
-		return appendKeyspaceRequest(appendHead(dst, 6, q), &q.Keyspace)
-	case KindPiece:
-		return wire.AppendBytes(appendHead(dst, 4, q), q.Value)
+		dst = wire.AppendUint(dst, uint64(max(q.Limit, 0)))
 	case KindAdmin:
-		return appendAdmin(appendHead(dst, 8, q), &q.Admin)
-	default:
-		return appendHead(dst, 3, q)
+		dst = appendAdmin(dst, &q.Admin)
+	case KindKeyspace:
+		dst = appendKeyspaceRequest(dst, &q.Keyspace)
+	case KindPiece:
+		dst = wire.AppendBytes(dst, q.Value)
+	case KindOpenSession, KindExport:
+		dst = wire.AppendUint(dst, uint64(q.Group))
+	case KindCloseSession:
+		dst = wire.AppendUint(dst, uint64(q.Group))
+		dst = wire.AppendUint(dst, uint64(q.Session))
 	}
+	return dst
 }
 
-func appendHead(dst []byte, n int, q *Request) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, n), uint64(q.Kind))
-	dst = wire.AppendUint(dst, q.ID)
-	return wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
-}
-
-func appendWrite(dst []byte, q *Request) []byte {
-	dst = wire.AppendUint(dst, uint64(q.Group))
-	return kvwire.AppendWrite(dst, q.Session, q.Sequence, q.Acked, q.Require, q.Key)
-}
-
-// requestLengths is the number of elements of each kind of request.
-var requestLengths = [...]int{
+// requestLengths is the number of elements of each kind of request, and 0 for an unknown kind.
+var requestLengths = [math.MaxUint8 + 1]int{
 	KindPut: 10, KindGet: 5, KindDelete: 9, KindScan: 8, KindStatus: 3, KindOpenSession: 4, KindCloseSession: 5, KindRoutes: 3,
 	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
 }
@@ -125,7 +117,7 @@ func DecodeRequest(body []byte, q *Request) error {
 	n := r.ArrayLen(16)
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
-	if r.Err() == nil && (int(q.Kind) >= len(requestLengths) || requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind]) {
+	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind]) {
 		r.Fail("request", wire.ErrInvalid)
 	}
 	switch q.Kind {

@@ -100,6 +100,11 @@ func (m *Machine) write(c *Command) Result {
 	if len(c.Key) == 0 || len(c.Key) > MaxKeyBytes || len(c.Value) > MaxValueBytes {
 		return Result{Status: StatusInvalid}
 	}
+	if required, ok := c.Require.Revision(); ok {
+		if old, _ := m.tree.Get(string(c.Key)); old.revision != required {
+			return Result{Status: StatusConflict, Revision: old.revision}
+		}
+	}
 	if c.Op == OpPut {
 		return m.put(c)
 	}
@@ -107,11 +112,6 @@ func (m *Machine) write(c *Command) Result {
 }
 
 func (m *Machine) put(c *Command) Result {
-	if required, ok := c.Require.Revision(); ok {
-		if old, _ := m.tree.Get(string(c.Key)); old.revision != required {
-			return Result{Status: StatusConflict, Revision: old.revision}
-		}
-	}
 	key, value := join(c.Key, c.Value)
 	m.revision++
 	old, replaced := m.tree.Set(key, item{value: value, revision: m.revision})
@@ -125,16 +125,11 @@ func (m *Machine) put(c *Command) Result {
 }
 
 func (m *Machine) remove(c *Command) Result {
-	key := string(c.Key)
-	old, exists := m.tree.Get(key)
-	if required, ok := c.Require.Revision(); ok && old.revision != required {
-		return Result{Status: StatusConflict, Revision: old.revision}
-	}
-	if !exists {
+	old, existed := m.tree.Delete(string(c.Key))
+	if !existed {
 		return Result{Status: StatusNotFound}
 	}
-	m.tree.Delete(key)
 	m.revision++
-	m.bytes -= uint64(len(key) + len(old.value))
+	m.bytes -= uint64(len(c.Key) + len(old.value))
 	return Result{Status: StatusOK, Revision: m.revision}
 }

@@ -8,14 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// queryOp says what a query asks.
-type queryOp uint8
-
 // The queries. Numbers never change.
 const (
-	queryGet   queryOp = 1
-	queryScan  queryOp = 2
-	queryStats queryOp = 3
+	queryGet   = 1
+	queryScan  = 2
+	queryStats = 3
 )
 
 // Scan asks for a page of the keys that start with Prefix, in order.
@@ -46,18 +43,18 @@ type Stats struct {
 
 // AppendGet appends a query for one key.
 func AppendGet(dst, key []byte) []byte {
-	return wire.AppendBytes(appendHead(wire.AppendArray(dst, 3), Op(queryGet)), key)
+	return wire.AppendBytes(appendHead(wire.AppendArray(dst, 3), queryGet), key)
 }
 
 // AppendScan appends a query for a page.
 func AppendScan(dst []byte, s Scan) []byte {
-	dst = appendHead(wire.AppendArray(dst, 5), Op(queryScan))
+	dst = appendHead(wire.AppendArray(dst, 5), queryScan)
 	dst = wire.AppendBytes(wire.AppendBytes(dst, s.Prefix), s.After)
 	return wire.AppendUint(dst, uint64(max(s.Limit, 0)))
 }
 
 // AppendStats appends a query for Stats.
-func AppendStats(dst []byte) []byte { return appendHead(wire.AppendArray(dst, 2), Op(queryStats)) }
+func AppendStats(dst []byte) []byte { return appendHead(wire.AppendArray(dst, 2), queryStats) }
 
 // Query implements multiraft.StateMachine. Errors are *wire.Error of CodeBadRequest.
 func (m *Machine) Query(request []byte) ([]byte, error) {
@@ -67,7 +64,7 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	if version := r.Uint(); r.Err() == nil && version != commandVersion {
 		r.Fail("query version", wire.ErrInvalid)
 	}
-	switch op := queryOp(r.UintMax(math.MaxUint8)); {
+	switch op := r.UintMax(math.MaxUint8); {
 	case op == queryGet && n == 3:
 		if key := r.Bytes(); r.Done() == nil {
 			return m.get(key), nil

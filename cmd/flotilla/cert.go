@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -227,12 +227,8 @@ func refuseDirectory(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return nil // reading the file will report any problem
 	}
-	var names []string
-	files, err := filepath.Glob(filepath.Join(path, "*.crt"))
-	for _, f := range files {
-		names = append(names, filepath.Base(f))
-	}
-	if err != nil || names == nil {
+	names, _ := fs.Glob(os.DirFS(path), "*.crt") // the pattern is valid
+	if len(names) == 0 {
 		return usagef("name a file")("%s is a directory, without a certificate in it", path)
 	}
 	return usagef("name a file in it: %s", strings.Join(names, ", "))("%s is a directory", path)

@@ -28,46 +28,38 @@ const (
 func (h *Host) Admin() *Admin { return h.steward.Admin() }
 
 func (h *Host) newSteward() *steward.Steward {
+	h.changed = h.engine.Follow()
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Lookup: lookup{loop{h}, h.engine.Follow()}, Log: h.meta, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
+		Silence: h.cfg.ElectionTimeout, Log: h.meta, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 	})
 }
 
 // loop is the engine as the steward sees it.
 type loop struct{ *Host }
 
-func (l loop) Replicas() (all []steward.Replica) {
+func (l loop) Held() []GroupID {
+	ids := l.snapshots.Groups()
 	for _, s := range l.engine.Status() {
-		all = append(all, l.replica(&s))
+		ids = append(ids, s.ID)
 	}
-	return all
+	return ids
 }
 
-// lookup implements steward.Lookup.
-type lookup struct {
-	loop
-	feed *multiraft.Feed
-}
+func (l loop) Changed() []GroupID { return l.changed.Take() }
 
-func (l lookup) Changed() []GroupID { return l.feed.Take() }
-
-func (l lookup) Replica(id GroupID) (steward.Replica, bool) {
-	s, here := l.engine.GroupStatus(id)
-	return l.replica(&s), here
-}
-
-func (l lookup) HasSnapshot(id GroupID) bool {
+func (l loop) HasSnapshot(id GroupID) bool {
 	_, has := l.snapshots.Newest(id)
 	return has
 }
 
-func (l loop) replica(s *GroupStatus) steward.Replica {
+func (l loop) Replica(id GroupID) (steward.Replica, bool) {
+	s, here := l.engine.GroupStatus(id)
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
 		Settled: s.SteadyTicks > l.electionsToSettle()*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
-	}
+	}, here
 }
 
 // settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow

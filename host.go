@@ -62,6 +62,7 @@ type Host struct {
 	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
 	steward   *steward.Steward
+	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]

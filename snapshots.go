@@ -129,15 +129,6 @@ func (l loop) Make(ctx context.Context, i *catalog.Import, state steward.Staged)
 	return err
 }
 
-func (l loop) Strays() (ids []GroupID) {
-	for _, id := range l.snapshots.Groups() {
-		if !l.Group(id).local() {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
 type (
 	// RestoreConfig names the archive, the new cluster and the node to restore.
 	RestoreConfig = restore.Config

@@ -100,20 +100,20 @@ func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
 // strayNode has no replicas, and a snapshot of group 3.
 type strayNode struct {
 	Engine
-	Importer
-	listing func() // called by Strays
+	listing func() // called by HasSnapshot
 	removed int
 }
 
-func (n *strayNode) Replicas() []Replica                        { return nil }
-func (n *strayNode) Strays() []wire.GroupID                     { n.listing(); return []wire.GroupID{3} }
+func (n *strayNode) Changed() []wire.GroupID                    { return []wire.GroupID{3} }
+func (n *strayNode) Replica(wire.GroupID) (Replica, bool)       { return Replica{}, false }
+func (n *strayNode) HasSnapshot(id wire.GroupID) bool           { n.listing(); return id == 3 }
 func (n *strayNode) Remove(context.Context, wire.GroupID) error { n.removed++; return nil }
 
 // An import that begins while the strays are listed may own one of them.
 func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
 	n := &strayNode{}
 	s := New(Config{
-		Self: 1, Engine: n, Imports: n, Meta: oneView{&catalog.View{Groups: []catalog.Group{{ID: 3, Deleted: true}}}},
+		Self: 1, Engine: n, Meta: oneView{&catalog.View{Groups: []catalog.Group{{ID: 3, Deleted: true}}}},
 		Peers: func() map[wire.NodeID]wire.Generation { return nil },
 	})
 	for want, running := range []bool{true, false} {

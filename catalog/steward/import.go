@@ -23,8 +23,6 @@ type Importer interface {
 	// Make creates this node's replica of a group that is being imported. It returns when log and machine hold the state. After
 	// an error, leftovers are removed once the group has a tombstone.
 	Make(ctx context.Context, i *catalog.Import, state Staged) error
-	// Strays returns the groups that have snapshots on this node but no replica.
-	Strays() []wire.GroupID
 }
 
 // Staged is a complete, verified state on this node's disk that belongs to no group yet.

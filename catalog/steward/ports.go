@@ -10,8 +10,14 @@ import (
 
 // Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent use. Errors are *wire.Error.
 type Engine interface {
-	// Replicas returns all replicas of this node.
-	Replicas() []Replica
+	// Held returns the groups that have a replica or a snapshot on this node. A group may be listed twice.
+	Held() []wire.GroupID
+	// Changed returns the groups whose Replica has changed since the last call. A change of Settled need not count.
+	Changed() []wire.GroupID
+	// Replica returns this node's replica of a group, if it has one.
+	Replica(wire.GroupID) (Replica, bool)
+	// HasSnapshot reports whether this node holds a snapshot of a group.
+	HasSnapshot(wire.GroupID) bool
 	// Create durably creates this node's replica of g. It returns nil if the replica exists.
 	Create(ctx context.Context, g *catalog.Group) error
 	// Remove stops this node's replica of a group and deletes its log. It returns nil if there is no replica.
@@ -22,16 +28,6 @@ type Engine interface {
 	Barrier(ctx context.Context, g wire.GroupID) error
 	// Transfer hands the leadership over.
 	Transfer(ctx context.Context, g wire.GroupID, to wire.NodeID) error
-}
-
-// Lookup answers for one group what Engine.Replicas and Importer.Strays answer for all.
-type Lookup interface {
-	// Changed returns the groups whose Replica has changed since the last call. A change of Settled need not count.
-	Changed() []wire.GroupID
-	// Replica returns this node's replica of a group, if it has one.
-	Replica(wire.GroupID) (Replica, bool)
-	// HasSnapshot reports whether this node holds a snapshot of a group.
-	HasSnapshot(wire.GroupID) bool
 }
 
 // Replica is one replica of this node.

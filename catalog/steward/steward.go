@@ -34,12 +34,10 @@ type Config struct {
 	Authority func() (*pki.Authority, error)
 	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0. May be nil.
 	Replace func(context.Context) error
-	// Imports creates groups from exported states. May be nil.
+	// Imports creates groups from exported states.
 	Imports Importer
 	// Events receives failed steps. It is called concurrently and must not block. May be nil.
 	Events func(StepFailed)
-	// Lookup lets the steward look only at groups that changed. If it is nil, each look covers all groups.
-	Lookup Lookup
 	// Log requires that Steward.Vet is the Vet of group 0. If it is nil, nothing is planned in bulk, and Admin refuses by the
 	// catalog as applied here.
 	Log MetaLog
@@ -153,44 +151,25 @@ func (s *Steward) observe() *Observation {
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	room := s.mu.schedule.Room()
 	s.mu.Unlock()
-	o.View = s.cfg.Meta.View() // after Planning, so that it includes a plan that has ended
-	if s.cfg.Lookup != nil {
-		s.touchSwept(o.View)
-		s.agenda.Follow(o.View, o.Alive, s.cfg.Lookup.Changed())
-		o.Groups = s.agenda.Take(room)
-	} else if o.Replicas = s.cfg.Engine.Replicas(); s.cfg.Imports != nil {
-		o.Strays = s.cfg.Imports.Strays()
-	}
-	for _, id := range o.Groups {
-		if r, here := s.cfg.Lookup.Replica(id); here {
-			o.Replicas = append(o.Replicas, r)
-		} else if s.cfg.Lookup.HasSnapshot(id) {
-			o.Strays = append(o.Strays, id)
-		}
-	}
-	if s.cfg.Imports != nil {
-		s.mu.Lock()
-		o.Importing, o.RunningImports = s.working, len(s.mu.imports)
-		s.mu.Unlock()
-	}
-	return o
-}
-
-// touchSwept makes the leftovers of deleted groups due after a sweep. The agenda may never have seen their tombstones.
-func (s *Steward) touchSwept(v *catalog.View) {
-	if v.Spent == s.agenda.view.Spent {
-		return
-	}
-	for _, r := range s.cfg.Engine.Replicas() {
-		if v.Swept(r.Group) {
-			s.agenda.Touch(r.Group)
-		}
-	}
-	if s.cfg.Imports != nil {
-		for _, id := range s.cfg.Imports.Strays() {
+	o.View = s.cfg.Meta.View()               // after Planning, so that it includes a plan that has ended
+	if o.View.Spent != s.agenda.view.Spent { // after a sweep, the agenda may never see the tombstones of deleted groups
+		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.agenda.Touch(id)
 		}
 	}
+	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
+	o.Groups = s.agenda.Take(room)
+	for _, id := range o.Groups {
+		if r, here := s.cfg.Engine.Replica(id); here {
+			o.Replicas = append(o.Replicas, r)
+		} else if s.cfg.Engine.HasSnapshot(id) {
+			o.Strays = append(o.Strays, id)
+		}
+	}
+	s.mu.Lock()
+	o.Importing, o.RunningImports = s.working, len(s.mu.imports)
+	s.mu.Unlock()
+	return o
 }
 
 // start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the look began, t may repeat

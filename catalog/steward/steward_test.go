@@ -64,7 +64,7 @@ func (n *slowBirth) Create(context.Context, *catalog.Group) error {
 func TestTaskThatEndsDuringALookIsNotRepeated(t *testing.T) {
 	n := &slowBirth{finish: make(chan struct{}), observed: func() {}}
 	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}
-	s := New(Config{Self: 1, Engine: n, Lookup: n, Meta: oneView{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
+	s := New(Config{Self: 1, Engine: n, Meta: oneView{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
 	s.look(t.Context())
 	n.observed = func() {
 		close(n.finish)

@@ -32,7 +32,7 @@ func (h *Host) newSteward() *steward.Steward {
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Log: h.meta, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
+		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 	})
 }
 
@@ -231,13 +231,13 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
-// CatchUp implements steward.MetaLog.
+// CatchUp implements steward.Meta.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
 	return err
 }
 
-// SubmitHere implements steward.MetaLog.
+// SubmitHere implements steward.Meta.
 func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
 	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
 	return func() error { _, err := wait(); return err }

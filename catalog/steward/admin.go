@@ -3,6 +3,7 @@ package steward
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -180,9 +181,9 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. It fails unless this node has
 // the certificate authority's key.
 func (a *Admin) JoinToken(ctx context.Context) (string, error) {
-	ca, err := a.s.authority()
+	ca, err := a.s.cfg.Authority()
 	if err != nil {
-		return "", err
+		return "", errors.Join(errNoAuthority, err)
 	}
 	token, err := pki.NewJoinToken(a.s.cfg.TLS.Current())
 	if err != nil {
@@ -232,12 +233,12 @@ func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (cat
 // these are decided again after this node has caught up.
 func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) (catalog.Change, error) {
 	change, err := decide(a.s.cfg.Meta.View())
-	if err == nil && change != nil || a.s.cfg.Log == nil {
+	if err == nil && change != nil {
 		return change, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpSilences*a.s.cfg.Silence)
 	defer cancel()
-	behind := a.s.cfg.Log.CatchUp(ctx)
+	behind := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
 	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than a timeout.
 	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {

@@ -89,7 +89,7 @@ func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error)
 	v := s.cfg.Meta.View()
 	for _, c := range a.Commands {
 		if _, placing := p.groups[c.ID]; !placing && !a.Outdated(v, c.ID) {
-			waits = append(waits, s.cfg.Log.SubmitHere(ctx, c.Append(nil)))
+			waits = append(waits, s.cfg.Meta.SubmitHere(ctx, c.Append(nil)))
 		}
 	}
 	return waits

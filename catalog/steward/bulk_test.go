@@ -13,6 +13,7 @@ import (
 // queuedLog is a leader's log whose commands are applied only when somebody waits.
 type queuedLog struct {
 	Engine
+	Meta
 	s            *Steward
 	queue        [][]byte
 	afterBarrier func()
@@ -55,8 +56,8 @@ func TestBulkPlanYields(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, m := administered(t)
-				l := &queuedLog{s: s, afterBarrier: func() {}}
-				s.cfg.Engine, s.cfg.Log = l, l
+				l := &queuedLog{Meta: m, s: s, afterBarrier: func() {}}
+				s.cfg.Engine, s.cfg.Meta = l, l
 				if c.inherited {
 					l.queue = append(l.queue, c.command.Append(nil))
 				} else {
@@ -104,8 +105,8 @@ func TestDrainOutlastsMovesUnderWay(t *testing.T) {
 }
 
 func TestUnconfirmedRefusalIsNotFinal(t *testing.T) {
-	s, _ := administered(t)
-	s.cfg.Log = &queuedLog{behind: &wire.Error{Code: wire.CodeNoLeader}}
+	s, m := administered(t)
+	s.cfg.Meta = &queuedLog{Meta: m, behind: &wire.Error{Code: wire.CodeNoLeader}}
 	if err := s.Admin().DeleteGroup(t.Context(), 77); wire.CodeOf(err) != wire.CodeNoLeader {
 		t.Error(err)
 	}

@@ -14,6 +14,10 @@ type oneView struct{ v *catalog.View }
 
 func (o oneView) View() *catalog.View { return o.v }
 
+func (o oneView) CatchUp(context.Context) error { return nil }
+
+func (o oneView) SubmitHere(context.Context, []byte) func() error { return nil }
+
 func (o oneView) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
 
 // A replica that leads before its group is one, as what is imported does, takes no command: it may be taken back, and what was acknowledged with it.

@@ -84,11 +84,10 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.
 func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
-	v, err := a.s.current(ctx)
-	if err != nil {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
 	}
-	return slices.Clone(v.Keyspaces()), nil
+	return slices.Clone(a.s.cfg.Meta.View().Keyspaces()), nil
 }
 
 // FindKeyspace returns the group of a keyspace, or ErrNoKeyspace. It sees every change that was acknowledged before the call.
@@ -124,25 +123,14 @@ func (a *Admin) find(ctx context.Context, name string, in func(*catalog.View, st
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: err.Error(), Cause: ErrNoKeyspace}
 	}
-	v, err := a.s.current(ctx)
-	if err != nil {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return 0, err
 	}
-	id, found := in(v, name)
+	id, found := in(a.s.cfg.Meta.View(), name)
 	if !found {
 		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	}
 	return id, nil
-}
-
-// current returns the catalog with all that was committed before the call.
-func (s *Steward) current(ctx context.Context) (*catalog.View, error) {
-	if s.cfg.Log != nil {
-		if err := s.cfg.Log.CatchUp(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return s.cfg.Meta.View(), nil
 }
 
 func (a *Admin) administersKeyspaces() error {

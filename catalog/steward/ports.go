@@ -43,11 +43,9 @@ type Replica struct {
 	Refusing []wire.NodeID
 }
 
-// Meta is group 0 as a steward uses it.
-type Meta = birth.Meta
-
-// MetaLog orders a steward's work against the log of group 0.
-type MetaLog interface {
+// Meta is group 0 as a steward uses it. Steward.Vet must be the Vet of that group.
+type Meta interface {
+	birth.Meta
 	// CatchUp returns once this node has applied all that was committed before the call.
 	CatchUp(ctx context.Context) error
 	// SubmitHere queues a command for the log without blocking. If this node does not lead, wait fails.

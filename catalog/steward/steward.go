@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures a steward. All fields but the last seven are required.
+// Config configures a steward. A field is required unless its comment allows nil.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -30,7 +30,7 @@ type Config struct {
 	Base func(view *catalog.View) (Base, error)
 	// TLS holds this node's credentials.
 	TLS *pki.Source
-	// Authority returns the cluster's certificate authority, for nodes that come with a token; nil where there is none.
+	// Authority returns the cluster's certificate authority, for nodes that come with a token. It fails if this node lacks the key.
 	Authority func() (*pki.Authority, error)
 	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0. May be nil.
 	Replace func(context.Context) error
@@ -38,9 +38,6 @@ type Config struct {
 	Imports Importer
 	// Events receives failed steps. It is called concurrently and must not block. May be nil.
 	Events func(StepFailed)
-	// Log requires that Steward.Vet is the Vet of group 0. If it is nil, nothing is planned in bulk, and Admin refuses by the
-	// catalog as applied here.
-	Log MetaLog
 	// Keyspaces is nil if the program has none.
 	Keyspaces KeyspaceHost
 	// EtcdFiles may be nil.
@@ -143,10 +140,7 @@ func (s *Steward) look(ctx context.Context) {
 
 // observe returns what the node knows of the next groups that are due.
 func (s *Steward) observe() *Observation {
-	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Balanced: s.balanced}
-	if s.cfg.Log != nil {
-		o.Bulk = placement.BulkIfLarge
-	}
+	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Bulk: placement.BulkIfLarge, Balanced: s.balanced}
 	s.mu.Lock()
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	room := s.mu.schedule.Room()

@@ -2,7 +2,6 @@ package steward
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -162,18 +161,6 @@ func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, bas
 	return a.append(nil)
 }
 
-// authority returns the cluster's certificate authority, if its key is kept here.
-func (s *Steward) authority() (*pki.Authority, error) {
-	if s.cfg.Authority == nil {
-		return nil, errNoAuthority
-	}
-	ca, err := s.cfg.Authority()
-	if err != nil {
-		return nil, errors.Join(errNoAuthority, err)
-	}
-	return ca, nil
-}
-
 var errNoAuthority = &wire.Error{
 	Code:   wire.CodeBadRequest,
 	Detail: "this node does not keep the key of the cluster's certificate authority: put ca.key beside ca.crt, or make the joiner a certificate with 'flotilla cert node'",
@@ -203,7 +190,7 @@ func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 	if !s.tokenKnown(ctx, hash) { // first: strangers learn nothing else of the cluster
 		return nil, errNoToken
 	}
-	ca, err := s.authority()
+	ca, err := s.cfg.Authority()
 	if err != nil {
 		return nil, errNoAuthority
 	}

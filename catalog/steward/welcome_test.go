@@ -17,6 +17,7 @@ import (
 
 // onlyMeta is group 0 of one node: what is proposed is applied at once, and counted.
 type onlyMeta struct {
+	Meta
 	mu       sync.Mutex
 	view     catalog.View
 	proposed int
@@ -40,6 +41,8 @@ func (m *onlyMeta) ProposeMeta(_ context.Context, command []byte) ([]byte, error
 	m.view, m.proposed = next, m.proposed+1
 	return results[0], nil
 }
+
+func (m *onlyMeta) CatchUp(context.Context) error { return nil }
 
 func (m *onlyMeta) count() int {
 	m.mu.Lock()

@@ -62,7 +62,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 			if err := h.openSocket(ctx); err != nil {
 				return err
 			}
-			if err := h.entrance().Certify(ctx, h.tlsDir(), h.cfg.JoinToken); err != nil {
+			if err := h.joiner().Certify(ctx, h.tlsDir(), h.cfg.JoinToken); err != nil {
 				return err
 			}
 		}
@@ -99,7 +99,7 @@ func (h *Host) bear(ctx context.Context) error {
 		return err
 	}
 	if len(h.cfg.Join) > 0 {
-		id, err := h.entrance().Enter(ctx, h.tls, h.store, h.catalog, h.cfg.Dir)
+		id, err := h.joiner().Enter(ctx, h.tls, h.store, h.catalog, h.cfg.Dir)
 		h.identity = id
 		return err
 	}
@@ -226,13 +226,13 @@ func (h *Host) startOver(context.Context) error {
 	return err
 }
 
-// entrance is this node's way into the cluster.
-func (h *Host) entrance() *steward.Entrance {
-	return &steward.Entrance{Conn: h.cfg.Conn, Joiner: steward.Joiner{
+// joiner is this node's way into the cluster.
+func (h *Host) joiner() *steward.Joiner {
+	return &steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
-		Version: h.cfg.Version, Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces,
+		Version: h.cfg.Version, Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces, Conn: h.cfg.Conn,
 		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
-	}}
+	}
 }
 
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/catalog/steward"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/guard"
 	"flotilla/raft/multiraft"
@@ -142,7 +143,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c.Fault = h.makeMachine(&c, g.Kind)
 	c.QuickVet = h.cfg.isKeyspace(g.Kind)
 	if len(g.Members.Voters) == 0 {
-		c.Vet = h.steward.Gate(g.ID, c.Vet) // it is no group yet
+		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // it is no group yet
 	}
 	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
 		c.Vet = h.afterSpreading(g.ID, c.Vet)

@@ -57,11 +57,11 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 // replaceDisk asks the cluster to give up this node's data, then marks the directory so that the next Open empties it and joins.
 // Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
-	e := h.entrance()
+	j := h.joiner()
 	if h.transport != nil {
-		e.Ask = h.transport.AskJoin
+		j.Ask = h.transport.AskJoin
 	}
-	if err := e.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
+	if err := j.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
 		return err
 	}
 	why := fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded)

@@ -201,11 +201,6 @@ func (s *Steward) again(ctx context.Context, do func() error) error {
 	}
 }
 
-// Gate calls the function Gate with this node's catalog.
-func (s *Steward) Gate(id wire.GroupID, vet func([]byte) error) func([]byte) error {
-	return Gate(func() *catalog.View { return s.cfg.Meta.View() }, id, vet)
-}
-
 // Gate wraps vet, which may be nil, so that it refuses all commands until the import of group id has finished.
 // An unfinished import can be cancelled, which would lose acknowledged commands.
 func Gate(view func() *catalog.View, id wire.GroupID, vet func([]byte) error) func([]byte) error {

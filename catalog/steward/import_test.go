@@ -24,7 +24,7 @@ func (o oneView) ProposeMeta(context.Context, []byte) ([]byte, error) { return n
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
 	v := &catalog.View{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
-	s := New(Config{Meta: oneView{v}})
+	view := oneView{v}.View
 	vet := func(c []byte) error {
 		if len(c) == 0 {
 			return wrong
@@ -32,17 +32,17 @@ func TestGateOpensForGroups(t *testing.T) {
 		return nil
 	}
 	for _, id := range []wire.GroupID{3, 4, 6} {
-		if s.Gate(id, nil)([]byte("x")) == nil {
+		if Gate(view, id, nil)([]byte("x")) == nil {
 			t.Errorf("group %d is open", id)
 		}
 	}
-	if err := s.Gate(5, vet)([]byte("x")); err != nil {
+	if err := Gate(view, 5, vet)([]byte("x")); err != nil {
 		t.Error(err)
 	}
-	if err := s.Gate(5, vet)(nil); !errors.Is(err, wrong) {
+	if err := Gate(view, 5, vet)(nil); !errors.Is(err, wrong) {
 		t.Error(err)
 	}
-	if err := s.Gate(5, nil)(nil); err != nil {
+	if err := Gate(view, 5, nil)(nil); err != nil {
 		t.Error(err)
 	}
 }

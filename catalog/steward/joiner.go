@@ -17,7 +17,7 @@ import (
 // joinPause is how long a joiner waits after it has asked all members in vain.
 const joinPause = 500 * time.Millisecond
 
-// Joiner is a node that asks to be admitted to a cluster.
+// Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate, then Enter.
 type Joiner struct {
 	Node       wire.NodeID
 	Cluster    string
@@ -28,6 +28,8 @@ type Joiner struct {
 	Keyspaces bool
 	// Members are the addresses to ask, in turn; the node's own may be among them.
 	Members []string
+	// Conn is the socket that the node will serve on. Requests are sent from it. The caller closes it.
+	Conn net.PacketConn
 	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is the network's.
 	Ask func(ctx context.Context, addr string, request []byte) ([]byte, error)
 	// Tell receives the error of a failed attempt, unless it repeats the last one from that address. May be nil.

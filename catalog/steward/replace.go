@@ -47,26 +47,26 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	return done, nil
 }
 
-// Replace asks the members in view to admit e.Generation in place of the damaged directory dir. It then marks dir, so that the
+// Replace asks the members in view to admit j.Generation in place of the damaged directory dir. It then marks dir, so that the
 // next start empties it and joins. Nothing changes before the cluster has agreed, and the call is safe to repeat. A running node
-// sets e.Ask, because its transport owns the socket.
-func (e *Entrance) Replace(ctx context.Context, tls *pki.Source, view *catalog.View, dir string) error {
+// sets j.Ask, because its transport owns the socket.
+func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.View, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
-	e.Addr, e.Members = self.Addr, nil
-	if e.Ask == nil {
-		e.askAs(tls)
+	j.Addr, j.Members = self.Addr, nil
+	if j.Ask == nil {
+		j.askAs(tls)
 	}
 	for _, n := range view.Topology.Nodes {
 		if n.ID != self.ID && n.State != catalog.NodeRemoved && n.State != catalog.NodeListed {
-			e.Members = append(e.Members, n.Addr)
+			j.Members = append(j.Members, n.Addr)
 		}
 	}
-	if len(e.Members) == 0 {
+	if len(j.Members) == 0 {
 		return fmt.Errorf("replace the disk of node %d: there is no other node to take its data from", self.ID)
 	}
-	q := replace{Node: self.ID, Generation: e.Generation, Addr: e.Addr, Version: e.Version}
-	err := e.try(ctx, func(addr string) error {
-		reply, err := e.Ask(ctx, addr, q.append(nil))
+	q := replace{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
+	err := j.try(ctx, func(addr string) error {
+		reply, err := j.Ask(ctx, addr, q.append(nil))
 		view = withAddressOf(reply, view)
 		return err
 	})

@@ -22,9 +22,6 @@ import (
 type Options struct {
 	// LockTimeout is how long to wait for another process to let go of the file. Default 2 s.
 	LockTimeout time.Duration
-	// Changed is called after each committed change with what the catalog holds then, by the goroutine that
-	// made the change, under no lock. It must not block. Nil for none.
-	Changed func(*View)
 
 	// FreeBytes tells the free space of the file's directory. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
@@ -119,12 +116,6 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Identity returns the node's identity, and whether it has one yet.
-func (c *Catalog) Identity() (Identity, bool) {
-	s := c.View()
-	return s.Identity, s.Born
-}
-
 // Bootstrap settles identity, settings, topology, groups and routing in one transaction. It
 // refuses with ErrBorn if there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
@@ -182,40 +173,33 @@ var errUnchanged = errors.New("unchanged")
 // change runs one step from state to state and makes it durable. step gets a copy whose slices are shared
 // with the view: it replaces them, never writes to them.
 func (c *Catalog) change(what string, step func(View) (View, error)) error {
-	now, err := c.changeLocked(step)
-	switch {
-	case errors.Is(err, errUnchanged):
-		return nil
-	case err != nil:
+	if err := c.changeLocked(step); err != nil && !errors.Is(err, errUnchanged) {
 		return fmt.Errorf("%s: %w", what, err)
-	}
-	if c.opts.Changed != nil {
-		c.opts.Changed(now)
 	}
 	return nil
 }
 
-func (c *Catalog) changeLocked(step func(View) (View, error)) (*View, error) {
+func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.db == nil {
-		return nil, ErrClosed
+		return ErrClosed
 	}
 	if c.mu.fenced != nil {
-		return nil, c.mu.fenced
+		return c.mu.fenced
 	}
 	was := c.view.Load()
 	now, err := step(*was)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	assertRises(was, &now)
 	now.Format = currentFormat
 	if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {
-		return nil, err
+		return err
 	}
 	c.view.Store(&now)
-	return &now, nil
+	return nil
 }
 
 // assertRises asserts that no version, epoch, index or incarnation falls, and that the identity stays.

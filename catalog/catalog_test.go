@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -96,7 +97,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	if diff := cmp.Diff(want, again.View()); diff != "" {
 		t.Error(diff)
 	}
-	id, ok := again.Identity()
+	id, ok := again.View().Identity, again.View().Born
 	if b := someBirth(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
 		t.Errorf("identity %+v, %v", id, ok)
 	}
@@ -121,7 +122,7 @@ func TestSecondBirthRefused(t *testing.T) {
 
 func TestUnborn(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
-	if _, ok := c.Identity(); ok || c.View().Born {
+	if c.View().Born {
 		t.Error("an empty catalog has an identity")
 	}
 	if _, err := c.NextIncarnation(); !errors.Is(err, ErrUnborn) {
@@ -303,25 +304,22 @@ func TestRacingCreators(t *testing.T) {
 	checkFile(t, path)
 }
 
-// Changed hears of each committed change once, in order, and may look at the catalog itself: no lock is held.
-func TestChanged(t *testing.T) {
-	var heard []*View
-	var c *Catalog
-	c = open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{Changed: func(s *View) {
-		if c.View() != s {
-			t.Error("called before the view shows it")
-		}
-		heard = append(heard, s)
-	}})
+// Each committed change publishes a view. A call that changes nothing publishes none.
+func TestChangesPublishViews(t *testing.T) {
+	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	must(t, c.Bootstrap(someBirth()))
+	views := []*View{c.View()}
 	_, err := c.NextIncarnation()
 	must(t, err)
-	_, err = c.Apply(4, nil)
-	must(t, err)
-	_, err = c.Apply(4, nil) // changes nothing
-	must(t, err)
-	if len(heard) != 3 || heard[0].Incarnation != 0 || heard[1].Incarnation != 1 || heard[2].Applied != 4 {
-		t.Errorf("heard %d times", len(heard))
+	views = append(views, c.View())
+	for range 2 { // the second call changes nothing
+		_, err = c.Apply(4, nil)
+		must(t, err)
+		views = append(views, c.View())
+	}
+	views = slices.Compact(views)
+	if len(views) != 3 || views[0].Incarnation != 0 || views[1].Incarnation != 1 || views[2].Applied != 4 {
+		t.Errorf("%d views", len(views))
 	}
 }
 

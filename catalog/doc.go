@@ -13,7 +13,7 @@
 // for first: without it a change is refused with wire.ErrNoSpace and may be repeated.
 //
 //	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
-//	if _, born := c.Identity(); !born { err = c.Bootstrap(birth) }
+//	if !c.View().Born { err = c.Bootstrap(birth) }
 //	incarnation, err := c.NextIncarnation()
 //	results, err := c.Apply(last, commands) // group 0's commands, in log order
 //	group := c.View().Routing.Of(key)

@@ -62,13 +62,13 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	c, path := bornAs(t, 2)
 	apply(t, c, 1, EpochBump{1})
 	was := c.View()
-	told := 0
-	c.opts.Changed = func(*View) { told++ }
+	commits := 0
+	c.opts.beforeCommit = func() error { commits++; return nil }
 	must(t, c.Restore(50, bytes.NewReader(stateOf(t, source.View()))))
 	want := *source.View()
 	want.Identity, want.Incarnation, want.Applied = was.Identity, was.Incarnation, 50
-	if diff := cmp.Diff(&want, c.View()); diff != "" || told != 1 {
-		t.Errorf("told %d times of %s", told, diff)
+	if diff := cmp.Diff(&want, c.View()); diff != "" || commits != 1 {
+		t.Errorf("%d commits of %s", commits, diff)
 	}
 	must(t, c.Close())
 	c = open(t, path, Options{})

@@ -8,9 +8,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Choose returns the voters for a new data group: the eligible nodes with the fewest replicas. There may be none.
-func Choose(v *catalog.View) []wire.NodeID { return NewChooser(v).Next("").Voters }
-
 // Chooser spreads the voters and preferred leaders of new data groups over the eligible nodes. It is not safe for concurrent use.
 type Chooser struct{ p planner }
 

@@ -179,7 +179,7 @@ func (w *world) createGroup() {
 	}
 	voters := w.someOf(can)
 	if w.chance(50) {
-		voters = placement.Choose(w.now())
+		voters = placement.NewChooser(w.now()).Next("").Voters
 	}
 	if w.apply(catalog.CreateGroup{Voters: voters}) == catalog.Done {
 		w.found(&w.now().Groups[len(w.now().Groups)-1])

@@ -58,7 +58,7 @@ func (s *Sim) makeOrDelete() {
 	known, found := m.catalog.FindGroup(g)
 	_, importing := m.catalog.FindImport(g)
 	var c catalog.Change
-	switch voters := placement.Choose(&m.catalog); {
+	switch voters := placement.NewChooser(&m.catalog).Next("").Voters; {
 	case found && !known.Deleted || importing && chance(s.rng, 500):
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids

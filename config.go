@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -157,42 +156,36 @@ const (
 
 // Validate returns all faults of c, joined. It does not read the data directory; Open reports contradictions with that.
 func (c Config) Validate() error {
-	var errs []error
-	fault := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, &ConfigError{Text: fmt.Sprintf(format, args...)})
-		}
-	}
+	var faults birth.Faults
 	d := c.populated()
-	fault(c.Dir == "", "no data directory: set Dir")
-	fault(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
-	if err := pki.ValidateCluster(d.Cluster); err != nil {
-		fault(true, "%v", err)
-	}
-	fault(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
-	fault(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
-	fault(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
-	fault(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
-	fault(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
-	fault(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
-	fault(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
+	faults.If(c.Dir == "", "no data directory: set Dir")
+	faults.If(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
+	err := pki.ValidateCluster(d.Cluster)
+	faults.If(err != nil, "%v", err)
+	faults.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
+	faults.If(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
+	faults.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
+	faults.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
+	faults.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
+	faults.If(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
+	faults.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
 	for name, k := range c.Kinds {
-		fault(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
+		faults.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
 	}
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
-	fault(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
-	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
-	fault(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
-	fault(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
-	fault(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)
-	fault(d.ElectionTimeout < minElectionBeats*d.Heartbeat || d.ElectionTimeout > maxElection,
+	faults.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
+	faults = append(faults, birth.CheckNodes(c.InitialCluster)...)
+	faults.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
+	faults.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
+	faults.If(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)
+	faults.If(d.ElectionTimeout < minElectionBeats*d.Heartbeat || d.ElectionTimeout > maxElection,
 		"election timeout %v: at least %d heartbeats (%v), at most %v", d.ElectionTimeout, minElectionBeats,
 		minElectionBeats*d.Heartbeat, maxElection)
-	fault(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
-	fault(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
+	faults.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
+	faults.If(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
 		"snapshot chunk of %d bytes: %d to %d", d.SnapshotChunk, snapshotstream.MinChunk, snapshotstream.MaxChunk)
-	fault(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
-	return errors.Join(errs...)
+	faults.If(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
+	return errors.Join(faults...)
 }
 
 // logFile returns the size in bytes at which a file of the log is followed by the next one.

@@ -17,6 +17,16 @@ type ConfigError struct{ Text string }
 // Error returns the fault.
 func (e *ConfigError) Error() string { return e.Text }
 
+// Faults collects what is wrong with a configuration.
+type Faults []error
+
+// If adds a *ConfigError if wrong is true.
+func (f *Faults) If(wrong bool, format string, args ...any) {
+	if wrong {
+		*f = append(*f, &ConfigError{Text: fmt.Sprintf(format, args...)})
+	}
+}
+
 // ErrRemoved says that this node was removed from its cluster and must not come back.
 var ErrRemoved = errors.New("this node was removed from its cluster")
 

@@ -46,27 +46,19 @@ type Config struct {
 
 // Validate reports everything that is wrong with c by itself, joined.
 func (c *Config) Validate() error {
-	var errs []error
-	fault := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, &birth.ConfigError{Text: fmt.Sprintf(format, args...)})
-		}
-	}
-	fault(c.Archive == "", "no archive to restore from")
-	fault(c.Dir == "", "no data directory to make")
-	fault(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
-	fault(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
-	fault(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
-	if c.Cluster != "" {
-		if err := pki.ValidateCluster(c.Cluster); err != nil {
-			fault(true, "%v", err)
-		}
-	}
-	errs = append(errs, birth.CheckNodes(c.Nodes)...)
+	var faults birth.Faults
+	faults.If(c.Archive == "", "no archive to restore from")
+	faults.If(c.Dir == "", "no data directory to make")
+	faults.If(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
+	faults.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
+	faults.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
+	err := pki.ValidateCluster(c.Cluster)
+	faults.If(c.Cluster != "" && err != nil, "%v", err)
+	faults = append(faults, birth.CheckNodes(c.Nodes)...)
 	if len(c.Nodes) > 0 {
-		errs = append(errs, (&birth.Plan{Nodes: c.Nodes}).CheckSelf(c.NodeID, ""))
+		faults = append(faults, (&birth.Plan{Nodes: c.Nodes}).CheckSelf(c.NodeID, ""))
 	}
-	return errors.Join(errs...)
+	return errors.Join(faults...)
 }
 
 // credentials are the node's, of the cluster called name.

@@ -190,7 +190,10 @@ func (h *Host) heedRefusal(e quictransport.Event) {
 		h.replaced.Retract(e.Peer)
 	case e.Said() == quictransport.ReasonClone && len(h.connected()) == 0:
 		h.starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, self))
-	case e.Said() == quictransport.ReasonRemoved && h.removed.Removed(self, e.Peer, h.meta.View()):
-		h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
+	case e.Said() == quictransport.ReasonRemoved:
+		h.removed.Note(e.Peer)
+		if h.removed.Reached(self, h.meta.View()) {
+			h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
+		}
 	}
 }

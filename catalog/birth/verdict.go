@@ -19,12 +19,6 @@ func (d *Verdict) Note(peer wire.NodeID) { d.by.Store(peer, true) }
 // Retract forgets a refusal by peer.
 func (d *Verdict) Retract(peer wire.NodeID) { d.by.Delete(peer) }
 
-// Removed is Note followed by Reached, for a peer which says that self was removed.
-func (d *Verdict) Removed(self, by wire.NodeID, v *catalog.View) bool {
-	d.Note(by)
-	return d.Reached(self, v)
-}
-
 // Reached reports whether more than half of the other nodes in v refuse self.
 func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 	others, said := 0, 0

@@ -37,7 +37,8 @@ func TestVerdict(t *testing.T) {
 		var d Verdict
 		got := false
 		for _, by := range c.by {
-			got = d.Removed(1, by, c.view)
+			d.Note(by)
+			got = d.Reached(1, c.view)
 		}
 		if got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)

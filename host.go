@@ -84,8 +84,8 @@ type Host struct {
 	// founder is set if this start has founded the cluster. split carries the evidence of an earlier one.
 	founder bool
 	split   chan quictransport.Event
-	// readiness closes ready.
-	readiness readiness
+	// missingVotes are the groups that lack this node's vote. The pointer is nil until the node serves.
+	missingVotes atomic.Pointer[[]GroupID]
 	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
 	// commitTimes has how long the applied ones took.
@@ -116,7 +116,7 @@ func (h *Host) Ready() <-chan struct{} { return h.ready }
 // Serving reports whether the node takes requests: group 0 has applied an entry of the present leader's term here, the cluster
 // knows this data directory, and the node is neither closing nor failed. A node that rebuilds replicas serves before it is ready.
 func (h *Host) Serving() bool {
-	return h.readiness.serves() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+	return h.missingVotes.Load() != nil && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
 }
 
 // Failed is closed when the node cannot go on: its log is fenced after a failed commit, or the cluster
@@ -159,7 +159,7 @@ func (h *Host) settle() {
 	select {
 	case <-h.engine.Ready():
 		checkAddress()
-		h.readiness.run(h)
+		h.watchReadiness()
 	case <-h.life.Done():
 	}
 }

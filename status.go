@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -164,7 +163,7 @@ func (h *Host) Health() Health {
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}
-	if missing := h.readiness.missing.Load(); missing != nil {
+	if missing := h.missingVotes.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)
 	}
 	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
@@ -180,26 +179,18 @@ func (h *Host) Health() Health {
 // remindEvery is how often the log repeats which groups keep a node from being ready.
 const remindEvery = 30 * time.Second
 
-// readiness tells serving from being ready. A node serves once it has caught up with group 0. It is ready once its lost replicas
-// vote again too, because operators take "ready" as permission to stop the next node.
+// watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
 //
-// Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
-type readiness struct {
-	// missing are the groups that lack this node's vote. The pointer is nil until the node serves.
-	missing atomic.Pointer[[]GroupID]
-}
-
-func (r *readiness) serves() bool { return r.missing.Load() != nil }
-
-// run lets h serve, closes h.ready when no vote is missing, and keeps r up to date until h closes.
-func (r *readiness) run(h *Host) {
+// A node serves once it has caught up with group 0. It is ready once its lost replicas vote again too, because operators take
+// "ready" as permission to stop the next node. Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
+func (h *Host) watchReadiness() {
 	look := time.NewTicker(h.cfg.Heartbeat)
 	defer look.Stop()
 	ready, reminded := false, time.Now()
 	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
 	for feed := h.engine.Follow(); ; {
 		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
-		r.missing.Store(&missing)
+		h.missingVotes.Store(&missing)
 		switch {
 		case len(missing) == 0:
 			reminded = time.Now()

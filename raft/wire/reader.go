@@ -108,10 +108,8 @@ func (r *Reader) failAt(off int, what string, err error) {
 // element takes a byte at least, at most the bytes left.
 func (r *Reader) ArrayLen(limit int) int {
 	off := r.off
-	n, ok := r.length("array", codeFixArray, codeFixArrayHi, 0, codeArray16, codeArray32)
+	n := r.length("array", codeFixArray, codeFixArrayHi, 0, codeArray16, codeArray32)
 	switch {
-	case !ok:
-		return 0
 	case n > uint64(max(limit, 0)):
 		r.failAt(off, "array", ErrLimit)
 		return 0
@@ -141,11 +139,8 @@ func (r *Reader) Uint() uint64 {
 }
 
 func (r *Reader) wideUint() uint64 {
-	c, ok := r.code("uint")
-	if !ok {
-		return 0
-	}
-	off := r.off - 1
+	off := r.off
+	c := r.code("uint")
 	var v uint64
 	switch c {
 	case codeUint8, codeInt8:
@@ -185,20 +180,13 @@ func (r *Reader) Bytes() []byte {
 	if r.Nil() {
 		return nil
 	}
-	n, ok := r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32)
-	if !ok {
-		return nil
-	}
-	return r.take("bytes", n)
+	return r.take("bytes", r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32))
 }
 
 // String reads a string of at most limit bytes. It allocates a copy.
 func (r *Reader) String(limit int) string {
 	off := r.off
-	n, ok := r.length("string", codeFixStr, codeFixStrHi, codeStr8, codeStr16, codeStr32)
-	if !ok {
-		return ""
-	}
+	n := r.length("string", codeFixStr, codeFixStrHi, codeStr8, codeStr16, codeStr32)
 	if n > uint64(max(limit, 0)) {
 		r.failAt(off, "string", ErrLimit)
 		return ""
@@ -208,12 +196,11 @@ func (r *Reader) String(limit int) string {
 
 // Bool reads a bool.
 func (r *Reader) Bool() bool {
-	c, ok := r.code("bool")
-	if ok && c != codeTrue && c != codeFalse {
+	c := r.code("bool")
+	if c != codeTrue && c != codeFalse {
 		r.failAt(r.off-1, "bool", ErrKind)
-		return false
 	}
-	return ok && c == codeTrue
+	return c == codeTrue
 }
 
 // Nil consumes the next value if it is nil, and reports whether it was.
@@ -227,39 +214,29 @@ func (r *Reader) Nil() bool {
 
 // length reads a length header. A code c in [lo, hi] means length c-lo. After code8, code16 or code32 follow 1, 2 or 4 bytes of
 // length. Pass lo > hi or a code8 of 0 if the type lacks that form.
-func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) (uint64, bool) {
-	c, ok := r.code(what)
-	if !ok {
-		return 0, false
-	}
-	var n uint64
-	switch {
+func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 {
+	switch c := r.code(what); {
 	case lo <= c && c <= hi:
-		return uint64(c - lo), true
+		return uint64(c - lo)
 	case c == code8 && code8 != 0:
-		n = r.number(what, 1)
+		return r.number(what, 1)
 	case c == code16:
-		n = r.number(what, 2)
+		return r.number(what, 2)
 	case c == code32:
-		n = r.number(what, 4)
-	default:
-		r.failAt(r.off-1, what, ErrKind)
+		return r.number(what, 4)
 	}
-	return n, r.err == nil
+	r.failAt(r.off-1, what, ErrKind)
+	return 0
 }
 
-// code reads the byte that says what kind of value follows.
-func (r *Reader) code(what string) (byte, bool) {
-	if r.err != nil {
-		return 0, false
-	}
-	if r.off >= len(r.buf) {
+// code reads the byte that says what kind of value follows. After a failure it returns 0, which no caller accepts.
+func (r *Reader) code(what string) byte {
+	if r.Len() == 0 {
 		r.Fail(what, ErrShort)
-		return 0, false
+		return 0
 	}
-	c := r.buf[r.off]
 	r.off++
-	return c, true
+	return r.buf[r.off-1]
 }
 
 // number reads size bytes of big endian number, size in 1, 2, 4, 8.
@@ -284,7 +261,7 @@ func (r *Reader) number(what string, size int) uint64 {
 
 // take returns the next n bytes, aliasing the input.
 func (r *Reader) take(what string, n uint64) []byte {
-	if n > uint64(r.Len()) {
+	if r.err != nil || n > uint64(r.Len()) {
 		r.Fail(what, ErrShort)
 		return nil
 	}

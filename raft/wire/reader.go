@@ -77,16 +77,6 @@ func (r *Reader) Len() int {
 // Offset returns the number of bytes read so far.
 func (r *Reader) Offset() int { return r.off }
 
-// Rest returns the bytes left, aliasing the input, and moves to its end.
-func (r *Reader) Rest() []byte {
-	if r.err != nil {
-		return nil
-	}
-	b := r.buf[r.off:len(r.buf):len(r.buf)]
-	r.off = len(r.buf)
-	return b
-}
-
 // Done fails with ErrTrailing if bytes are left, and returns the first failure.
 func (r *Reader) Done() error {
 	if r.err == nil && r.off < len(r.buf) {

@@ -155,7 +155,7 @@ func TestFirstFailureSticks(t *testing.T) {
 	}
 	first := r.Err()
 	r.Fail("again", ErrLimit)
-	if r.Uint() != 0 || r.Bool() || r.String(9) != "" || r.Bytes() != nil || r.ArrayLen(9) != 0 || r.Nil() || r.Len() != 0 || r.Rest() != nil {
+	if r.Uint() != 0 || r.Bool() || r.String(9) != "" || r.Bytes() != nil || r.ArrayLen(9) != 0 || r.Nil() || r.Len() != 0 {
 		t.Error("a value was read after a failure")
 	}
 	if r.Err() != first || r.Done() != first {
@@ -195,13 +195,10 @@ func TestLimitsOfReader(t *testing.T) {
 	}
 }
 
-func TestRest(t *testing.T) {
+func TestOffset(t *testing.T) {
 	r := NewReader([]byte{7, 1, 2, 3})
 	if r.Uint() != 7 || r.Offset() != 1 || r.Len() != 3 {
 		t.Fatalf("offset %d, %d left", r.Offset(), r.Len())
-	}
-	if got := r.Rest(); !bytes.Equal(got, []byte{1, 2, 3}) || cap(got) != 3 || r.Len() != 0 || r.Done() != nil {
-		t.Errorf("rest % x, cap %d, %v", got, cap(got), r.Err())
 	}
 }
 

@@ -32,7 +32,7 @@ func chunkSum(record []byte) uint32 {
 // trusted.
 func checkLead(lead []byte, offset uint64, length int) error {
 	if binary.BigEndian.Uint64(lead) != offset || binary.BigEndian.Uint32(lead[8:]) != uint32(length) {
-		return corrupt("chunk", offset, errPlace)
+		return corrupt("chunk", offset, ErrPlace)
 	}
 	return nil
 }
@@ -43,7 +43,7 @@ func checkChunk(record []byte, offset uint64) error {
 		return err
 	}
 	if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {
-		return corrupt("chunk", offset, errChecksum)
+		return corrupt("chunk", offset, ErrChecksum)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, trailerMagic)
 	dst = binary.BigEndian.AppendUint64(dst, length)
 	dst = append(dst, sum[:]...)
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return AppendChecksum(dst, start)
 }
 
 // parseTrailer checks that b is the trailer of h, and returns the checksum of the body.
@@ -63,11 +63,11 @@ func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
 	var sum [sha256.Size]byte
 	switch {
 	case len(b) != TrailerSize:
-		return sum, corrupt("trailer", at, errLength)
-	case binary.BigEndian.Uint32(b[TrailerSize-4:]) != crc32.Checksum(b[:TrailerSize-4], castagnoli):
-		return sum, corrupt("trailer", at, errChecksum)
+		return sum, corrupt("trailer", at, ErrLength)
+	case !Intact(b):
+		return sum, corrupt("trailer", at, ErrChecksum)
 	case binary.BigEndian.Uint32(b) != trailerMagic || binary.BigEndian.Uint64(b[4:]) != h.BodyLength:
-		return sum, corrupt("trailer", at, errPlace)
+		return sum, corrupt("trailer", at, ErrPlace)
 	}
 	sum = [sha256.Size]byte(b[12:])
 	if h.idOf(sum) != h.ID {

@@ -85,11 +85,11 @@ func (d *Decoder) end() error {
 		return err
 	}
 	if sum != [sha256.Size]byte(d.sum.Sum(nil)) {
-		return corrupt("body", d.header.BodyLength, errWhole)
+		return corrupt("body", d.header.BodyLength, ErrWhole)
 	}
 	switch n, err := io.ReadFull(d.r, b[:1]); {
 	case n > 0:
-		return corrupt("end", at+TrailerSize, errTrailing)
+		return corrupt("end", at+TrailerSize, ErrTrailing)
 	case err != io.EOF:
 		return err
 	}

@@ -33,16 +33,16 @@ func (e *CorruptError) Error() string {
 // Unwrap returns ErrCorrupt and the reason.
 func (e *CorruptError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
-// Reasons of a CorruptError.
+// Reasons of a CorruptError. Archives and the frames of a transfer share the exported ones.
 var (
 	errMagic     = errors.New("not a snapshot")
-	errChecksum  = errors.New("checksum does not match")
-	errTrailing  = errors.New("trailing bytes")
-	errCanonical = errors.New("not in its shortest form")
-	errWhole     = errors.New("checksum of the whole does not match")
+	ErrChecksum  = errors.New("checksum does not match")
+	ErrTrailing  = errors.New("trailing bytes")
+	ErrCanonical = errors.New("not in its shortest form")
+	ErrWhole     = errors.New("checksum of the whole does not match")
 	errID        = errors.New("id is not that of the content")
-	errPlace     = errors.New("not what has to stand here")
-	errLength    = errors.New("length out of bounds")
+	ErrPlace     = errors.New("not what has to stand here")
+	ErrLength    = errors.New("length out of bounds")
 )
 
 func corrupt(what string, offset uint64, err error) error {

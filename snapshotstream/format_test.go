@@ -156,7 +156,7 @@ func TestEveryTruncationIsFound(t *testing.T) {
 			t.Fatalf("cut to %d of %d bytes: %v", n, len(file), err)
 		}
 	}
-	if _, err := Verify(bytes.NewReader(append(file, 0))); !errors.Is(err, errTrailing) {
+	if _, err := Verify(bytes.NewReader(append(file, 0))); !errors.Is(err, ErrTrailing) {
 		t.Errorf("a byte behind the end: %v", err)
 	}
 }
@@ -212,7 +212,7 @@ func TestHostileHeaders(t *testing.T) {
 	at := headerFixed + 1 // the membership's index, 9: as a byte of its own it means the same
 	b = slices.Concat(b[:at], []byte{0xcc}, b[at:])
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)))
-	if _, err := ParseHeader(reseal(b, len(b))); !errors.Is(err, errCanonical) {
+	if _, err := ParseHeader(reseal(b, len(b))); !errors.Is(err, ErrCanonical) {
 		t.Errorf("a header in another spelling: %v", err)
 	}
 }

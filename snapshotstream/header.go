@@ -26,6 +26,17 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// AppendChecksum ends the record that begins at dst[start] with its CRC32C.
+func AppendChecksum(dst []byte, start int) []byte {
+	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+}
+
+// Intact reports whether record ends with the checksum of its other bytes. It must have four bytes at least.
+func Intact(record []byte) bool {
+	n := len(record) - crc32.Size
+	return crc32.Checksum(record[:n], castagnoli) == binary.BigEndian.Uint32(record[n:])
+}
+
 // ID identifies a snapshot by its content: everything in the header but the epoch, and the body.
 type ID [16]byte
 
@@ -149,7 +160,7 @@ func AppendHeader(dst []byte, h *Header) []byte {
 	dst = wire.AppendMembership(dst, &h.Membership)
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+4))
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(b, castagnoli))
+	return AppendChecksum(dst, start)
 }
 
 // headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are in the same place in every
@@ -160,7 +171,7 @@ func headerLength(lead []byte) (int, error) {
 	}
 	n := binary.BigEndian.Uint32(lead[8:])
 	if n < HeaderLead+4 || n > MaxHeader {
-		return 0, corrupt("header", 8, errLength)
+		return 0, corrupt("header", 8, ErrLength)
 	}
 	return int(n), nil
 }
@@ -177,13 +188,13 @@ func ParseHeader(b []byte) (Header, error) {
 	case len(b) < n:
 		return Header{}, corrupt("header", uint64(len(b)), io.ErrUnexpectedEOF)
 	case len(b) > n:
-		return Header{}, corrupt("header", uint64(n), errTrailing)
-	case crc32.Checksum(b[:n-4], castagnoli) != binary.BigEndian.Uint32(b[n-4:]):
-		return Header{}, corrupt("header", 0, errChecksum)
+		return Header{}, corrupt("header", uint64(n), ErrTrailing)
+	case !Intact(b):
+		return Header{}, corrupt("header", 0, ErrChecksum)
 	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
 		return Header{}, &VersionError{What: "snapshot", Version: binary.BigEndian.Uint32(b[4:])}
 	case n < headerFixed+4:
-		return Header{}, corrupt("header", 8, errLength)
+		return Header{}, corrupt("header", 8, ErrLength)
 	}
 	return parseFields(b)
 }
@@ -206,7 +217,7 @@ func parseFields(b []byte) (Header, error) {
 		return Header{}, corrupt("header", HeaderLead, err)
 	}
 	if !bytes.Equal(AppendHeader(nil, &h), b) {
-		return Header{}, corrupt("header", headerFixed, errCanonical)
+		return Header{}, corrupt("header", headerFixed, ErrCanonical)
 	}
 	return h, nil
 }

@@ -3,7 +3,6 @@ package snapshotstream
 import (
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"io"
 )
 
@@ -39,12 +38,12 @@ func appendMark(dst []byte, m *mark) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, m.seq)
 	dst = binary.BigEndian.AppendUint64(dst, m.offset)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(m.state))
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return AppendChecksum(dst, start)
 }
 
 func parseMark(b []byte) (mark, bool) {
 	if len(b) != markSize || binary.BigEndian.Uint32(b) != markMagic || binary.BigEndian.Uint32(b[4:]) != formatVersion ||
-		binary.BigEndian.Uint32(b[markSize-4:]) != crc32.Checksum(b[:markSize-4], castagnoli) {
+		!Intact(b) {
 		return mark{}, false
 	}
 	m := mark{

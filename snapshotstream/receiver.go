@@ -52,10 +52,10 @@ func (r *Receiver) Durable() uint64 {
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
-			return r.strike(corrupt("chunk", r.written, errTrailing))
+			return r.strike(corrupt("chunk", r.written, ErrTrailing))
 		}
 		if len(record) != ChunkLead+r.header.ChunkAt(r.written) {
-			return r.strike(corrupt("chunk", r.written, errLength))
+			return r.strike(corrupt("chunk", r.written, ErrLength))
 		}
 		if err := checkChunk(record, r.written); err != nil {
 			return r.strike(err)

@@ -62,7 +62,7 @@ func (x *Snapshot) Body() (*Decoder, error) {
 		return nil, err
 	}
 	if !d.header.equal(&x.kept.header) {
-		return nil, corrupt("header", 0, errPlace)
+		return nil, corrupt("header", 0, ErrPlace)
 	}
 	return d, nil
 }

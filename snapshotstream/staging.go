@@ -236,7 +236,7 @@ func (g *group) clears(h *Header) {
 func verify(part File, h *Header) error {
 	got, err := Verify(io.NewSectionReader(part, 0, h.FileSize()+1)) // one more: nothing must follow
 	if err == nil && !got.equal(h) {
-		err = corrupt("header", 0, errPlace)
+		err = corrupt("header", 0, ErrPlace)
 	}
 	return err
 }

@@ -90,7 +90,7 @@ func peek(files Files, path string) (Header, error) {
 	case err != nil:
 		return Header{}, err
 	case size != h.FileSize():
-		return h, corrupt("file", uint64(size), errLength)
+		return h, corrupt("file", uint64(size), ErrLength)
 	}
 	_, err = trailerIn(f, &h)
 	return h, err

@@ -16,7 +16,7 @@ func reseal(b []byte) {
 		return
 	}
 	if n := int(binary.BigEndian.Uint32(b[8:])); n >= leadFixed+4 && n <= len(b) {
-		binary.BigEndian.PutUint32(b[n-4:], crc32.Checksum(b[:n-4], castagnoli))
+		binary.BigEndian.PutUint32(b[n-4:], crc32.Checksum(b[:n-4], crc32.MakeTable(crc32.Castagnoli)))
 	}
 }
 

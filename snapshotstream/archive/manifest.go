@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"time"
 
@@ -28,18 +27,7 @@ const (
 	trailerSize  = 4 + 4 + 8 + 32 + 4
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// Reasons of a snapshotstream.CorruptError.
-var (
-	errMagic     = errors.New("not an archive")
-	errChecksum  = errors.New("checksum does not match")
-	errTrailing  = errors.New("trailing bytes")
-	errCanonical = errors.New("not in its shortest form")
-	errWhole     = errors.New("checksum of the whole does not match")
-	errPlace     = errors.New("not what has to stand here")
-	errLength    = errors.New("length out of bounds")
-)
+var errMagic = errors.New("not an archive")
 
 // ErrManifest means that a field of a manifest is missing or out of range.
 var ErrManifest = errors.New("manifest of an archive invalid")
@@ -88,7 +76,7 @@ func appendLead(dst []byte, m *Manifest) []byte {
 	dst = wire.AppendString(wire.AppendUint(dst, uint64(m.Saved.Unix())), m.Program)
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+4))
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(b, castagnoli))
+	return snapshotstream.AppendChecksum(dst, start)
 }
 
 // readLead reads a lead of at most maxLead bytes. It accepts only the encoding that appendLead writes.
@@ -102,15 +90,15 @@ func readLead(r io.Reader) (Manifest, error) {
 	case binary.BigEndian.Uint32(b) != leadMagic:
 		return Manifest{}, corrupt("lead", 0, errMagic)
 	case n < leadFixed+4 || n > maxLead:
-		return Manifest{}, corrupt("lead", 8, errLength)
+		return Manifest{}, corrupt("lead", 8, snapshotstream.ErrLength)
 	}
 	b = append(b, make([]byte, n-leadFixed)...)
 	if err := readFull(r, b[leadFixed:], "lead", leadFixed); err != nil {
 		return Manifest{}, err
 	}
 	switch {
-	case crc32.Checksum(b[:n-4], castagnoli) != binary.BigEndian.Uint32(b[n-4:]):
-		return Manifest{}, corrupt("lead", 0, errChecksum)
+	case !snapshotstream.Intact(b):
+		return Manifest{}, corrupt("lead", 0, snapshotstream.ErrChecksum)
 	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
 		return Manifest{}, &snapshotstream.VersionError{What: "archive", Version: binary.BigEndian.Uint32(b[4:])}
 	}
@@ -119,7 +107,7 @@ func readLead(r io.Reader) (Manifest, error) {
 	case err != nil:
 		return Manifest{}, corrupt("lead", leadFixed, err)
 	case !bytes.Equal(appendLead(nil, &m), b):
-		return Manifest{}, corrupt("lead", leadFixed, errCanonical)
+		return Manifest{}, corrupt("lead", leadFixed, snapshotstream.ErrCanonical)
 	}
 	return m, nil
 }
@@ -144,18 +132,18 @@ func appendGroup(dst []byte, length uint64) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, groupMagic)
 	dst = binary.BigEndian.AppendUint64(dst, length)
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return snapshotstream.AppendChecksum(dst, start)
 }
 
 func parseGroup(b []byte, at uint64) (length uint64, err error) {
 	switch {
-	case crc32.Checksum(b[:groupSize-4], castagnoli) != binary.BigEndian.Uint32(b[groupSize-4:]):
-		return 0, corrupt("group", at, errChecksum)
+	case !snapshotstream.Intact(b):
+		return 0, corrupt("group", at, snapshotstream.ErrChecksum)
 	case binary.BigEndian.Uint32(b) != groupMagic:
-		return 0, corrupt("group", at, errPlace)
+		return 0, corrupt("group", at, snapshotstream.ErrPlace)
 	}
 	if length = binary.BigEndian.Uint64(b[4:]); length > 2*snapshotstream.MaxBody {
-		return 0, corrupt("group", at+4, errLength)
+		return 0, corrupt("group", at+4, snapshotstream.ErrLength)
 	}
 	return length, nil
 }
@@ -166,7 +154,7 @@ func appendTrailer(dst []byte, groups int, length uint64, sum [32]byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, trailerMagic)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(groups))
 	dst = append(binary.BigEndian.AppendUint64(dst, length), sum[:]...)
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return snapshotstream.AppendChecksum(dst, start)
 }
 
 // readFull fills b. An early end of input counts as corruption. Other errors of r are only wrapped.

@@ -124,7 +124,7 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 		return nil, fmt.Errorf("group %d: %w", id, err)
 	}
 	if g.Header = g.body.Header(); g.Group != id || uint64(g.FileSize()) != length {
-		return nil, corrupt("group", at, errPlace)
+		return nil, corrupt("group", at, snapshotstream.ErrPlace)
 	}
 	return g, nil
 }
@@ -137,15 +137,15 @@ func (x *Reader) end() error {
 		return err
 	}
 	if want := appendTrailer(nil, x.groups, at, sum); !bytes.Equal(b, want) {
-		why := errPlace
+		why := snapshotstream.ErrPlace
 		if bytes.Equal(b[:16], want[:16]) {
-			why = errWhole
+			why = snapshotstream.ErrWhole
 		}
 		return corrupt("trailer", at, why)
 	}
 	switch n, err := io.ReadFull(x.in, b[:1]); {
 	case n > 0:
-		return corrupt("end", at+trailerSize, errTrailing)
+		return corrupt("end", at+trailerSize, snapshotstream.ErrTrailing)
 	case err != io.EOF:
 		return fmt.Errorf("read end of an archive: %w", err)
 	}

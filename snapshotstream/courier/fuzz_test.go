@@ -22,7 +22,7 @@ func FuzzAnswer(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= 4 {
-			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], castagnoli)) // or nothing would get past the checksum
+			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], crc32.MakeTable(crc32.Castagnoli))) // or nothing would get past the checksum
 		}
 		if a, err := parseAnswer(b); err == nil && !bytes.Equal(appendAnswer(nil, &a), b) {
 			t.Fatalf("%+v does not survive", a)

@@ -113,7 +113,7 @@ func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]b
 		return nil, &staleError{err}
 	}
 	if n < least || n > most {
-		return nil, corrupt("frame", 4, errLength)
+		return nil, corrupt("frame", 4, snapshotstream.ErrLength)
 	}
 	s.buf = slices.Grow(s.buf[:0], n)[:n]
 	if _, err := io.ReadFull(s.conn, s.buf); err != nil {

@@ -3,7 +3,6 @@ package courier
 import (
 	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"io"
 
 	"flotilla/epoch"
@@ -18,16 +17,6 @@ const (
 	answerFixed = 24
 	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
 	maxDetail = 512
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// Reasons why a frame is corrupt.
-var (
-	errChecksum  = errors.New("checksum does not match")
-	errCanonical = errors.New("not in its shortest form")
-	errPlace     = errors.New("not what has to stand here")
-	errLength    = errors.New("length out of bounds")
 )
 
 func corrupt(what string, offset uint64, err error) error {
@@ -50,7 +39,7 @@ func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(n))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(s.Observed))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(s.Applied))
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return snapshotstream.AppendChecksum(dst, start)
 }
 
 // readLead reads the lead of the next frame, which has to be of kind. It returns the length of the payload, and the stamp.
@@ -59,14 +48,14 @@ func readLead(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	switch _, err := io.ReadFull(r, b); {
 	case err != nil:
 		return 0, s, &linkError{"read frame", err}
-	case crc32.Checksum(b[:frameLead-4], castagnoli) != binary.BigEndian.Uint32(b[frameLead-4:]):
-		return 0, s, corrupt("frame", 0, errChecksum)
+	case !snapshotstream.Intact(b):
+		return 0, s, corrupt("frame", 0, snapshotstream.ErrChecksum)
 	case b[0] != sessionVersion:
 		return 0, s, &snapshotstream.VersionError{What: "session", Version: uint32(b[0])}
 	case b[2] != 0 || b[3] != 0:
-		return 0, s, corrupt("frame", 2, errCanonical)
+		return 0, s, corrupt("frame", 2, snapshotstream.ErrCanonical)
 	case frameKind(b[1]) != kind:
-		return 0, s, corrupt("frame", 1, errPlace)
+		return 0, s, corrupt("frame", 1, snapshotstream.ErrPlace)
 	}
 	s = epoch.Stamp{Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])), Applied: epoch.Epoch(binary.BigEndian.Uint64(b[16:]))}
 	return int(binary.BigEndian.Uint32(b[4:])), s, nil
@@ -101,16 +90,16 @@ func appendAnswer(dst []byte, a *answer) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, a.offset)
 	dst = binary.BigEndian.AppendUint64(dst, a.window)
 	dst = append(dst, detail...)
-	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
+	return snapshotstream.AppendChecksum(dst, start)
 }
 
 func parseAnswer(b []byte) (answer, error) {
 	bad := func(err error) (answer, error) { return answer{}, corrupt("answer", 0, err) }
 	if len(b) < answerFixed || len(b) != answerFixed+int(binary.BigEndian.Uint16(b[2:])) || len(b) > answerFixed+maxDetail {
-		return bad(errLength)
+		return bad(snapshotstream.ErrLength)
 	}
-	if crc32.Checksum(b[:len(b)-4], castagnoli) != binary.BigEndian.Uint32(b[len(b)-4:]) {
-		return bad(errChecksum)
+	if !snapshotstream.Intact(b) {
+		return bad(snapshotstream.ErrChecksum)
 	}
 	a := answer{
 		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
@@ -120,7 +109,7 @@ func parseAnswer(b []byte) (answer, error) {
 	switch {
 	case a.outcome < outcomeContinue || a.outcome > outcomeRefused,
 		refused == (a.reason == 0), !refused && a.detail != "", !goesOn && a.offset != 0, goesOn == (a.window == 0):
-		return bad(errPlace)
+		return bad(snapshotstream.ErrPlace)
 	}
 	return a, nil
 }

@@ -44,7 +44,7 @@ type Config struct {
 	// They are multiraft.Engine's OfferSnapshot and InstallSnapshot, and must return soon after ctx ends.
 	Offer   func(ctx context.Context, m wire.Message) error
 	Install func(ctx context.Context, g wire.GroupID, s wire.Snapshot) error
-	// Events is called from many goroutines and must not block. It may be nil. Failures before both sides have agreed on a
+	// Events is called from many goroutines and must not block. Failures before both sides have agreed on a
 	// snapshot are only counted, because a peer could flood the log with them.
 	Events func(Event)
 	// Patience is how long a peer may take for a step; 0 is 30 s.

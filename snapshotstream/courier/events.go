@@ -58,9 +58,3 @@ type NotInstalled struct {
 	Index wire.Index
 	Err   error
 }
-
-func (c *Courier) emit(e Event) {
-	if c.cfg.Events != nil {
-		c.cfg.Events(e)
-	}
-}

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"testing"
+	"time"
 
 	"flotilla/epoch"
 	"flotilla/snapshotstream"
@@ -137,3 +138,5 @@ func FuzzSend(f *testing.F) {
 		}
 	})
 }
+
+func (script) SetDeadline(time.Time) error { return nil }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"flotilla/internal/sized"
@@ -141,7 +140,7 @@ type sentRange struct {
 //
 // Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit and of the connection. Except
 // after the first two, any node that holds the snapshot can resume on a new connection.
-func sendSnapshot(ctx context.Context, conn io.ReadWriter, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
+func sendSnapshot(ctx context.Context, conn link, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
 	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
 	defer s.release()
 	err := s.run()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"flotilla/internal/diskspace"
@@ -163,7 +162,7 @@ func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		if err := c.cfg.Install(c.life, h.Group, h.Snapshot()); err != nil && c.life.Err() == nil {
-			c.emit(NotInstalled{Group: h.Group, Peer: from, Index: h.Index, Err: err})
+			c.cfg.Events(NotInstalled{Group: h.Group, Peer: from, Index: h.Index, Err: err})
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -184,7 +183,7 @@ var ErrNotWanted = errors.New("snapshot is not wanted")
 // durably. After other errors the next session resumes, unless the store has discarded the part.
 //
 // Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
-func receiveSnapshot(ctx context.Context, conn io.ReadWriter, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
+func receiveSnapshot(ctx context.Context, conn link, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
 	r := newSession(ctx, conn, cfg)
 	defer r.release()
 	h, err := r.receive(store)

@@ -38,18 +38,22 @@ type sessionConfig struct {
 // session is the part of a transfer that follows the greeting. It reads and writes frames for either side.
 //
 // The connection must buffer one answer (1 KiB), as QUIC and TCP do, because a refusal may arrive while the sender is writing.
-// If the connection is a deadliner, a stalled peer or the end of ctx interrupts a blocked read or write.
+// A stalled peer or the end of ctx interrupts a blocked read or write.
 type session struct {
 	ctx     context.Context // of the call that runs the session
-	conn    io.ReadWriter
+	conn    link
 	cfg     sessionConfig
 	buf     []byte      // one frame
 	release func() bool // stops watching ctx
 }
 
-type deadliner interface{ SetDeadline(t time.Time) error }
+// link is the part of a Stream that a session uses.
+type link interface {
+	io.ReadWriter
+	SetDeadline(t time.Time) error
+}
 
-func newSession(ctx context.Context, conn io.ReadWriter, cfg sessionConfig) *session {
+func newSession(ctx context.Context, conn link, cfg sessionConfig) *session {
 	if cfg.Stamp == nil {
 		cfg.Stamp = func() epoch.Stamp { return epoch.Stamp{} }
 	}
@@ -63,21 +67,15 @@ func newSession(ctx context.Context, conn io.ReadWriter, cfg sessionConfig) *ses
 }
 
 // interruptAfter makes blocked reads and writes on conn fail when ctx ends.
-func interruptAfter(ctx context.Context, conn io.ReadWriter) (stop func() bool) {
-	return context.AfterFunc(ctx, func() {
-		if d, ok := conn.(deadliner); ok {
-			_ = d.SetDeadline(time.Unix(1, 0))
-		}
-	})
+func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
 // touch sets the deadline for the next frame to the patience plus more. It checks the context afterwards, because it may have
 // overwritten the deadline that interruptAfter set.
 func (s *session) touch(more time.Duration) error {
-	if d, ok := s.conn.(deadliner); ok {
-		if err := d.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultPatience) + more)); err != nil {
-			return &linkError{"set deadline", err}
-		}
+	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultPatience) + more)); err != nil {
+		return &linkError{"set deadline", err}
 	}
 	return context.Cause(s.ctx)
 }

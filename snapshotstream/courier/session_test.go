@@ -30,6 +30,8 @@ type tamper struct {
 	touch func(at int64, p []byte) error
 }
 
+func (*tamper) SetDeadline(time.Time) error { return nil }
+
 func (c *tamper) Write(p []byte) (int, error) {
 	p = bytes.Clone(p)
 	if err := c.touch(c.at, p); err != nil {

@@ -72,7 +72,7 @@ func (u *underway) begin(before uint64) {
 	u.begun = true
 	u.change(func(x *Transfer) { x.Before, x.Done = before, before })
 	x := &u.x
-	u.c.emit(TransferStarted{Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index, BytesBefore: x.Before, BytesTotal: x.Total})
+	u.c.cfg.Events(TransferStarted{Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index, BytesBefore: x.Before, BytesTotal: x.Total})
 }
 
 // end removes the transfer from the table and emits TransferEnded.
@@ -87,7 +87,7 @@ func (u *underway) end(err error) {
 	u.c.mu.Lock()
 	delete(u.c.transfers, u)
 	u.c.mu.Unlock()
-	u.c.emit(TransferEnded{
+	u.c.cfg.Events(TransferEnded{
 		Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index,
 		BytesBefore: x.Before, BytesDone: x.Done, BytesTotal: x.Total, Took: time.Since(x.Since).Round(time.Millisecond), Err: err,
 	})

@@ -379,3 +379,26 @@ func BenchmarkApplyEpochBump(b *testing.B) {
 		}
 	}
 }
+
+// The name of a directory is no pattern. Open removes its own leftovers, and not those of a directory that the name would match.
+func TestDirectoryNamedLikeAPattern(t *testing.T) {
+	for _, name := range []string{"node[1", "node[1]"} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			leftover := func(dir string) string {
+				path := filepath.Join(root, dir, "catalog.db"+tmpInfix+"7")
+				must(t, os.Mkdir(filepath.Dir(path), 0o700))
+				must(t, os.WriteFile(path, nil, 0o600))
+				return path
+			}
+			own, foreign := leftover(name), leftover("node1")
+			open(t, filepath.Join(root, name, "catalog.db"), Options{})
+			if _, err := os.Stat(own); err == nil {
+				t.Error("its own leftover stays")
+			}
+			if _, err := os.Stat(foreign); err != nil {
+				t.Errorf("the file of another directory: %v", err)
+			}
+		})
+	}
+}

@@ -56,9 +56,10 @@ func createFile(path string, format uint64) error {
 
 // removeLeftovers removes the temporary files of interrupted createFile calls. The caller holds path's lock.
 func removeLeftovers(path string) error {
-	found, err := filepath.Glob(path + tmpInfix + "*")
+	dir := filepath.Dir(path) // it may contain characters that are special in a pattern
+	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
-		if rm := os.Remove(name); rm != nil && !errors.Is(rm, fs.ErrNotExist) {
+		if rm := os.Remove(filepath.Join(dir, name)); rm != nil && !errors.Is(rm, fs.ErrNotExist) {
 			err = errors.Join(err, rm)
 		}
 	}

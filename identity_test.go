@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/internal/leak"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -251,6 +252,23 @@ func TestWipedNodeComesBack(t *testing.T) {
 		if got := add(t, c.hosts[3], 2, 1); got != 3 {
 			t.Errorf("group 2 adds up to %d, want 3", got)
 		}
+	})
+}
+
+// A superseded node whose catalog cannot be written when it joins anew tries again at its next start.
+func TestRejoinAfterFullDisk(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		view := c.hosts[3].View()
+		c.close(3)
+		check(t, birth.MarkSuperseded(c.dirOf(3), view))
+		cfg := c.config(3)
+		flotilla.SetCatalogSpace(&cfg, func(string) (int64, error) { return 0, nil })
+		if _, err := flotilla.Open(t.Context(), cfg); !errors.Is(err, flotilla.ErrNoSpace) {
+			t.Fatalf("open with a full disk: %v", err)
+		}
+		c.open(3)
+		c.await(3)
 	})
 }
 

@@ -50,10 +50,13 @@ func (j *Joiner) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c
 	if err == nil {
 		err = birth.CreateBase(store, start.Base.Index, start.Base.Term, start.Base.Members)
 	}
-	if err != nil {
-		return start.Identity, err
+	if err == nil {
+		err = c.Join(start.Identity, start.View)
 	}
-	return start.Identity, errors.Join(c.Join(start.Identity, start.View), birth.Unmark(dir))
+	if err != nil {
+		return start.Identity, err // a superseded directory keeps its mark, so the next start joins again
+	}
+	return start.Identity, birth.Unmark(dir)
 }
 
 // askAs sets j.Ask to send from j.Conn with the node's certificate.

@@ -46,7 +46,8 @@ func (f *frozen) Close() error {
 
 // WriteTo implements io.WriterTo; see docs/format.md, "kv state". Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	out := bufio.NewWriterSize(w, flushBytes) // keeps its first error
+	// out keeps its first error. The wrapper keeps bufio from adopting a w that is a bufio.Writer itself.
+	out := bufio.NewWriterSize(struct{ io.Writer }{w}, flushBytes)
 	var accepted int64
 	put := func(record []byte) bool {
 		n, err := out.Write(record)

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/hex"
 	"errors"
@@ -342,6 +343,20 @@ func TestWriteToReportsErrors(t *testing.T) {
 	full := errors.New("disk full")
 	w := &limitedWriter{left: 100_000, err: full}
 	if n, err := f.WriteTo(w); !errors.Is(err, full) || n != 100_000 {
+		t.Errorf("%d bytes, %v", n, err)
+	}
+}
+
+// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not flush it.
+func TestWriteToLeavesTheCallersBuffer(t *testing.T) {
+	f, err := New().Freeze()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const head = "a header of the caller"
+	w := bufio.NewWriterSize(&limitedWriter{err: errors.New("disk full")}, flushBytes)
+	_, _ = w.WriteString(head)
+	if n, err := f.WriteTo(w); err != nil || int(n) != w.Buffered()-len(head) {
 		t.Errorf("%d bytes, %v", n, err)
 	}
 }

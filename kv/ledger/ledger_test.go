@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
@@ -117,6 +118,17 @@ func state(t testing.TB, l *Ledger) (b []byte, sum uint64) {
 		sum += binary.BigEndian.Uint64(out.Bytes()[at+8:])
 	}
 	return out.Bytes(), sum
+}
+
+// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not flush it.
+func TestWriteToLeavesTheCallersBuffer(t *testing.T) {
+	f, err := fresh(t).Freeze()
+	must(t, err)
+	defer f.Close()
+	w := bufio.NewWriterSize(new(bytes.Buffer), bufferBytes)
+	if n, err := f.WriteTo(w); err != nil || int(n) != w.Buffered() {
+		t.Errorf("%d bytes, %d in the buffer, %v", n, w.Buffered(), err)
+	}
 }
 
 func TestCommands(t *testing.T) {

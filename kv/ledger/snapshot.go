@@ -43,7 +43,7 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	w := bufio.NewWriterSize(to, bufferBytes)
+	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes) // wrapped, or bufio would adopt a buffer of the caller
 	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {
 		err = f.accounts.ForEach(func(account, balance []byte) error {

@@ -5,7 +5,9 @@
 // A snapshot is accepted only if its sender has applied the current epoch and the group's core has accepted the announcement. A
 // snapshot that the receiver has in part is preferred. Nothing runs after Close.
 //
-//	c := courier.New(courier.Config{Store: store, Open: open, Fence: fence, Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot})
+//	c := courier.New(courier.Config{
+//		Store: store, Open: open, Fence: fence, Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot, Events: events,
+//	})
 //	engine's Config.Courier = c; the transport's Config.Snapshot calls c.Serve
 //	c.Close()
 package courier

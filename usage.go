@@ -17,6 +17,9 @@ type DiskUsage struct {
 	Keyspaces int64
 }
 
+// Total returns the room that the node takes.
+func (u DiskUsage) Total() int64 { return u.Log + u.Snapshots + u.Catalog + u.Keyspaces }
+
 const (
 	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
 	usageReuse  = 500

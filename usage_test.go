@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"reflect"
 	"testing"
 	"testing/synctest"
 )
@@ -23,4 +24,18 @@ func TestCloseEndsMeasuringTheDisk(t *testing.T) {
 			t.Errorf("a closed node measured %+v", u)
 		}
 	})
+}
+
+// TestTotalHasEveryPart fails if a new field of DiskUsage is left out of Total.
+func TestTotalHasEveryPart(t *testing.T) {
+	var u DiskUsage
+	for field, value := range reflect.ValueOf(&u).Elem().Fields() {
+		before, want := u.Total(), int64(1)
+		if value.SetInt(1); field.Name == "Free" {
+			want = 0
+		}
+		if got := u.Total() - before; got != want {
+			t.Errorf("a byte in %s adds %d to the total", field.Name, got)
+		}
+	}
 }

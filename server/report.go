@@ -37,7 +37,7 @@ func (n node) report() *protocol.Status {
 		to.HTTP, to.Reached = httpAddress(listed.HTTP, to.Address), slices.Contains(reached, to.ID)
 		if to.ID == s.Node {
 			to.Report = &protocol.NodeReport{
-				CertificateExpires: expiry.At.UTC(), DiskUsedBytes: disk.Log + disk.Snapshots + disk.Catalog, DiskFreeBytes: disk.Free,
+				CertificateExpires: expiry.At.UTC(), DiskUsedBytes: disk.Total(), DiskFreeBytes: disk.Free,
 			}
 		}
 	}

@@ -47,8 +47,8 @@ type backlog struct {
 	// bytes is their size, and room what they take of the journal.
 	bytes, room int64
 	cursor      journal.Cursor
-	// fileBytes is what bbolt uses of its file.
-	fileBytes int64
+	// fileBytes is what bbolt uses of its file. journalBytes is the length of the journal, as of its last record.
+	fileBytes, journalBytes int64
 	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no transaction follows.
 	err error
 }
@@ -129,6 +129,7 @@ func (a *active) toJournal(seq uint64, blob []byte) error {
 	a.mu.blobs, a.mu.cursor = append(a.mu.blobs, blob), cursor
 	a.mu.bytes += int64(len(blob))
 	a.mu.room += journal.Room(len(blob))
+	a.mu.journalBytes = a.ring.Size()
 	return nil
 }
 

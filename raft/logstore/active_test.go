@@ -84,6 +84,21 @@ func TestSyncsInTheLongRun(t *testing.T) {
 	}
 }
 
+func TestFileBytesCountTheJournal(t *testing.T) {
+	s, _ := hooked(t, (*bolt.Tx).Commit)
+	if _, err := appendUpTo(s, 40); err != nil {
+		t.Fatal(err)
+	}
+	a := s.writer.gen.source.active
+	journal, err := a.file.Stat()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := s.Stats().FileBytes, a.size()+journal.Size(); got != want {
+		t.Errorf("the files take %d bytes, want %d", got, want)
+	}
+}
+
 // TestSlowBbolt: while a transaction hangs, commits go on until the journal is full, and then wait. Reads go on throughout.
 func TestSlowBbolt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -55,7 +55,7 @@ func (s *Store) Stats() Stats {
 	st.Generations = len(s.mu.gens)
 	for _, g := range s.mu.gens {
 		if a := g.source.active; a != nil {
-			st.FileBytes += a.size()
+			st.FileBytes += a.size() + a.backlog().journalBytes
 		} else {
 			st.FileBytes += g.bytes
 		}

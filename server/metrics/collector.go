@@ -84,8 +84,8 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
 	}
 	gauge("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.", float64(r.short))
-	for kind, n := range map[string]int64{"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog.", float64(n), "kind", kind)
+	for kind, n := range map[string]int64{"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces} {
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces.", float64(n), "kind", kind)
 	}
 	if r.disk.Free >= 0 {
 		gauge("disk_free_bytes", "Room left on the file system of the data directory.", float64(r.disk.Free))

@@ -75,6 +75,9 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	return w.cursor, nil
 }
 
+// Size returns the length of the file.
+func (w *Writer) Size() int64 { return w.size }
+
 // Release allows the records before sequence next to be overwritten.
 func (w *Writer) Release(next uint64) {
 	n := 0

@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/guard"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -163,5 +164,16 @@ func TestClientConnPanicIsContained(t *testing.T) {
 	}
 	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {
 		t.Errorf("the log lacks the panic: %q", &log)
+	}
+}
+
+// A new group's replicas are made one after the other, so a peer that lacks its replica is no cause for a warning.
+func TestLevelOfRefusals(t *testing.T) {
+	for why, want := range map[wire.RefuseCode]slog.Level{
+		wire.RefuseUnknownGroup: slog.LevelInfo, wire.RefuseQuarantined: slog.LevelWarn, wire.RefuseRemoved: slog.LevelWarn,
+	} {
+		if got := levelOf(multiraft.GroupRefused{Reason: why}); got != want {
+			t.Errorf("%v is logged as %v, want %v", why, got, want)
+		}
 	}
 }

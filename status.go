@@ -352,12 +352,16 @@ func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 const eventQueue = 1024
 
 func levelOf(e any) slog.Level {
-	switch e.(type) {
+	switch e := e.(type) {
+	case multiraft.GroupRefused:
+		if e.Reason != wire.RefuseUnknownGroup { // a peer that has yet to make its replica is usual
+			return slog.LevelWarn
+		}
 	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
 		return slog.LevelDebug
 	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskFull,
 		multiraft.MachineStuck, multiraft.RequestPanicked,
-		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.GroupRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
+		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
 		return slog.LevelWarn
 	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:
 		return slog.LevelError

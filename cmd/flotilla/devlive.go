@@ -20,14 +20,14 @@ func callName(arg0 string) string {
 	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
 		return "go run ./cmd/flotilla"
 	}
-	return arg0
+	return escape.Word(arg0)
 }
 
 // welcome prints commands to try. If another dev, process holder, owns the file in this directory, or if the environment
 // names a cluster, they include flags to reach this one.
 func (d *devCluster) welcome(holder int) {
-	call, http := escape.Line(callName(os.Args[0])), d.nodes[0].httpAddr
-	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Line(d.tlsDir)
+	call, http := callName(os.Args[0]), d.nodes[0].httpAddr
+	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+"):", ""
 	for _, name := range []string{envName("config"), envName("tls-dir"), envName("endpoints")} {
 		if os.Getenv(name) != "" {

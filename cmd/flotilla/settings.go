@@ -217,7 +217,7 @@ func (s *settings) duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.find(name)
 	v, ok := units.Duration(x.value)
 	if !ok || v < lo || v > hi {
-		s.fault(x, "%q is not a duration from %v to %v (like 250ms, 10s or 30d)", x.value, lo, hi)
+		s.fault(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.value, units.FormatDuration(lo), units.FormatDuration(hi))
 	}
 	return v
 }

@@ -92,7 +92,7 @@ func fileFault(err error) error {
 	case is[*snapshotstream.VersionError](err):
 		return &exitError{exitRefused, "format", err, "use the flotilla version that wrote it, or a newer one"}
 	case errors.Is(err, fs.ErrExist):
-		return &exitError{exitPrecondition, "exists", err, "choose another name, or replace it with --force"}
+		return &exitError{exitPrecondition, "exists", err, "choose another name; if it is a file, --force replaces it"}
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/catalog/restore"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
@@ -53,9 +54,9 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 func printRestored(sh *shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
 	said := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	said += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", cfg.Dir, cfg.Nodes[cfg.NodeID])
+	said += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
-		said += " --tls-dir " + cfg.TLSDir
+		said += " --tls-dir " + escape.Word(cfg.TLSDir)
 	}
 	return sh.show(mode, said, struct {
 		Data      string `json:"data"`

@@ -79,7 +79,7 @@ type Error struct {
 	// Detail names what was found and what was wanted.
 	Detail string
 	Cause  error
-	// next replaces the fault's next step if the certificate at fault is not the holder's own.
+	// next replaces the fault's next step where that would mislead, as for a peer's certificate.
 	next string
 }
 

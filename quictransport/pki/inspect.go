@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
+	"errors"
+	"strings"
 	"time"
 )
 
@@ -28,6 +30,9 @@ type Info struct {
 // Inspect describes each certificate of a PEM file. It checks nothing but the form. Errors are *Error.
 func Inspect(path string) ([]Info, error) {
 	certs, err := readCertificates(path)
+	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMalformed && strings.HasSuffix(path, ".key") {
+		e.next = "a key holds no certificate: name the .crt file beside it"
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"flotilla/internal/secretfile"
 )
@@ -148,6 +149,9 @@ func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func(
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, &Error{Fault: FaultMissing, Path: path}
+	}
+	if errors.Is(err, syscall.ENOTDIR) {
+		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err, next: "name the directory that holds the files, not one of them"}
 	}
 	if err != nil {
 		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err}

@@ -5,6 +5,7 @@ package escape
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -12,6 +13,17 @@ import (
 
 // Line escapes s, including its tabs and line feeds.
 func Line(s string) string { return string(escaped([]byte(s), "")) }
+
+// plainWord matches the words in which no shell finds a meaning.
+var plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
+
+// Word is Line for a word of a command that the reader may paste into a POSIX shell. It quotes s if necessary.
+func Word(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(Line(s), "'", `'\''`) + "'"
+}
 
 // Writer escapes what is written to To. A Write must not end inside a character.
 type Writer struct {

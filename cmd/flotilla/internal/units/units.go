@@ -2,6 +2,7 @@
 package units
 
 import (
+	"fmt"
 	"math"
 	"regexp"
 	"strconv"
@@ -62,6 +63,17 @@ func Duration(text string) (time.Duration, bool) {
 		return m[1] + m[2]
 	}))
 	return d, err == nil
+}
+
+// FormatDuration writes d exactly, as Duration reads it.
+func FormatDuration(d time.Duration) string {
+	const day = 24 * time.Hour
+	for i, unit := range []time.Duration{365 * day, day, time.Hour, time.Minute} {
+		if d >= unit && d%unit == 0 {
+			return fmt.Sprintf("%d%c", d/unit, "ydhm"[i])
+		}
+	}
+	return d.String()
 }
 
 // Bool reads true, yes, on, 1 and their opposites, in any case.

@@ -95,7 +95,7 @@ func planAside(f Listed, earlier []Listed) (steps []Step) {
 func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
-		steps = append(steps, Step{Kind: StepRemove, Path: f.note, Why: why}, Step{Kind: StepRemove, Path: f.part, Why: why})
+		steps = append(steps, Step{Kind: StepRemove, Path: f.markPath, Why: why}, Step{Kind: StepRemove, Path: f.partPath, Why: why})
 	}
 	overtaken := func(f *stagedFile) bool {
 		return slices.ContainsFunc(held[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
@@ -106,7 +106,7 @@ func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 			continue
 		}
 		to := at.file(&f.header, snapSuffix)
-		steps = append(steps, Step{Kind: StepAdopt, Path: f.part, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.note, Why: "it was verified"})
+		steps = append(steps, Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.markPath, Why: "it was verified"})
 		held[f.header.Group] = append(held[f.header.Group], f.header)
 	}
 	kept := map[wire.GroupID]*stagedFile{}
@@ -114,7 +114,7 @@ func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
 		f := &s.staged[i]
 		g := f.header.Group
 		switch other := kept[g]; {
-		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.part }): // adopted
+		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }): // adopted
 		case overtaken(f):
 			drop(f, "a newer one is here")
 		case other == nil:

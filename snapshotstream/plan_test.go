@@ -20,7 +20,7 @@ func TestPlan(t *testing.T) {
 	part := func(i wire.Index, as string) string { h := head(i); return at.staged(&h, as) }
 	snap := func(i wire.Index) Listed { return Listed{Group: 4, Path: path(i, snapSuffix), Header: head(i)} }
 	staged := func(i wire.Index, state markState) stagedFile {
-		return stagedFile{header: head(i), mark: mark{state: state}, part: part(i, partSuffix), note: part(i, markSuffix)}
+		return stagedFile{header: head(i), mark: mark{state: state}, partPath: part(i, partSuffix), markPath: part(i, markSuffix)}
 	}
 	bad := snap(7)
 	bad.Err = errors.New("rot")

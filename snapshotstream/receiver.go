@@ -16,11 +16,11 @@ import (
 //	header, err = r.Finish(trailer)
 //	err = r.Close()                                              // always
 type Receiver struct {
-	s          *Store
-	g          *group
-	header     Header
-	part, note File
-	written    uint64 // of the body: where the next chunk goes
+	s              *Store
+	g              *group
+	header         Header
+	part, markFile File
+	written        uint64 // of the body: where the next chunk goes
 }
 
 // Header returns the header of what is received.
@@ -78,7 +78,7 @@ func (r *Receiver) Chunk(record []byte) error {
 // advance moves the mark to the end of what was written. If that fails, it deletes the part: a failed sync may drop bytes that
 // reads still return from the cache, so even earlier marks cannot be trusted.
 func (r *Receiver) advance(st *staging) error {
-	if err := r.noteDown(st, receiving); err != nil {
+	if err := r.saveMark(st, receiving); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
 	}
 	crashpoint.Here(crashpoint.ReceiveMarked)
@@ -124,7 +124,7 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 }
 
 func (r *Receiver) install(st *staging) error {
-	if err := r.noteDown(st, sealed); err != nil {
+	if err := r.saveMark(st, sealed); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
 	}
 	crashpoint.Here(crashpoint.ReceiveSealed)
@@ -202,12 +202,12 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 
 // closeFiles closes both files. It ignores errors, because only synced bytes count. The caller holds the group's lock.
 func (r *Receiver) closeFiles() {
-	for _, f := range []File{r.part, r.note} {
+	for _, f := range []File{r.part, r.markFile} {
 		if f != nil {
 			_ = f.Close()
 		}
 	}
-	r.part, r.note = nil, nil
+	r.part, r.markFile = nil, nil
 }
 
 // Staged returns the header of the group's partly received snapshot, and how many bytes of its body are durable.

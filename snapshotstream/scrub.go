@@ -110,10 +110,10 @@ func VerifyDir(dir string, report func(Finding)) error {
 		report(Finding{Group: f.Group, Path: f.Path, Err: fmt.Errorf("%w: it was set aside", ErrCorrupt), Harmless: true})
 	}
 	for _, f := range found.staged {
-		if err := verifyFile(f.part, &f.header, f.mark); errors.Is(err, ErrCorrupt) {
-			report(Finding{Group: f.header.Group, Path: f.part, Err: err, Harmless: f.mark.state != sealed})
+		if err := verifyFile(f.partPath, &f.header, f.mark); errors.Is(err, ErrCorrupt) {
+			report(Finding{Group: f.header.Group, Path: f.partPath, Err: err, Harmless: f.mark.state != sealed})
 		} else if err != nil {
-			return fmt.Errorf("verify %s: %w", f.part, err)
+			return fmt.Errorf("verify %s: %w", f.partPath, err)
 		}
 	}
 	return nil

@@ -69,8 +69,8 @@ func (r *Receiver) start() (err error) {
 	if err := r.s.room(r.header.FileSize() + markStride + markSize); err != nil {
 		return err
 	}
-	part, note := r.s.at.staged(&r.header, partSuffix), r.s.at.staged(&r.header, markSuffix)
-	if err := errors.Join(absent(r.s.files, note), absent(r.s.files, part)); err != nil {
+	partPath, markPath := r.s.at.staged(&r.header, partSuffix), r.s.at.staged(&r.header, markSuffix)
+	if err := errors.Join(absent(r.s.files, markPath), absent(r.s.files, partPath)); err != nil {
 		return err
 	}
 	// Make the removal of any earlier mark of this snapshot durable. After a power cut, a sealed mark could otherwise reappear
@@ -81,10 +81,10 @@ func (r *Receiver) start() (err error) {
 	defer func() {
 		if err != nil {
 			r.closeFiles()
-			err = errors.Join(err, absent(r.s.files, note), absent(r.s.files, part))
+			err = errors.Join(err, absent(r.s.files, markPath), absent(r.s.files, partPath))
 		}
 	}()
-	if r.part, err = r.s.files.Create(part); err != nil {
+	if r.part, err = r.s.files.Create(partPath); err != nil {
 		return err
 	}
 	if _, err := r.part.WriteAt(AppendHeader(nil, &r.header), 0); err != nil {
@@ -93,11 +93,11 @@ func (r *Receiver) start() (err error) {
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
-	if r.note, err = r.s.files.Create(note); err != nil {
+	if r.markFile, err = r.s.files.Create(markPath); err != nil {
 		return err
 	}
 	m := mark{id: r.header.ID, seq: 1, state: receiving}
-	if err := writeMark(r.note, &m); err != nil {
+	if err := writeMark(r.markFile, &m); err != nil {
 		return err
 	}
 	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
@@ -120,11 +120,11 @@ func (r *Receiver) resume(st *staging) (err error) {
 	if r.part, err = r.s.files.Open(r.s.at.staged(&r.header, partSuffix)); err != nil {
 		return err
 	}
-	if r.note, err = r.s.files.Open(r.s.at.staged(&r.header, markSuffix)); err != nil {
+	if r.markFile, err = r.s.files.Open(r.s.at.staged(&r.header, markSuffix)); err != nil {
 		return err
 	}
 	r.written = st.mark.offset
-	if st.recheck || st.owner != nil { // or a session that is taken over has written more than it noted
+	if st.recheck || st.owner != nil { // a receiver that is taken over may have written chunks after its last mark
 		if err := r.recheck(st); err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (r *Receiver) recheck(st *staging) error {
 	if good == st.mark.offset && st.mark.state == receiving {
 		return nil
 	}
-	return r.noteDown(st, receiving)
+	return r.saveMark(st, receiving)
 }
 
 // goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the first of those chunks is bad,
@@ -162,14 +162,14 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	}
 }
 
-// noteDown syncs the part, then writes the mark. In the other order, a power cut could leave a mark that covers lost bytes.
-func (r *Receiver) noteDown(st *staging, state markState) error {
+// saveMark syncs the part, then writes the mark. In the other order, a power cut could leave a mark that covers lost bytes.
+func (r *Receiver) saveMark(st *staging, state markState) error {
 	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
 	m := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}
-	if err := writeMark(r.note, &m); err != nil {
+	if err := writeMark(r.markFile, &m); err != nil {
 		return err
 	}
 	st.mark = m

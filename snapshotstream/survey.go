@@ -14,9 +14,9 @@ import (
 
 // stagedFile is a pair of files in recv/.
 type stagedFile struct {
-	header     Header
-	mark       mark
-	part, note string // paths
+	header             Header
+	mark               mark
+	partPath, markPath string
 }
 
 // survey is what a directory holds at start.
@@ -115,14 +115,14 @@ func (s *survey) lookAtReceived(files Files, at layout) error {
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+markSuffix):
 			s.strays = append(s.strays, path)
 		case suffix == partSuffix:
-			one := stagedFile{part: path, note: filepath.Join(at.received(), base+markSuffix)}
+			one := stagedFile{partPath: path, markPath: filepath.Join(at.received(), base+markSuffix)}
 			switch usable, err := one.read(files); {
 			case unreadable(err):
 				return err
 			case usable && at.staged(&one.header, partSuffix) == path:
 				s.staged = append(s.staged, one)
 			default:
-				s.strays = append(s.strays, one.part, one.note)
+				s.strays = append(s.strays, one.partPath, one.markPath)
 			}
 		}
 	}
@@ -131,7 +131,7 @@ func (s *survey) lookAtReceived(files Files, at layout) error {
 
 // read fills in header and mark, and reports whether they go together.
 func (s *stagedFile) read(files Files) (bool, error) {
-	part, err := files.Open(s.part)
+	part, err := files.Open(s.partPath)
 	if err != nil {
 		return false, err
 	}
@@ -139,15 +139,15 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	if s.header, err = headerIn(part); err != nil {
 		return false, err
 	}
-	note, err := files.Open(s.note)
+	file, err := files.Open(s.markPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
-	defer note.Close()
-	m, ok, err := readMark(note)
+	defer file.Close()
+	m, ok, err := readMark(file)
 	if err != nil || !ok {
 		return false, err
 	}
@@ -162,7 +162,7 @@ func (s *survey) sort() {
 	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }
 	slices.SortFunc(s.snaps, byPath)
 	slices.SortFunc(s.aside, byPath)
-	slices.SortFunc(s.staged, func(a, b stagedFile) int { return cmp.Compare(a.part, b.part) })
+	slices.SortFunc(s.staged, func(a, b stagedFile) int { return cmp.Compare(a.partPath, b.partPath) })
 }
 
 // newerFirst orders headers of one group.

@@ -70,10 +70,11 @@ func (c *Client) moveCalls(cn *conn) {
 	cn.mu.Lock() // before the locks in leaderPeer; their holders never lock a conn
 	defer cn.mu.Unlock()
 	for id, w := range cn.mu.calls {
-		if w.group == wire.MetadataGroup { // any node can answer it
+		slow := cn.silent.Load() || w.since.Before(limit)
+		if !slow || w.group == wire.MetadataGroup { // any node can answer for group 0
 			continue
 		}
-		if p := c.leaderPeer(w.group); p != nil && p.addr != cn.addr && (cn.silent.Load() || w.since.Before(limit)) {
+		if p := c.leaderPeer(w.group); p != nil && p.addr != cn.addr {
 			delete(cn.mu.calls, id)
 			w.err = errMoved
 			w.done <- struct{}{} // never blocks

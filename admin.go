@@ -13,9 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Admin administers a cluster: AddNode, DrainNode, UndrainNode, RemoveNode, MoveNode, JoinToken, CreateGroup, CreateGroups,
-// ImportGroup, DeleteGroup, PlaceGroup, TransferLeader, CreateKeyspace, Keyspaces, DeleteKeyspace, SetKeyspaceQuota.
-// For details: go doc flotilla/catalog/steward Admin.
+// Admin changes the nodes, groups and keyspaces of a cluster. For its methods, run: go doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.
@@ -69,8 +67,9 @@ const settledElections = 3
 // startingElections is for how many election timeouts after its start a node takes new leaders for the result of that start.
 const startingElections = 10
 
-// electionsToSettle shortens settledElections while a large cluster starts. If its nodes stopped one by one, most preferred leaders
-// have shorter logs and lose the first election, which is no sign of unrest. One timeout shows a leader which followers answer.
+// electionsToSettle is settledElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it
+// loses the first elections of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
+// One election timeout is enough for a leader to learn which followers answer.
 func (l loop) electionsToSettle() int {
 	if placement.Large(l.catalog.View()) && time.Since(l.began) < startingElections*l.cfg.ElectionTimeout {
 		return 1
@@ -165,7 +164,7 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 // Applied implements Durable.
 func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
 
-// Freeze implements Snapshotter. All of it is durable: the catalog has committed it.
+// Freeze implements Snapshotter. It needs no flush, because the catalog publishes a view only after its commit.
 func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
 
 type frozenMetadata struct{ *catalog.View }
@@ -201,7 +200,8 @@ func (m *metadata) moved(before *catalog.View) {
 	}
 }
 
-// Query implements StateMachine. The catalog is read through Host; a query only proves how far it has come.
+// Query implements StateMachine. It returns nothing. A caller uses it to wait until the catalog here is current, and then
+// reads Host.View.
 func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
 // dialPeers gives the transport the current peers and their addresses.

@@ -116,8 +116,11 @@ func (h *Host) Ready() <-chan struct{} { return h.ready }
 // Serving reports whether the node takes requests: group 0 has applied an entry of the present leader's term here, the cluster
 // knows this data directory, and the node is neither closing nor failed. A node that rebuilds replicas serves before it is ready.
 func (h *Host) Serving() bool {
-	return h.missingVotes.Load() != nil && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
 }
+
+// hasServed reports whether the node has begun to serve since Open.
+func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
 // Failed is closed when the node cannot go on: its log is fenced after a failed commit, or the cluster
 // refuses its data directory. Err says which, and is nil before.

@@ -17,7 +17,7 @@ func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 // noteSplit passes e to watchSplit if it shows an earlier cluster, and reports whether it does. A caller with another cluster id
 // counts only until a newborn node serves, because the old nodes also dial a node that was restored at its address.
 func (h *Host) noteSplit(e quictransport.Event) bool {
-	foreign := closedFor(e.Err).Reason == quictransport.ReasonWrongCluster && h.founder && h.missingVotes.Load() == nil
+	foreign := closedFor(e.Err).Reason == quictransport.ReasonWrongCluster && h.founder && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
 		return false
 	}

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// advanceCommit decides that entries are committed. The leader commits up to index i when both of these hold (I9):
+// advanceCommit decides that entries are committed. The leader commits up to index i when both of these hold (I9 in doc.go):
 //
 //   - A majority of voters has i on disk. The leader counts itself only by its durable log, and learners do not count.
 //   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten although a majority holds
@@ -45,7 +45,7 @@ func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
 	return quorum.Joint(marks[:voters], marks[voters:])
 }
 
-// setCommit moves the commit index up to i (I5).
+// setCommit moves the commit index up to i. It never falls (I5 in doc.go).
 func (c *Core) setCommit(i wire.Index) {
 	assert.That(i >= c.commit && i <= c.log.last(), "I5: commit index falls or passes the end of the log")
 	if i == c.commit {
@@ -63,7 +63,7 @@ func (c *Core) setCommit(i wire.Index) {
 func (c *Core) tellCommit(m *wire.Message) {
 	term, err := c.log.term(c.commit)
 	if err != nil {
-		return // advice only
+		return // the message is valid without them
 	}
 	m.Commit, m.HintTerm = c.commit, term
 }

@@ -18,7 +18,9 @@
 //  2. server/admin.go: add a case to Administer that calls the method.
 //  3. cmd/flotilla/group.go or member.go: add a subcommand that passes the operation to Client.Administer.
 //
-// A new method goes into catalog/steward/admin.go, whose Admin is that of the host. A shorthand in client/admin.go is optional.
+// A new method goes into catalog/steward/admin.go, whose Admin is that of the host. A new kind of change to the catalog needs a
+// Change in catalog/command.go. A shorthand in client/admin.go is optional.
+// List the command in docs/INTERFACES.md and its number in docs/format.md.
 // Commands that name a keyspace have a request of their own: see keyspace.go in these packages.
 //
 // The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.

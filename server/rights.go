@@ -16,8 +16,8 @@ import (
 
 // This file lists what restricted certificates may do. A request that is not listed needs all rights.
 
-// rightsOf returns the rights of the caller on a connection; state is nil without TLS. Only a flotilla name restricts.
-// A caller without one was admitted by a token, or by a listener with an authority of its own.
+// rightsOf returns the rights of the caller on a connection; state is nil without TLS.
+// If the caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own authority has admitted it.
 func rightsOf(state *tls.ConnectionState) pki.Rights {
 	ours := func(u *url.URL) bool { return u.Scheme == pki.Scheme }
 	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {

@@ -83,7 +83,7 @@ type planner struct {
 	// moving counts the data groups in motion.
 	moving int
 	limits limits
-	// searched is how far movable has come for each kind of move.
+	// searched has, for each move, the position in data at which movable goes on searching.
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
 	chosen []*placed

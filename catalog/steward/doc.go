@@ -11,6 +11,5 @@
 // A steward stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step
 // only costs time. Its decisions are plain functions, which the host simulator calls too.
 //
-//	s := steward.New(steward.Config{Self: 1, Engine: engine, Meta: meta, Peers: connected})
-//	go s.Run(ctx)
+// Host.newSteward in the root package shows how a node makes its steward.
 package steward

@@ -98,6 +98,8 @@ func (t *table) row(cells ...any) {
 	t.lines = append(t.lines, strings.Join(texts, "\t"))
 }
 
+func (t *table) hasRows() bool { return len(t.lines) > 1 }
+
 func (t *table) print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, line := range t.lines {

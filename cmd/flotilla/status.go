@@ -172,10 +172,10 @@ func transferParts(st *client.Status) (parts []string) {
 			addTransfer(others, x.TransferStatus, fmt.Sprintf("node %d to %d", from, to))
 		}
 	}
-	if len(own.lines) > 1 {
+	if own.hasRows() {
 		parts = append(parts, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), own.String())
 	}
-	if len(others.lines) > 1 {
+	if others.hasRows() {
 		parts = append(parts, "snapshots between other nodes", others.String())
 	}
 	return parts

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	shapeList = flag.String("shapes", "put/1,put/100,put/1000,txn/1,txn/100,range/1/1,range/100/1,range/10/100,range/2/10000,watch/100/1000,fanout/1/1000",
-		"beside: put/CLIENTS, txn/CLIENTS, range/CLIENTS/KEYS, watch/CLIENTS/WATCHES (a key each), fanout/CLIENTS/WATCHES (a key per client)")
+	shapeList = flag.String("shapes", "put/1,put/100,put/1000,txn/1,txn/100,stale/1,stale/1000,range/1/1,range/100/1,range/10/100,range/2/10000,watch/100/1000,fanout/1/1000",
+		"beside: put/CLIENTS, txn/CLIENTS, range/CLIENTS/KEYS, stale/CLIENTS/KEYS (serializable), watch/CLIENTS/WATCHES (a key each), fanout/CLIENTS/WATCHES (a key per client)")
 	storedKeys  = flag.Int("stored", 10_000, "beside: keys in the store")
 	connections = flag.Int("connections", 3, "beside: instances of etcd's client that the clients share")
 	leaderOnly  = flag.Bool("leader", false, "beside: talk to the leader only, not to all nodes in turn")
@@ -138,6 +138,8 @@ func (p pool) load(ctx context.Context, shape string) (load, error) {
 		return p.updates(clients), nil
 	case kind == "range":
 		return p.ranges(clients, size), nil
+	case kind == "stale":
+		return p.ranges(clients, size, clientv3.WithSerializable()), nil
 	case kind == "watch" && size >= clients:
 		return p.watched(ctx, clients, size/clients, 1)
 	case kind == "fanout" && size >= clients:
@@ -171,13 +173,13 @@ func (p pool) updates(clients int) load {
 	}}
 }
 
-func (p pool) ranges(clients, size int) load {
+func (p pool) ranges(clients, size int, options ...clientv3.OpOption) load {
 	return load{clients: clients, op: func(ctx context.Context, client int) error {
 		first, end := rand.N(*storedKeys-size+1), ""
 		if size > 1 {
 			end = key(first + size)
 		}
-		r, err := p.of(client).Get(ctx, key(first), clientv3.WithRange(end))
+		r, err := p.of(client).Get(ctx, key(first), append([]clientv3.OpOption{clientv3.WithRange(end)}, options...)...)
 		if err == nil && len(r.Kvs) != size {
 			return fmt.Errorf("%d keys in place of %d", len(r.Kvs), size)
 		}

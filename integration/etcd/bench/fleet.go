@@ -134,31 +134,49 @@ func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) er
 	return err
 }
 
-// noisy measures quiet keyspaces with and without one that writes at full speed.
-func noisy(ctx context.Context, c *cluster) error {
+// noisy measures quiet keyspaces alone, and beside a tenant that writes at full speed: to a keyspace, or to an etcd of its own.
+// The etcd shares only processors and disk with them, so it shows how well any cluster could shield them on this machine.
+func noisy(ctx context.Context, c *cluster) (err error) {
 	_, quiet, err := c.tenants(ctx, *neighbours)
 	if err != nil {
 		return err
 	}
-	var alone, disturbed []result
-	var loudRates []float64
+	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, apart.close()) }()
+	var alone []result
+	loud := [...]struct {
+		at      *cluster
+		results []result // of the quiet keyspaces
+		rates   []float64
+	}{{at: c}, {at: apart}}
 	for range *rounds {
-		a, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
+		r, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
 		if err != nil {
 			return err
 		}
-		d, err := c.measure(ctx, "noisy", quiet, func(ctx context.Context) error {
-			rate, err := c.noise(ctx)
-			loudRates = append(loudRates, rate)
-			return err
-		})
-		if err := errors.Join(err, c.calm()); err != nil {
-			return err
+		alone = append(alone, r)
+		for i := range loud {
+			l := &loud[i]
+			r, err := c.measure(ctx, "noisy-"+l.at.Server.Name, quiet, func(ctx context.Context) error {
+				rate, err := l.at.noise(ctx)
+				l.rates = append(l.rates, rate)
+				return err
+			})
+			if err := errors.Join(err, l.at.calm()); err != nil {
+				return err
+			}
+			l.results = append(l.results, r)
 		}
-		alone, disturbed = append(alone, a), append(disturbed, d)
 	}
-	a, d := median(alone), median(disturbed)
-	fmt.Printf("alone: %s\nbeside %.0f writes/s: %s\np99 grows %.1f times\n", a.speed(), quantile(loudRates, 0.5), d.speed(), d[p99]/a[p99])
+	a := median(alone)
+	fmt.Println("alone:", a.speed())
+	for _, l := range loud {
+		d := median(l.results)
+		fmt.Printf("beside %.0f writes/s to %s: %s; p99 grows %.1f times\n", quantile(l.rates, 0.5), l.at.Server.Name, d.speed(), d[p99]/a[p99])
+	}
 	return nil
 }
 

@@ -29,6 +29,7 @@ func etcdFlags() []cli.Flag {
 		text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
 		text("etcd-max-bytes", fmt.Sprintf("%dMiB", d.Bytes>>20), "`SIZE` of requests under way, and of unread answers, of all keyspaces"),
 		text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections with certificates for one keyspace"),
+		text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
 		text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
 		text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
 		text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
@@ -58,6 +59,7 @@ func (s *settings) etcd() etcdOptions {
 		Limits: etcd.Limits{
 			RequestBytes: int(s.bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
 			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),
+			KeyspaceWrites: int(s.number("etcd-keyspace-writes", 0, 1<<20)),
 			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
 			KeyspaceWatches: count("etcd-keyspace-watches"),
 			KeyspaceBytes:   int(s.bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -53,6 +54,21 @@ func (c *call) write(command []byte) ([]byte, error) {
 		wrote(began, err)
 	}
 	return answer, err
+}
+
+// writeInTurn is write within Limits.KeyspaceWrites. Leases do not use it, so a flood of puts cannot make them expire.
+func (c *call) writeInTurn(command []byte) ([]byte, error) {
+	slots := c.keyspace.writes
+	if slots == nil {
+		return c.write(command)
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
+	defer cancel()
+	if slots.Acquire(ctx, 1) != nil {
+		return nil, cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
+	}
+	defer slots.Release(1)
+	return c.write(command)
 }
 
 // read runs a query, with extra time beyond that of a request. If stale is set, a replica here answers however far behind it is.

@@ -58,6 +58,10 @@ type Limits struct {
 	KeyspaceWatches int
 	// KeyspaceBytes is the size of one keyspace's requests under way. It also bounds the answers that its clients have yet to read.
 	KeyspaceBytes int
+	// KeyspaceWrites is the number of one keyspace's changes of keys that this node proposes at a time. Further ones wait in order.
+	// A small number keeps a busy keyspace from slowing the others, and caps its rate at this many for each commit time.
+	// By default only KeyspaceRequests bounds them.
+	KeyspaceWrites int
 }
 
 // MaxRequestBytes is the largest request that a keyspace's log takes.
@@ -77,7 +81,7 @@ func (c *Config) complete() error {
 	for limit, standard := range map[*int]int{
 		&l.RequestBytes: d.RequestBytes, &l.TxnOps: d.TxnOps, &l.Connections: d.Connections, &l.KeyspaceConnections: d.KeyspaceConnections,
 		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
-		&l.KeyspaceWatches: d.KeyspaceWatches, &l.Calls: d.Calls, &l.Bytes: d.Bytes,
+		&l.KeyspaceWatches: d.KeyspaceWatches, &l.KeyspaceWrites: d.KeyspaceWrites, &l.Calls: d.Calls, &l.Bytes: d.Bytes,
 	} {
 		if *limit = cmp.Or(*limit, standard); *limit < 0 {
 			return errors.New("etcd: a limit is negative")

@@ -29,6 +29,8 @@ type usage struct {
 	arriving *semaphore.Weighted
 	// scans bounds the reads of many keys, and largeScans those whose answer exceeds scanAnswer.
 	scans, largeScans *semaphore.Weighted
+	// writes bounds the changes of keys that are being proposed. It is nil without Limits.KeyspaceWrites.
+	writes *semaphore.Weighted
 }
 
 func nodeUsage(l Limits) usage {
@@ -41,10 +43,15 @@ func nodeUsage(l Limits) usage {
 
 func (s *Server) keyspaceUsage() usage {
 	l, all := s.cfg.Limits, &s.usage
+	var writes *semaphore.Weighted
+	if l.KeyspaceWrites > 0 {
+		writes = semaphore.NewWeighted(int64(l.KeyspaceWrites))
+	}
 	return usage{
 		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
 		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
 		arriving: semaphore.NewWeighted(s.cfg.maxArriving()), scans: semaphore.NewWeighted(maxScans), largeScans: semaphore.NewWeighted(1),
+		writes: writes,
 	}
 }
 

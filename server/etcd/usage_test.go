@@ -2,6 +2,9 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -104,4 +107,38 @@ func TestAFullNodeServesModestKeyspaces(t *testing.T) {
 	wantError(t, open("c"), rpctypes.ErrGRPCRequestTooManyRequests)
 	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(t.Context(), "greedy"), nil)
 	comesTo(t, nil, func() error { return open("c") })
+}
+
+func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
+	t.Parallel()
+	var first atomic.Bool
+	holding, release := make(chan struct{}), make(chan struct{})
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
+		c.Limits.KeyspaceWrites = 1
+		c.Wrote = func(time.Time, error) { // keeps the first write in its turn
+			if first.CompareAndSwap(false, true) {
+				close(holding)
+				<-release
+			}
+		}
+	}})
+	resume := sync.OnceFunc(func() { close(release) })
+	defer resume()
+	c.Create("other")
+	conn, done := c.Dial(1, "default"), make(chan error, 2)
+	go func() { done <- tryPut(ctx, conn, "first", "v") }()
+	<-holding
+	go func() { done <- tryPut(ctx, conn, "patient", "v") }()
+
+	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	wantCode(t, tryPut(short, conn, "impatient", "v"), codes.DeadlineExceeded, "")
+	if n := sure(pb.NewKVClient(conn).Range(ctx, everyKey())).Count; n != 1 {
+		t.Errorf("%d keys were written in one turn", n)
+	}
+	sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60}))
+	wantError(t, tryPut(ctx, c.Dial(1, "other"), "k", "v"), nil)
+
+	resume()
+	wantError(t, errors.Join(<-done, <-done), nil)
 }

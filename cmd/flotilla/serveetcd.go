@@ -59,7 +59,7 @@ func (s *settings) etcd() etcdOptions {
 		Limits: etcd.Limits{
 			RequestBytes: int(s.bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
 			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),
-			KeyspaceWrites: int(s.number("etcd-keyspace-writes", 0, 1<<20)),
+			KeyspaceWrites:   int(s.number("etcd-keyspace-writes", 0, 1<<20)),
 			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
 			KeyspaceWatches: count("etcd-keyspace-watches"),
 			KeyspaceBytes:   int(s.bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),

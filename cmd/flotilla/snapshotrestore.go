@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"flotilla"
-	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/catalog/restore"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
 )

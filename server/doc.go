@@ -17,6 +17,7 @@
 //  1. client/protocol/admin.go: give the operation the next number and a row in adminOps.
 //  2. server/admin.go: add a case to Administer that calls the method.
 //  3. cmd/flotilla/group.go or member.go: add a subcommand that passes the operation to Client.Administer.
+//     The subcommand "group snapshot" is an example.
 //
 // A new method goes into catalog/steward/admin.go, whose Admin is that of the host. A new kind of change to the catalog needs a
 // Change in catalog/command.go. A shorthand in client/admin.go is optional.

@@ -45,8 +45,11 @@ func (c *call) write(command []byte) ([]byte, error) {
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	began := time.Now()
-	answer, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) ([]byte, error) {
+	began, timeout := time.Now(), c.server.cfg.requestTimeout()
+	answer, err := persist(c, timeout, func(ctx context.Context) ([]byte, error) {
+		if c.takesTurns {
+			return c.proposeInTurn(ctx, command, began.Add(timeout))
+		}
 		result, err := c.keyspace.group.Propose(ctx, command)
 		return result.Value, err
 	})
@@ -56,19 +59,17 @@ func (c *call) write(command []byte) ([]byte, error) {
 	return answer, err
 }
 
-// writeInTurn is write within Limits.KeyspaceWrites. Leases do not use it, so a flood of puts cannot make them expire.
-func (c *call) writeInTurn(command []byte) ([]byte, error) {
-	slots := c.keyspace.writes
-	if slots == nil {
-		return c.write(command)
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
-	defer cancel()
-	if slots.Acquire(ctx, 1) != nil {
+// proposeInTurn proposes command within Limits.KeyspaceWrites. ctx bounds only the wait for its turn. A proposal goes on after its
+// client has given up, so it keeps the turn until its outcome, its deadline or the end of the connection.
+func (c *call) proposeInTurn(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
+	if c.keyspace.writes.Acquire(ctx, 1) != nil {
 		return nil, cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
 	}
-	defer slots.Release(1)
-	return c.write(command)
+	defer c.keyspace.writes.Release(1)
+	ctx, cancel := context.WithDeadline(c.conn.life, deadline)
+	defer cancel()
+	result, err := c.keyspace.group.Propose(ctx, command)
+	return result.Value, err
 }
 
 // read runs a query, with extra time beyond that of a request. If stale is set, a replica here answers however far behind it is.

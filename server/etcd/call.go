@@ -32,6 +32,8 @@ type call struct {
 
 	keyspace *keyspace
 	readOnly bool
+	// takesTurns says that Limits.KeyspaceWrites is set and applies to the method.
+	takesTurns bool
 	// received is the size of the request that recvRequest has counted.
 	received int
 }
@@ -67,6 +69,7 @@ func (c *call) serve(m *method) (err error) {
 	} else if c.keyspace, err = c.choose(); err != nil {
 		return statusOf(err)
 	}
+	c.takesTurns = m.takesTurns && c.keyspace.writes != nil
 	if m.lasts() {
 		return statusOf(c.serveLasting(m))
 	}

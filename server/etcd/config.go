@@ -58,7 +58,8 @@ type Limits struct {
 	KeyspaceWatches int
 	// KeyspaceBytes is the size of one keyspace's requests under way. It also bounds the answers that its clients have yet to read.
 	KeyspaceBytes int
-	// KeyspaceWrites is the number of one keyspace's changes of keys that this node proposes at a time. Further ones wait in order.
+	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that this node proposes at a time.
+	// Further ones wait in order.
 	// A small number keeps a busy keyspace from slowing the others, and caps its rate at this many for each commit time.
 	// By default only KeyspaceRequests bounds them.
 	KeyspaceWrites int

@@ -14,7 +14,7 @@ func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 		case err != nil:
 			return nil, err
 		case !traits.ReadOnly:
-			return c.reply(answerOf(c.writeInTurn(request)))
+			return c.reply(answerOf(c.write(request)))
 		case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
 			return c.reply(answerOf(c.readKeys(request, traits.Serializable)))
 		case op == mvccwire.OpRange:

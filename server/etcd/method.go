@@ -30,6 +30,8 @@ type method struct {
 
 	// writes refuses the method to read-only certificates.
 	writes bool
+	// takesTurns subjects its writes to Limits.KeyspaceWrites. Leases, locks and compactions must not wait behind a flood of puts.
+	takesTurns bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool
 	// ofNode marks a method that needs no keyspace.
@@ -42,9 +44,9 @@ const clusterMatter = "members are a matter of the whole cluster: "
 var api = []method{
 	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: checked(mvccwire.OpRange)},
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
-	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: checked(mvccwire.OpPut), writes: true},
-	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: checked(mvccwire.OpDeleteRange), writes: true},
-	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: checked(mvccwire.OpTxn)},
+	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: checked(mvccwire.OpPut), writes: true, takesTurns: true},
+	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: checked(mvccwire.OpDeleteRange), writes: true, takesTurns: true},
+	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: checked(mvccwire.OpTxn), takesTurns: true},
 	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: checked(mvccwire.OpCompact), writes: true, messages: "Compaction"},
 
 	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch},

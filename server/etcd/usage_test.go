@@ -3,8 +3,8 @@ package etcd_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,7 +12,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
+	"flotilla"
+	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -109,36 +112,87 @@ func TestAFullNodeServesModestKeyspaces(t *testing.T) {
 	comesTo(t, nil, func() error { return open("c") })
 }
 
-func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
-	t.Parallel()
-	var first atomic.Bool
-	holding, release := make(chan struct{}), make(chan struct{})
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
-		c.Limits.KeyspaceWrites = 1
-		c.Wrote = func(time.Time, error) { // keeps the first write in its turn
-			if first.CompareAndSwap(false, true) {
-				close(holding)
-				<-release
-			}
+func oneWriteAtATime(c *etcd.Config) { c.Limits.KeyspaceWrites = 1 }
+
+func equal[T comparable](got, want T) error {
+	if got != want {
+		return fmt.Errorf("got %v, want %v", got, want)
+	}
+	return nil
+}
+
+// holdMachine stops a keyspace's machine at its next write. It closes held then, and goes on after resume.
+func holdMachine(n *etcdtest.Node, id flotilla.GroupID) (held chan struct{}, resume func()) {
+	held, release := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() { close(held); <-release })
+	n.Keyspaces.Store().Observe(mvcc.Observer{Advanced: func(g flotilla.GroupID, _ int64) {
+		if g == id {
+			hold()
 		}
 	}})
-	resume := sync.OnceFunc(func() { close(release) })
-	defer resume()
-	c.Create("other")
-	conn, done := c.Dial(1, "default"), make(chan error, 2)
-	go func() { done <- tryPut(ctx, conn, "first", "v") }()
-	<-holding
-	go func() { done <- tryPut(ctx, conn, "patient", "v") }()
+	return held, sync.OnceFunc(func() { close(release) })
+}
 
+func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: oneWriteAtATime})
+	id := c.Create("busy")
+	conn, other, done := c.Dial(1, "busy"), c.Dial(1, "default"), make(chan error, 4)
+	wantError(t, tryPut(ctx, conn, "warm", "v"), nil)
+	held, resume := holdMachine(c.Node(1), id)
+	defer resume()
+	first, leave := context.WithCancel(ctx)
+	defer leave()
+	go func() { done <- tryPut(first, conn, "first", "v") }()
+	select {
+	case <-held:
+	case err := <-done:
+		t.Fatalf("the first write ended early: %v", err)
+	}
+	leave() // its write goes on, and keeps the turn
+	wantCode(t, <-done, codes.Canceled, "")
+
+	commit := func() flotilla.Index { r, _ := c.Node(1).Host.Replica(id); return r.Commit }
+	before := commit()
 	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	wantCode(t, tryPut(short, conn, "impatient", "v"), codes.DeadlineExceeded, "")
-	if n := sure(pb.NewKVClient(conn).Range(ctx, everyKey())).Count; n != 1 {
-		t.Errorf("%d keys were written in one turn", n)
+	if err := tryPut(short, conn, "impatient", "v"); err == nil || commit() != before {
+		t.Fatalf("a write out of turn took the log from %d to %d: %v", before, commit(), err)
 	}
-	sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60}))
-	wantError(t, tryPut(ctx, c.Dial(1, "other"), "k", "v"), nil)
-
+	wantError(t, tryPut(ctx, other, "k", "v"), nil)
+	for i, unqueued := range []func() error{
+		func() error { return errOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})) },
+		func() error { return errOf(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 2})) },
+		func() error { // these messages have the fields of Unlock's
+			return conn.Invoke(ctx, "/v3lockpb.Lock/Unlock", &pb.DeleteRangeRequest{Key: []byte("lock")}, &pb.DeleteRangeResponse{})
+		},
+	} {
+		go func() { done <- unqueued() }()
+		comesTo(t, nil, func() error { return equal(commit(), before+flotilla.Index(i+1)) })
+	}
+	go func() { done <- tryPut(ctx, conn, "patient", "v") }()
 	resume()
-	wantError(t, errors.Join(<-done, <-done), nil)
+	wantError(t, errors.Join(<-done, <-done, <-done, <-done), nil)
+}
+
+func TestWritesWaitForALeaderOutOfTurn(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) {
+		oneWriteAtATime(c)
+		c.ElectionTimeout = 200 * time.Millisecond
+	}})
+	conn := c.Dial(1, "default")
+	comesTo(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
+	c.Kill(2)
+	c.Kill(3)
+	id, _ := c.Node(1).Host.View().Keyspace("default")
+	comesTo(t, nil, func() error { r, _ := c.Node(1).Host.Replica(id); return equal(r.Leader, 0) })
+	ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	done := make(chan error, 20) // one after the other, their waits would outlast a request's timeout
+	for range cap(done) {
+		go func() { done <- tryPut(ctx, conn, "k", "v") }()
+	}
+	for range cap(done) {
+		wantError(t, <-done, rpctypes.ErrGRPCNoLeader)
+	}
 }

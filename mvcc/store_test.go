@@ -69,6 +69,22 @@ func TestCompactionGivesTheDiskBack(t *testing.T) {
 	}
 }
 
+// The comparison with etcd leaves this case out, because etcd 3.7.4 loses the key.
+func TestCompactionKeepsAKeyThatItsRevisionPutAgain(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	key := []byte("k")
+	r.apply(request(mvccwire.OpPut, &pb.PutRequest{Key: key, Value: []byte("old")}))
+	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, &pb.PutRequest{Key: key, Value: []byte("new")}))
+	for _, revision := range []int64{3, 4} {
+		r.apply(put("other", 1), compact(revision))
+		r.tick(untilRest)
+		got := response(t, r.query(request(mvccwire.OpRange, &pb.RangeRequest{Key: key})), &pb.RangeResponse{})
+		if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "new" {
+			t.Fatalf("after the sweep up to revision %d: %v", revision, got.Kvs)
+		}
+	}
+}
+
 func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 	var free int64
 	r := start(t, mvcc.Options{FlushBytes: 1 << 10, FreeSpace: func(string) (int64, error) { return free, nil }})

@@ -67,6 +67,9 @@ type game struct {
 
 	compactions []int64
 	sweeping    bool // the last compaction was not physical, so etcd's hash may still change
+	// fragile are the revisions that may have deleted a key and put it again. If etcd is compacted at exactly such a revision,
+	// it loses the put, and exits at the next read of that key.
+	fragile []int64
 }
 
 // checkReach fails a run whose operations missed what they are meant to reach.
@@ -134,6 +137,7 @@ func (g *game) compareState(after any) {
 
 func (g *game) write() {
 	var q proto.Message
+	before := g.draw.revision
 	switch n := g.draw.IntN(20); {
 	case n < 8:
 		q = g.draw.put()
@@ -146,6 +150,9 @@ func (g *game) write() {
 		play[*pb.TxnResponse](g, pb.KV_Txn_FullMethodName, "/v3/kv/txn", q)
 	}
 	g.compareState(q)
+	if txn, ok := q.(*pb.TxnRequest); ok && g.draw.revision > before && len(putsAfterDelete(txn)) > 0 {
+		g.fragile = append(g.fragile, g.draw.revision)
+	}
 }
 
 func (g *game) lease() {
@@ -168,6 +175,9 @@ func (g *game) lease() {
 func (g *game) compact() {
 	g.compareEvents() // else it depends on timing whether a watch is overtaken
 	q := &pb.CompactionRequest{Revision: g.draw.someRevision(), Physical: g.draw.oneIn(2)}
+	if slices.Contains(g.fragile, q.Revision) {
+		return
+	}
 	if _, err := call[*pb.CompactionResponse](g.pair, pb.KV_Compact_FullMethodName, q); err == nil {
 		g.draw.compacted, g.compactions, g.sweeping = q.Revision, append(g.compactions, q.Revision), !q.Physical
 	}

@@ -181,17 +181,24 @@ func (r *requests) ops(depth int) (ops []*pb.RequestOp) {
 // crashesEtcd reports whether q may delete a key and then put it with ignore_value or ignore_lease. If the delete's range is open,
 // etcd misses the overlap and panics in the middle of the write. A keyspace refuses the transaction.
 func crashesEtcd(q *pb.TxnRequest) bool {
-	var deletes, needsKey bool
+	return slices.ContainsFunc(putsAfterDelete(q), func(p *pb.PutRequest) bool { return p.IgnoreValue || p.IgnoreLease })
+}
+
+// putsAfterDelete returns the puts of q that follow a delete, in any branch.
+func putsAfterDelete(q *pb.TxnRequest) (puts []*pb.PutRequest) {
+	var deletes bool
 	var walk func(*pb.TxnRequest)
 	walk = func(q *pb.TxnRequest) {
 		for _, op := range slices.Concat(q.GetSuccess(), q.GetFailure()) {
 			deletes = deletes || op.GetRequestDeleteRange() != nil
-			needsKey = needsKey || deletes && (op.GetRequestPut().GetIgnoreValue() || op.GetRequestPut().GetIgnoreLease())
+			if put := op.GetRequestPut(); deletes && put != nil {
+				puts = append(puts, put)
+			}
 			walk(op.GetRequestTxn())
 		}
 	}
 	walk(q)
-	return needsKey
+	return puts
 }
 
 // grant asks for a lease that outlives the test.

@@ -90,14 +90,15 @@ func verdict(st *client.Status) string {
 		return fmt.Sprintf("no verdict: node %d is too old to survey the cluster, or did not finish in time", st.Node)
 	}
 	n := st.Summary
-	text := fmt.Sprintf("%s: %d of %d nodes up, %d of %d groups led, %d short of replicas", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
+	var text strings.Builder
+	fmt.Fprintf(&text, "%s: %d of %d nodes up, %d of %d groups led, %d short of replicas", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
 	for _, f := range st.Findings {
-		text += fmt.Sprintf("\n  %-8s %s", f.Level, f.Text)
+		fmt.Fprintf(&text, "\n  %-8s %s", f.Level, f.Text)
 		if f.Next != "" {
-			text += fmt.Sprintf("\n  %-8s next: %s", "", f.Next)
+			fmt.Fprintf(&text, "\n  %-8s next: %s", "", f.Next)
 		}
 	}
-	return text
+	return text.String()
 }
 
 // nodeTable gives only a terminal the extra columns, because scripts read the last column to the end of the line. So does groupTable.

@@ -258,3 +258,19 @@ func TestEmbeddersCompileNoGRPC(t *testing.T) {
 		}
 	}
 }
+
+// A program's go.mod lists every module that it compiles. With one more, a program written against the release stops building.
+func TestImportsNeedNoNewModule(t *testing.T) {
+	released := []string{"flotilla", "github.com/quic-go/quic-go", "go.etcd.io/bbolt", "golang.org/x/crypto", "golang.org/x/net", "golang.org/x/sys"}
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", ".", "./client")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil || len(out) == 0 {
+		t.Fatalf("go list names no module: %v", err)
+	}
+	for module := range strings.FieldsSeq(string(out)) {
+		if !slices.Contains(released, module) {
+			t.Errorf("the root package or the client needs the new module %s", module)
+		}
+	}
+}

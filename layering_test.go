@@ -27,6 +27,9 @@ var storeys = map[string]int{
 
 	"internal/assert":         0,
 	"internal/atomicfile":     0,
+	"internal/budget":         0,
+	"internal/fair":           0,
+	"internal/resources":      0,
 	"internal/crowd":          0,
 	"internal/diskspace":      0,
 	"internal/eventlog":       0,

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -30,12 +31,13 @@ const MaxCommand = flotilla.MaxKeyspaceCommand
 
 // Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
 type Node struct {
-	store  *mvcc.Store
-	host   *flotilla.Host
-	log    *slog.Logger
-	files  *files
-	leases *leases
-	meters *meters
+	store   *mvcc.Store
+	host    *flotilla.Host
+	log     *slog.Logger
+	files   *files
+	leases  *leases
+	meters  *meters
+	tenants *tenants
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
@@ -74,6 +76,9 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	n.life, n.end = context.WithCancel(context.Background())
 	n.leases = newLeases(n)
+	memory, _ := resources.Memory()
+	n.tenants = newTenants(memory)
+	n.tenants.observe(n.store)
 	n.meters = newMeters()
 	n.meters.observe(n.store)
 	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n

@@ -1,0 +1,163 @@
+// Package budget divides the memory of a node between the requests of its keyspaces. A request takes bytes before it allocates
+// them, so the node never learns of its limit from the kernel.
+//
+// A node has one Budget, each keyspace an Account in it, and each request a Hold on its keyspace's account.
+//
+// No account has a fixed size. It may grow until it holds as much as stays free, so one keyspace gets half of the budget, a second
+// one half of the rest, and something is always left for the next. Small holds may go further, so that a keyspace's large answers
+// do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
+// docs/adr/0015-memory-budget.md gives the reasons.
+package budget
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+)
+
+const (
+	// Small is the size up to which a hold counts as small.
+	Small = 256 << 10
+	// smallFactor is how many times the free bytes an account may hold after a small hold has grown.
+	smallFactor = 2
+	// reservePart is the fraction of the budget that only modest accounts may use.
+	reservePart = 8
+	// modestPart is the fraction of the reserve up to which an account is modest.
+	modestPart = 64
+)
+
+// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and holds, are safe for
+// concurrent use.
+type Budget struct {
+	limit int64
+
+	mu      sync.Mutex // guards the accounts and holds too
+	used    int64
+	waiting []*waiter // oldest first
+}
+
+// New returns a budget of limit bytes.
+func New(limit int64) *Budget { return &Budget{limit: limit} }
+
+// Limit returns the size of the budget.
+func (b *Budget) Limit() int64 { return b.limit }
+
+// Used returns the sum of all holds.
+func (b *Budget) Used() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// shared returns the part of the budget that is not reserved.
+func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
+
+// Account is what one keyspace holds. It needs no closing.
+type Account struct {
+	budget *Budget
+	used   int64
+	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never get its turn.
+	queued int
+	// blocked says that grant has passed over one of those.
+	blocked bool
+}
+
+// Account returns a new, empty account.
+func (b *Budget) Account() *Account { return &Account{budget: b} }
+
+// Most returns the size of the largest hold that can ever be granted.
+func (a *Account) Most() int64 { return a.budget.shared() / 2 }
+
+// Used returns the sum of the account's holds.
+func (a *Account) Used() int64 {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.used
+}
+
+// Crowds reports whether a request of another account waits for memory, and that account holds less than a.
+func (a *Account) Crowds() bool {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.hold.account.used < a.used })
+}
+
+// fits reports whether the rule of the package lets h grow by n. The caller holds the lock.
+func (h *Hold) fits(n int64) bool {
+	a, b := h.account, h.account.budget
+	own, free := a.used+n, b.shared()-b.used-n
+	switch {
+	case own <= b.limit/reservePart/modestPart:
+		return b.used+n <= b.limit
+	case h.small(n):
+		return own <= smallFactor*free
+	}
+	return own <= free
+}
+
+func (h *Hold) small(more int64) bool { return h.size+more <= Small }
+
+// add changes the size of h. The caller holds the lock.
+func (h *Hold) add(n int64) {
+	h.size += n
+	h.account.used += n
+	h.account.budget.used += n
+}
+
+// waiter is a call of Hold.Take that has found no room.
+type waiter struct {
+	hold  *Hold
+	bytes int64
+	large bool
+	done  chan struct{} // closed when it has left Budget.waiting
+	got   bool
+}
+
+// grant serves the waiters that fit now, and dismisses those whose hold was closed. The caller holds the lock.
+func (b *Budget) grant() {
+	if len(b.waiting) == 0 {
+		return
+	}
+	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
+		a := w.hold.account
+		if !w.hold.closed {
+			if w.got = !(w.large && a.blocked) && w.hold.fits(w.bytes); !w.got {
+				a.blocked = a.blocked || w.large
+				return false
+			}
+			w.hold.add(w.bytes)
+		}
+		w.leave()
+		return true
+	})
+	for _, w := range b.waiting {
+		w.hold.account.blocked = false
+	}
+}
+
+func (w *waiter) leave() {
+	if w.large {
+		w.hold.account.queued--
+	}
+	close(w.done)
+}
+
+// Error is a refusal of memory. Its text is meant for the client.
+type Error struct {
+	// Needed is the size that the hold was to have, and Most is Account.Most.
+	Needed, Most int64
+}
+
+// Final reports whether the request can never be served at this node.
+func (e *Error) Final() bool { return e.Needed > e.Most }
+
+// Error names the limit.
+func (e *Error) Error() string {
+	const mib = 1 << 20
+	if e.Final() {
+		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
+			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Most/mib)
+	}
+	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory), %d MiB at most, is in use: try again", e.Most/mib)
+}

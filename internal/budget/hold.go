@@ -1,0 +1,142 @@
+package budget
+
+import (
+	"context"
+	"slices"
+)
+
+// Hold is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
+// which closes it. A closed hold is empty and grants nothing, so work that has outlived its caller stops at its next Take.
+//
+// A hold that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
+// built, calls Shrink, and waits for the whole.
+type Hold struct {
+	account *Account
+	size    int64
+	closed  bool
+}
+
+// Hold returns an empty hold on a.
+func (a *Account) Hold() *Hold { return &Hold{account: a} }
+
+// Account returns the account that h counts in.
+func (h *Hold) Account() *Account { return h.account }
+
+// Size returns the bytes that h has.
+func (h *Hold) Size() int64 {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return h.size
+}
+
+// TryTake adds n bytes to h if there is room now. Otherwise it returns an *Error.
+func (h *Hold) TryTake(n int64) error {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if h.takeNow(n) {
+		return nil
+	}
+	return h.refusal(n)
+}
+
+func (h *Hold) takeNow(n int64) bool {
+	if h.closed || h.account.queued > 0 && !h.small(n) || !h.fits(n) {
+		return false
+	}
+	h.add(n)
+	return true
+}
+
+func (h *Hold) refusal(n int64) *Error { return &Error{Needed: h.size + n, Most: h.account.Most()} }
+
+// Take adds n bytes to h, and waits for room until ctx ends. It returns an *Error if ctx has ended, and at once if there can never
+// be enough.
+func (h *Hold) Take(ctx context.Context, n int64) error {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if h.takeNow(n) {
+		return nil
+	}
+	refusal := h.refusal(n)
+	if h.closed || refusal.Final() {
+		return refusal
+	}
+	w := &waiter{hold: h, bytes: n, large: !h.small(n), done: make(chan struct{})}
+	if b.waiting = append(b.waiting, w); w.large {
+		h.account.queued++
+	}
+	b.mu.Unlock()
+	select {
+	case <-w.done:
+	case <-ctx.Done():
+	}
+	b.mu.Lock()
+	if i := slices.Index(b.waiting, w); i >= 0 {
+		b.waiting = slices.Delete(b.waiting, i, i+1)
+		w.leave()
+		b.grant() // smaller ones may have waited behind it
+	}
+	if !w.got {
+		return refusal
+	}
+	return nil
+}
+
+// Count adds n bytes that cannot be refused, because they exist already or a committed command needs them. Others wait longer for it.
+func (h *Hold) Count(n int64) {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !h.closed {
+		h.add(n)
+	}
+}
+
+// Shrink gives back all but size bytes.
+func (h *Hold) Shrink(size int64) {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if size < h.size {
+		h.add(size - h.size)
+		b.grant()
+	}
+}
+
+// Split returns a new hold of n bytes, for something that outlives h. It takes them from h as far as h has them, and counts the rest.
+func (h *Hold) Split(n int64) *Hold {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	part := h.account.Hold()
+	h.add(-min(n, h.size))
+	part.add(n)
+	return part
+}
+
+// Close gives everything back, for good. It may be called again, and on a nil Hold.
+func (h *Hold) Close() {
+	if h == nil {
+		return
+	}
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h.closed = true
+	h.add(-h.size)
+	b.grant()
+}
+
+type holdKey struct{}
+
+// With returns a context that carries h to the code that builds or fetches the request's answer.
+func With(ctx context.Context, h *Hold) context.Context { return context.WithValue(ctx, holdKey{}, h) }
+
+// From returns the hold that ctx carries, or nil.
+func From(ctx context.Context) *Hold {
+	h, _ := ctx.Value(holdKey{}).(*Hold)
+	return h
+}

@@ -1,0 +1,88 @@
+package fair
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"flotilla/internal/pause"
+)
+
+const (
+	// slice is how long a computation runs before Yield lets others.
+	slice = time.Millisecond
+	// maxRest bounds the rest after one slice. A slice that took longer has waited for something else than a processor.
+	maxRest = 20 * time.Millisecond
+)
+
+// Turn is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
+// turn at a time, and rests after each slice for as long as that took. A Turn belongs to one goroutine, which must not wait for
+// a client, a peer or another Turn while it has it.
+type Turn struct {
+	share *Share
+	began time.Time // zero while it is not held
+}
+
+// Turn returns a turn that is not held yet.
+func (share *Share) Turn() Turn { return Turn{share: share} }
+
+// Yield is called before each step of the computation. The first call waits for the turn. Later ones return at once until the
+// slice is over, and then line up again. If ctx has ended, it returns its error and the turn is not held.
+func (t *Turn) Yield(ctx context.Context) error {
+	if !t.began.IsZero() && time.Since(t.began) < slice {
+		return nil
+	}
+	t.End(ctx)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := t.share.long.Enter(ctx, t.share.scheduler.floor); err != nil {
+		return err
+	}
+	t.began = time.Now()
+	return nil
+}
+
+// End gives the turn up, if it is held. Under contention it rests first, unless ctx has ended. Yield may follow again.
+func (t *Turn) End(ctx context.Context) {
+	if t.began.IsZero() {
+		return
+	}
+	t.share.rest(ctx, time.Since(t.began))
+	t.share.long.Leave(t.share.scheduler.floor)
+	t.began = time.Time{}
+}
+
+func (share *Share) rest(ctx context.Context, worked time.Duration) {
+	if share.scheduler.Contended() {
+		_ = pause.For(ctx, min(worked, maxRest)) // the caller looks at ctx itself
+	}
+}
+
+// Reader returns a reader whose user rests under contention, as after a Turn, for as long as it has worked between its reads.
+// It takes no turn, because its user may wait for a disk or a peer.
+func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
+	return &restingReader{ctx: ctx, share: share, from: r}
+}
+
+type restingReader struct {
+	ctx      context.Context
+	share    *Share
+	from     io.Reader
+	returned time.Time // of the last Read
+	worked   time.Duration
+}
+
+func (r *restingReader) Read(p []byte) (int, error) {
+	if !r.returned.IsZero() {
+		r.worked += time.Since(r.returned)
+	}
+	if r.worked >= slice {
+		r.share.Touch()
+		r.share.rest(r.ctx, r.worked)
+		r.worked = 0
+	}
+	n, err := r.from.Read(p)
+	r.returned = time.Now()
+	return n, err
+}

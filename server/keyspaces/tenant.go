@@ -1,0 +1,62 @@
+package keyspaces
+
+import (
+	"runtime"
+	"sync"
+
+	"flotilla"
+	"flotilla/internal/budget"
+	"flotilla/internal/fair"
+	"flotilla/internal/resources"
+	"flotilla/mvcc"
+)
+
+// Requests may hold three eighths of a node's memory. The store takes up to three sixteenths for its caches and recent changes.
+// The rest is for the logs, the transport, and the garbage between two collections.
+const budgetEighths = 3
+
+// Tenant is a keyspace's part of the node's memory and processors. It is exported for package server/etcd, and of no use to
+// other programs.
+type Tenant struct {
+	Memory *budget.Account
+	Share  *fair.Share
+}
+
+// tenants divides a node between its keyspaces.
+type tenants struct {
+	budget    *budget.Budget
+	scheduler *fair.Scheduler
+	byGroup   sync.Map // of *Tenant
+}
+
+func newTenants(memory int64) *tenants {
+	return &tenants{
+		budget:    budget.New(memory / 8 * budgetEighths),
+		scheduler: fair.New(runtime.GOMAXPROCS(0), resources.NewProcessors().Short),
+	}
+}
+
+// fresh returns a tenant that belongs to no group.
+func (ts *tenants) fresh() *Tenant {
+	return &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share()}
+}
+
+func (ts *tenants) of(id flotilla.GroupID) *Tenant {
+	t, found := ts.byGroup.Load(id)
+	if !found {
+		t, _ = ts.byGroup.LoadOrStore(id, ts.fresh())
+	}
+	return t.(*Tenant)
+}
+
+// observe counts a keyspace as being at work while its replica applies writes, whichever node they came through.
+func (ts *tenants) observe(store *mvcc.Store) {
+	store.Observe(mvcc.Observer{
+		Advanced: func(id flotilla.GroupID, _ int64) { ts.of(id).Share.Touch() },
+		Leased:   func(id flotilla.GroupID, _ mvcc.Lease) { ts.of(id).Share.Touch() },
+	})
+}
+
+// Tenant returns what the requests of a keyspace are counted in, whether it has a replica here or not. Work that belongs to no
+// keyspace counts under group 0.
+func (n *Node) Tenant(id flotilla.GroupID) *Tenant { return n.tenants.of(id) }

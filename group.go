@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -49,7 +50,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	began := time.Now()
 	var result Result
 	var err error
-	if g.serves() {
+	if g.inService() {
 		result, err = g.host.engine.Propose(ctx, g.id, data)
 	} else {
 		result, err = g.proposeElsewhere(ctx, data)
@@ -93,13 +94,14 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.host.engine.QueryAt(ctx, to, g.id, request) })
 }
 
-// QueryStale answers request from this node's replica, however far behind it is. If no replica serves here, it calls Query.
+// QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
+// if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is sick or still replays.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
-	if g.serves() {
+	if g.inService() {
 		answer, err := g.host.engine.QueryStale(ctx, g.id, request)
 		return answer, g.confirmUnknown(ctx, err)
 	}
-	return g.Query(ctx, request)
+	return g.queryAnywhere(ctx, request)
 }
 
 // Wait blocks until this node's replica has applied the group's log up to index. It also waits for a replica that is being made.
@@ -131,10 +133,12 @@ func (g *Group) local() bool {
 	return here
 }
 
-// serves reports whether a replica of the group lives here and is not out of service.
-func (g *Group) serves() bool {
-	s, here := g.host.engine.GroupStatus(g.id)
-	return here && s.Err == nil
+func (g *Group) serves() bool { return g.inService() }
+
+// inService reports whether a replica of the group lives here and is not out of service.
+func (g *Group) inService() bool {
+	c := g.host.engine.Condition(g.id)
+	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
 // elsewhere asks the other members of the group in turn, each at most once, and follows their hints at the leader. It goes on only
@@ -149,17 +153,20 @@ func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (out T, err error) 
 	for _, id := range slices.Concat(placed.Members.Voters, placed.Members.Learners, placed.Voters) {
 		for id != wire.NoNode && !asked[id] {
 			asked[id] = true
-			if out, err = ask(id); err == nil {
-				return out, nil
-			}
-			var refused *Error
-			if !errors.As(err, &refused) || refused.Ambiguous() || !refused.Retryable() && refused.Code != CodeUnknownGroup {
+			if out, err = ask(id); !worthAnotherMember(err) {
 				return out, err
 			}
+			refused, _ := errors.AsType[*Error](err)
 			id = refused.Leader
 		}
 	}
 	return out, err
+}
+
+// worthAnotherMember reports whether err rules out an effect, and another member may not share it.
+func worthAnotherMember(err error) bool {
+	refused, ok := errors.AsType[*Error](err)
+	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)
 }
 
 // TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node
@@ -192,7 +199,7 @@ func (p *Proposal) Result() (Result, error) {
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	var wait func() (Result, error)
-	if g.serves() {
+	if g.inService() {
 		wait = g.host.engine.Submit(ctx, g.id, data)
 	} else {
 		data = bytes.Clone(data)

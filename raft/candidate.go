@@ -73,7 +73,7 @@ func (c *Core) stand(why reason) {
 	c.votes.own = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
-		m.Context = byOrder
+		m.Context, c.ordered = byOrder, true
 	}
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {

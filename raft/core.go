@@ -48,6 +48,8 @@ type Core struct {
 	electionTimeout int    // drawn anew at each change of role
 	asleep          bool   // time does not pass (sleep.go)
 	woken           bool   // no leader was heard since the last sleep
+	unfit           bool   // it avoids the leadership (unfit.go)
+	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
 
 	out  []wire.Message // may leave at once
 	told soft           // what the last Ready said
@@ -149,7 +151,8 @@ func (c *Core) Tick() {
 		c.tickLeader()
 		return
 	}
-	if c.elapsed >= c.electionTimeout && c.electable() {
+	c.ordered = c.ordered && c.elapsed < c.cfg.ElectionTicks
+	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
 }
@@ -167,7 +170,7 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	c.verified = c.commit
-	c.asleep, c.woken = false, false
+	c.asleep, c.woken, c.ordered = false, false, false
 	c.refuseReads(nil)
 	c.lead.end()
 	c.votes.tally.Reset()

@@ -149,7 +149,7 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 	}
 	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
 	reply := to(m.From, wire.MsgHeartbeatReply)
-	reply.Index = c.commit
+	reply.Index, reply.Reject = c.commit, c.unfit
 	if c.mayFollow(&m) {
 		reply.Context = m.Context // otherwise the reply confirms no read round
 	}

@@ -229,7 +229,8 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	f.AnsweredRound(m.Context)
 	f.Regards(m.Index)
 	c.confirmReads()
-	if m.Reject && c.lead.transfer.to == m.From {
+	f.Unfit = m.Reject
+	if m.Reject && c.lead.transfer.to == m.From && !c.unfit {
 		c.lead.transfer = transfer{} // it will not stand
 	}
 	if f.State() == progress.Snapshot && m.Index <= c.commit {

@@ -54,6 +54,8 @@ type FollowerStatus struct {
 	QuietTicks int
 	// Life is how often the node was removed from the group in this term.
 	Life uint64
+	// Unfit says that it declined the leadership when it was last heard (see SetUnfit).
+	Unfit bool
 }
 
 // Status returns a copy of the core's state. On a leader it allocates.
@@ -69,6 +71,7 @@ func (c *Core) Status() Status {
 		s.Followers = append(s.Followers, FollowerStatus{
 			Node: f.Node(), Learner: f.Kind() != voter, State: f.State(), Match: f.Match(), Next: f.Next(),
 			Snapshot: f.Sending(), InflightMessages: f.Window().Messages(), InflightBytes: f.Window().Bytes(), QuietTicks: f.Quiet(), Life: f.Life(),
+			Unfit: f.Unfit,
 		})
 	}
 	return s

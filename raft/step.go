@@ -131,6 +131,7 @@ func (c *Core) stepHigher(m wire.Message) error {
 			return nil // thesis section 4.2.3: a node that hears a leader does not help to depose it
 		}
 		c.become(m.Term, wire.NoNode)
+		c.ordered = m.Context == byOrder
 		return c.giveVote(m)
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.

@@ -48,8 +48,16 @@ func (c *Core) continueTransfer(f *progress.Follower) {
 	}
 	assert.That(f.Kind() == voter, "I13: leadership handed to who does not vote")
 	t.ordered = true
-	c.send(to(t.to, wire.MsgTimeoutNow))
+	order := to(t.to, wire.MsgTimeoutNow)
+	if c.unfit {
+		order.Context = byUnfitLeader
+	}
+	c.send(order)
 }
+
+// HandingOver reports whether the leadership is changing hands by plan, as far as this replica knows: it is the leader and has
+// begun a transfer, or it takes part in the election that was ordered. Each of the two lasts an election timeout at most.
+func (c *Core) HandingOver() bool { return c.lead.transfer.to != wire.NoNode || c.ordered }
 
 // AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already told to campaign may still win.
 func (c *Core) AbortTransfer() { c.lead.transfer = transfer{} }
@@ -72,12 +80,12 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// followTimeoutNow obeys the leader's order to campaign. A node that may not campaign declines, which ends the transfer.
+// followTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should not, declines.
 func (c *Core) followTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil
 	}
-	if !c.electable() {
+	if !c.electable() || c.unfit && m.Context != byUnfitLeader {
 		reply := to(m.From, wire.MsgHeartbeatReply)
 		reply.Reject, reply.Index = true, c.commit
 		c.send(reply)

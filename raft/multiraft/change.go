@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
 
 	"flotilla/raft"
@@ -142,16 +143,17 @@ func (g *group) endTransfers(why *wire.Error) {
 }
 
 // successor returns the voter that is best placed to take over, NoNode when there is none.
-func successor(core *raft.Core) wire.NodeID {
-	status := core.Status()
-	best := raft.FollowerStatus{}
-	for _, f := range status.Followers {
-		if f.Learner {
-			continue
-		}
-		if best.Node == wire.NoNode || f.Match > best.Match || f.Match == best.Match && f.QuietTicks < best.QuietTicks {
+func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
+
+// bestFollower returns what is known of the successor. A voter that is fit and answers comes first, then the one with the longest
+// log. The result is zero if there is no other voter.
+func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
+	willing := func(f raft.FollowerStatus) int64 { return oneIf(!f.Unfit && f.QuietTicks <= answeringTicks) }
+	for _, f := range core.Status().Followers {
+		better := cmp.Or(cmp.Compare(willing(f), willing(best)), cmp.Compare(f.Match, best.Match), cmp.Compare(best.QuietTicks, f.QuietTicks))
+		if !f.Learner && (best.Node == wire.NoNode || better > 0) {
 			best = f
 		}
 	}
-	return best.Node
+	return best
 }

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica applies only what is durable on its own disk. If that disk hangs or is full, a linearizable read would wait for it
-// without end. Such a read takes a detour: the leader's machine answers it.
+// A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the machine is stuck, a
+// linearizable read would wait without end. Such a read takes a detour: the leader's machine answers it.
 
 // errDetour is the cause of a refusal that sends a read to the leader.
 var errDetour = errors.New("the leader has to answer")
@@ -21,13 +22,14 @@ func (g *group) detour() *wire.Error {
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
 		return nil
 	}
-	err := g.diskErr()
-	if err == nil {
+	ailment := g.ailment()
+	if ailment.Serves() {
 		return nil
 	}
+	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", ailment))
 	return &wire.Error{
 		Code: wire.CodeNotLeader, Group: g.id, Leader: leader, Cause: errDetour,
-		Detail: fmt.Sprintf("on node %d %v", g.e.cfg.Self, err),
+		Detail: fmt.Sprintf("on node %d %v", g.e.cfg.Self, why),
 	}
 }
 

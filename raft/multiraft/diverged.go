@@ -52,6 +52,7 @@ func (g *group) overhear(m *wire.Message) {
 	if m.Type != wire.MsgHeartbeat {
 		return
 	}
+	g.overheard.Store(uint32(g.e.ticks.Load()))
 	d, diverged := errors.AsType[*divergence](g.fault.Load())
 	if diverged && g.e.cfg.Now().Sub(d.at) > outvotedElections*g.e.cfg.ElectionTimeout {
 		d.outvoted.Store(true)

@@ -21,6 +21,7 @@ type Engine struct {
 	beacons        beacons
 	early          earlyMail
 	calls          callWatch
+	pace           logPace
 	stepped        bool // driven by a Stepper: no goroutine is started
 	appliers       *applyPool
 	groups         sync.Map // wire.GroupID -> *group
@@ -138,6 +139,7 @@ func (e *Engine) keepTime() {
 			e.tick()
 			close(*e.nextTick.Swap(new(make(chan struct{}))))
 			e.watchMachines()
+			e.watchPace()
 		}
 	}
 }

@@ -50,7 +50,10 @@ type NodeReady struct{ Term wire.Term }
 // leads are handed away. DiskRecovered ends it.
 type DiskStalled struct{ Led int }
 
-// DiskRecovered says that commits go on after DiskStalled.
+// DiskSlow says that one log commit after another is slow: groups are handed to nodes that are not. DiskRecovered ends it.
+type DiskSlow struct{}
+
+// DiskRecovered says that commits go on after DiskStalled, or are quick again after DiskSlow.
 type DiskRecovered struct{}
 
 // DiskFull says that the log had no space for a commit, which is tried again. DiskFreed ends it.

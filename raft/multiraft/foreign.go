@@ -15,6 +15,7 @@ type foreignCall struct {
 	method string
 	slot   int          // in its callList, guarded by that lock
 	age    atomic.Int64 // ticks since the call last made progress
+	seen   uint64       // the machine's progress at the last tick; owned by the ticker
 	inside atomic.Bool  // it has called back into the engine, to read or write a snapshot
 }
 
@@ -27,13 +28,37 @@ func (c *foreignCall) resume() {
 	c.inside.Store(false)
 }
 
-// Names of the methods that savers call.
+// Progressor is a state machine that shows that a long call is still at work. Without that, a call that takes two election timeouts
+// counts as stuck.
+type Progressor interface {
+	StateMachine
+	// Progress returns a counter that the machine raises whenever it has done a part of its work, and never while it only waits.
+	// Concurrent queries must leave it alone, or they would hide an Apply that hangs. Progress is called once.
+	Progress() *atomic.Uint64
+}
+
+// progressed returns the counter of g's machine, or 0 if it has none.
+func (g *group) progressed() uint64 {
+	if g == nil || g.progress == nil {
+		return 0
+	}
+	return g.progress.Load()
+}
+
+// Names of the methods that run beside a group's applier.
 const (
+	methodVet         = "Vet"
+	methodQueryBeside = "QueryConcurrent"
 	methodWriteTo     = "Frozen.WriteTo"
 	methodCloseFrozen = "Frozen.Close"
 )
 
 func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
+
+// holdsApplier reports whether a group applies nothing during a call of method. The empty name stands for no call.
+func holdsApplier(method string) bool {
+	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
+}
 
 // callWatch knows the foreign calls under way. The zero value is ready.
 type callWatch struct {
@@ -123,18 +148,24 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 	return nil
 }
 
-// tick ages the calls. It returns the oldest stuck call of each group, and how many savers of data groups are in a machine's code.
-func (w *callWatch) tick(cfg *Config) (stuck map[wire.GroupID]MachineStuck, savers int) {
+// tick ages the calls. It returns one stuck call of each group, and how many savers of data groups are in a machine's code.
+// That call is the one that holds the applier, or else the oldest. A concurrent query is never stuck: it holds up only its caller,
+// who also chose how long it takes.
+func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *foreignCall) {
-		if c.inside.Load() {
+		if c.inside.Load() || c.method == methodQueryBeside {
 			return
 		}
 		if c.group != wire.MetadataGroup && bySaver(c.method) {
 			savers++
 		}
-		age := time.Duration(c.age.Add(1)) * cfg.Heartbeat
-		if age > max(stuckElections*cfg.ElectionTimeout, stuck[c.group].For) {
+		if done := e.lookup(c.group).progressed(); done != c.seen && holdsApplier(c.method) {
+			c.seen = done
+			c.age.Store(0)
+		}
+		age, other := time.Duration(c.age.Add(1))*e.cfg.Heartbeat, stuck[c.group]
+		if age > stuckElections*e.cfg.ElectionTimeout && !holdsApplier(other.Method) && (holdsApplier(c.method) || age > other.For) {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}
 	})
@@ -144,7 +175,7 @@ func (w *callWatch) tick(cfg *Config) (stuck map[wire.GroupID]MachineStuck, save
 // watchMachines reports the machines that are stuck and keeps them from delaying others. The ticker calls it.
 func (e *Engine) watchMachines() {
 	before := e.calls.stuckNow()
-	stuck, savers := e.calls.tick(&e.cfg)
+	stuck, savers := e.calls.tick(e)
 	e.calls.stuck.Store(&stuck)
 	var waiting int64
 	for id, event := range stuck {

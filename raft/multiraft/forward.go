@@ -13,7 +13,7 @@ type operation uint8
 const (
 	opPropose    operation = 1 // data is a command; reply [index, term, value]
 	opQuery      operation = 2 // data is a request; reply [0, 0, answer]
-	opQueryStale operation = 3 // as opQuery; served, but not sent by this version
+	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
 
@@ -120,6 +120,12 @@ func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, r
 	return res.Value, readOnly(err)
 }
 
+// QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has a state to show.
+func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
+	res, err := e.forward(ctx, to, forwardRequest{group: id, op: opQueryStale, data: request})
+	return res.Value, readOnly(err)
+}
+
 // LeadsAt returns nil if node at takes itself for the leader of group id. If it knows another leader, the error names that one.
 func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
 	// A transfer to itself changes nothing at a leader, and any other node refuses it.
@@ -222,6 +228,11 @@ func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
 	}
 	if req.op != opTransfer && req.op != opChange && g.clogged() {
 		return request{}, e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+	}
+	if req.op == opQueryStale {
+		if c := g.condition(); c == Replaying || c == Stuck && g.readers == nil {
+			return request{}, e.failed(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", e.cfg.Self, c))
+		}
 	}
 	r := request{group: g.id, g: g, op: req.op, fromPeer: true}
 	err = r.readData(req.data)

@@ -11,20 +11,23 @@ import (
 
 // group is one replica on this node. Its fields have one owner each; there is no lock.
 type group struct {
-	id      wire.GroupID
-	e       *Engine
-	w       *worker
-	machine StateMachine               // called by the applier that runs the group
-	vet     func(command []byte) error // nil accepts every command
-	readers chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	id       wire.GroupID
+	e        *Engine
+	w        *worker
+	machine  StateMachine               // called by the applier that runs the group
+	vet      func(command []byte) error // nil accepts every command
+	readers  chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	progress *atomic.Uint64             // nil unless machine is a Progressor
 
 	// Owned by the worker.
 	core        *raft.Core
-	active      bool  // it is in worker.active
-	quickVet    bool  // never changes; it shares a word with active
-	slot        int   // its place in worker.groups
-	maxCommand  int32 // never changes; it shares a word with eager
-	eager       int32 // ticks for which GroupConfig.Campaign still holds
+	active      bool      // it is in worker.active
+	quickVet    bool      // never changes; it shares a word with active
+	told        Condition // as of the last tick
+	lostLead    int32     // ticks since leadership was lost with proposals pending
+	slot        int       // its place in worker.groups
+	maxCommand  int32     // never changes; it shares a word with eager
+	eager       int32     // ticks for which GroupConfig.Campaign still holds
 	rest        restState
 	incoming    []*proposal
 	pending     pendingBook
@@ -33,11 +36,10 @@ type group struct {
 	promote     wire.Index                      // the promotion under way, 0 for none
 	learner     wire.NodeID                     // caught up as of this turn, NoNode for none
 	bumped      wire.Term                       // the last term in which the epoch bump was proposed
-	lostLead    int                             // ticks since leadership was lost with proposals pending
 	handed      wire.Index                      // last index handed to apply
 	refused     map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
 	appliedTerm wire.Term                       // of the last entry the machine applied
-	seen        uint64                          // the applied index as of the last tick
+	seen        uint64                          // the applied index plus the progress, as of the last tick
 	snaps       snapshots                       // anyone may read snaps.machine, which never changes
 
 	// Written by one, read by anyone.
@@ -45,12 +47,15 @@ type group struct {
 	commit  atomic.Uint64        // by the worker
 	applied atomic.Uint64        // by the applier
 	kept    atomic.Uint64        // by the applier: a machine on disk restarts at this index or later
+	// replayTo is the index below which the replica is Replaying, by the worker.
+	replayTo atomic.Uint64
 	// snapshot is the index of the newest one here, by the worker.
 	snapshot    atomic.Uint64
 	fault       atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
 	stuck       atomic.Bool                // by the applier: the machine has no space
 	asleep      atomic.Bool                // by the worker
-	still       atomic.Int64               // by the worker: ticks without progress
+	still       atomic.Int32               // by the worker: ticks without progress
+	overheard   atomic.Uint32              // Engine.ticks, cut off, at the last heartbeat for a replica that is out of service; 0 for none
 	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
 	// refusing are the keys of refused; by the worker, nil before the first.
 	refusing atomic.Pointer[[]wire.NodeID]
@@ -98,6 +103,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
 		g.readers = make(chan struct{}, maxConcurrentQueries)
 	}
+	if p, ok := cfg.Machine.(Progressor); ok {
+		g.progress = p.Progress()
+	}
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
 	g.reads.next = seed
 	if cfg.Campaign {
@@ -128,6 +136,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 	if err == nil { // the machine may have applied changes of membership that the store has not been told of
 		g.snaps.begin(e, g, cfg.Applied)
+		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 	} else {
 		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // the node starts with its other groups

@@ -64,7 +64,7 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 // waitOutLeader counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
 // that does not arrive within two election timeouts, they fail with CodeUnknownOutcome.
 func (g *group) waitOutLeader() {
-	if g.lostLead++; g.lostLead > 2*g.e.cfg.electionTicks() {
+	if g.lostLead++; int(g.lostLead) > 2*g.e.cfg.electionTicks() {
 		g.lostLead = 0
 		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has told the outcome"))
 	}

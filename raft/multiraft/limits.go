@@ -66,6 +66,8 @@ const (
 	shedFactor = 16
 	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.
 	freshBeaconTicks = 2
+	// answeringTicks is the longest silence of a follower that answers every heartbeat.
+	answeringTicks = 3
 	// eagerTicks is the interval at which GroupConfig.Campaign asks again, because the other replicas may not have existed yet.
 	eagerTicks = 2
 	// maxEarlyLetters bounds earlyMail, at twice the replicas that a steward makes at once.

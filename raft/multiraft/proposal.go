@@ -94,12 +94,12 @@ func (n NotYet) Error() string { return string(n) }
 func (p *proposal) vet() (err error) {
 	g := p.g
 	if g.e.cfg.NoGoexit { // unlike foreign, this allocates nothing
-		g.e.inline(&p.vetting, g.id, "Vet", func() error { return g.vet(p.data) }, func(result error) { err = result })
+		g.e.inline(&p.vetting, g.id, methodVet, func() error { return g.vet(p.data) }, func(result error) { err = result })
 	} else {
-		err = g.e.foreign(g.id, "Vet", func(*foreignCall) error { return g.vet(p.data) })
+		err = g.e.foreign(g.id, methodVet, func(*foreignCall) error { return g.vet(p.data) })
 	}
 	if abort, ok := err.(*guard.Abort); ok {
-		return g.requestAborted(wire.CodeBadRequest, "Vet", abort)
+		return g.requestAborted(wire.CodeBadRequest, methodVet, abort)
 	}
 	if why, ok := err.(NotYet); ok {
 		return g.errorf(wire.CodeNotApplied, "%s", why)

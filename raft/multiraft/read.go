@@ -3,6 +3,7 @@ package multiraft
 import (
 	"bytes"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -113,7 +114,7 @@ type readBook struct {
 	// refused is set when the core refused the last round. The next one waits for a tick or a leader.
 	refused bool
 	// leaderless counts the ticks for which no leader has been known.
-	leaderless int
+	leaderless int32
 }
 
 // ask begins a round for the reads that wait.
@@ -172,11 +173,11 @@ func (b *readBook) answer(g *group, a raft.Read) {
 // under a new number, because a message may be lost. If no leader is known for limit ticks, all reads fail: that is longer than
 // an election, so the majority is probably lost.
 func (b *readBook) tick(g *group, limit int) bool {
-	b.leaderless++
+	b.leaderless = min(b.leaderless, math.MaxInt32-1) + 1
 	if g.view.Load().leader != wire.NoNode {
 		b.leaderless = 0
 	}
-	if b.leaderless > limit && len(b.waiting)+len(b.rounds) > 0 {
+	if int(b.leaderless) > limit && len(b.waiting)+len(b.rounds) > 0 {
 		b.drop(g.errorf(wire.CodeNoLeader, "none for %v", time.Duration(b.leaderless)*g.e.cfg.Heartbeat))
 	}
 	for i := 0; i < len(b.rounds); i++ {

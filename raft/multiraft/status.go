@@ -40,6 +40,10 @@ type GroupStatus struct {
 	// it, or commands are refused for lack of space.
 	// In any role it is not nil while a call of the machine is stuck, and then names the method.
 	Stuck error
+	// Condition says whether the replica can serve and lead.
+	Condition Condition
+	// LeftBehind is set while the replica is out of service and its group goes on under a leader on another node.
+	LeftBehind bool
 	// Asleep is set while the replica sleeps. It then has a leader and has applied everything.
 	Asleep bool
 }
@@ -95,8 +99,11 @@ func (g *group) status() GroupStatus {
 		Members: v.members, SteadyTicks: int(g.e.ticks.Load() - since), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
 	}
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
+	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
+		heard := g.overheard.Load()
+		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
 	if peers := g.refusing.Load(); peers != nil {
 		s.Refusing = *peers
@@ -109,14 +116,15 @@ func (g *group) status() GroupStatus {
 	return s
 }
 
-// watchProgress counts the ticks for which a leader has had unapplied entries and has applied none.
+// watchProgress counts the ticks for which a leader has had unapplied entries and its machine has done nothing.
 func (g *group) watchProgress() {
 	applied, waits := g.applied.Load(), false
-	if g.view.Load().role == raft.Leader && applied == g.seen {
+	done := applied + g.progressed()
+	if g.view.Load().role == raft.Leader && done == g.seen {
 		_, last := g.e.cfg.Log.Bounds(g.id)
 		waits = uint64(last) > applied
 	}
-	g.seen = applied
+	g.seen = done
 	if waits {
 		g.still.Add(1)
 	} else {
@@ -132,7 +140,7 @@ func (g *group) whyStuck() error {
 		return g.errorf(wire.CodeStorage, "the log has no space")
 	case g.stuck.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")
-	case still > 2*int64(g.e.cfg.electionTicks()):
+	case int(still) > 2*g.e.cfg.electionTicks():
 		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait", time.Duration(still)*g.e.cfg.Heartbeat)
 	}
 	return nil

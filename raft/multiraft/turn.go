@@ -69,6 +69,7 @@ func (w *worker) tick() {
 
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
+	w.heedCondition(g)
 	w.tickSleep(g)
 	g.core.Tick()
 	g.standEarly(g.core)
@@ -160,6 +161,9 @@ func (w *worker) stepMessage(l *letter) {
 		return
 	}
 	w.activate(g)
+	if l.m.Type == wire.MsgTimeoutNow { // a replica that has slept was not told lately
+		g.core.SetUnfit(w.unfit(g))
+	}
 	if !w.stepCore(g, &l.m) {
 		return
 	}
@@ -283,6 +287,7 @@ func (w *worker) collectGroup(g *group) {
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
+			g.noteWritten(rd.Update.Entries)
 			w.batch.add(g, rd)
 		}
 		if len(rd.Committed) > 0 {

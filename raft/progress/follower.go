@@ -27,6 +27,8 @@ type Follower struct {
 	state State
 	// Late says that it answered its last read round after a majority had.
 	Late bool
+	// Unfit says that its last heartbeat reply declined the leadership.
+	Unfit bool
 	// life is how often the node was removed from the group in this term.
 	life uint64
 

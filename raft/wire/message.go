@@ -26,6 +26,7 @@ const (
 	// the number of the latest read round, 0 for none.
 	MsgHeartbeat MessageType = 7
 	// MsgHeartbeatReply answers with the same Context. Hint is 1 if it answers no heartbeat and is meant to wake the leader.
+	// Reject says that its sender declines the leadership.
 	MsgHeartbeatReply MessageType = 8
 	// MsgReadIndex asks the leader for a read index on behalf of From; Context is From's own number.
 	MsgReadIndex MessageType = 9

@@ -1,0 +1,77 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// Condition says what a replica is good for. Ask it with Serves, CanLead and HasState; package raft/multiraft names its values.
+type Condition = multiraft.Condition
+
+// Progressor is a StateMachine that shows that a long call is still at work. Without that, a call that takes two election
+// timeouts counts as stuck. Its method is Progress() *atomic.Uint64; see package raft/multiraft.
+type Progressor = multiraft.Progressor
+
+// Condition returns the condition of this node's replica. It takes no lock and does not wake the group, so it is cheap enough to
+// call for each request. While the replica is awake, Host.Follow names the group within a heartbeat of a change.
+//
+// A replica that is new in its group counts as replaying until it has applied the change that added it.
+func (g *Group) Condition() Condition {
+	c := g.host.engine.Condition(g.id)
+	if c.HasState() && g.filling() {
+		return multiraft.Replaying
+	}
+	return c
+}
+
+// filling reports whether the replica here is no member, or has yet to apply the change that made it one.
+func (g *Group) filling() bool {
+	self := g.host.identity.NodeID
+	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	s, _ := g.host.engine.GroupStatus(g.id)
+	return !s.Members.Contains(self) || s.Applied < placed.ReplicaSince(self)
+}
+
+// QuerySerializable answers request from a state that may be old, and needs no majority. Unlike QueryStale, it avoids a replica
+// that does not serve:
+//
+//   - If the replica here has stopped applying, the leader answers. Without one, the replica does.
+//   - If it still replays after a start, the call is Query. An older state than before the start is never shown.
+//   - If there is no replica here, or one that is new or out of service, the call is Query. Without a leader, any voter answers.
+func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
+	c := g.Condition()
+	if !c.HasState() {
+		if g.inService() && !g.filling() {
+			return g.Query(ctx, request)
+		}
+		return g.queryAnywhere(ctx, request)
+	}
+	if !c.Serves() {
+		if s, _ := g.host.engine.GroupStatus(g.id); s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
+			if answer, err := g.host.engine.QueryStaleAt(ctx, s.Leader, g.id, request); !worthAnotherMember(err) {
+				return answer, err
+			}
+		}
+	}
+	return g.QueryStale(ctx, request)
+}
+
+// queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.
+func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
+	answer, err := g.Query(ctx, request)
+	if !worthAnotherMember(err) || ctx.Err() != nil {
+		return answer, err
+	}
+	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	for _, voter := range placed.Members.Voters { // a learner may still be empty
+		if voter == g.host.identity.NodeID {
+			continue
+		}
+		if answer, err := g.host.engine.QueryStaleAt(ctx, voter, g.id, request); !worthAnotherMember(err) {
+			return answer, err
+		}
+	}
+	return nil, err
+}

@@ -1,0 +1,124 @@
+package multiraft
+
+import (
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// Condition says whether a replica can serve and whether it can lead. It is the only judgement of that: reads, watches, hand-overs,
+// health checks and status all follow it. It is about the replica alone, so a Fit one may still know no leader.
+type Condition uint8
+
+// The conditions. If several apply, the replica is in the first.
+const (
+	// Absent says that the node has no replica of the group.
+	Absent Condition = iota
+	// OutOfService says that the replica is quarantined.
+	OutOfService
+	// Replaying says that the machine may lack commands that this node has shown to clients before, as after a start.
+	Replaying
+	// Stalled says that the disk hangs, is full or has failed, so nothing new is applied.
+	Stalled
+	// Stuck says that a call of the machine makes no progress, and that commands wait behind it.
+	Stuck
+	// Slow says that one write to the log after another takes a large part of an election timeout.
+	Slow
+	// Fit says that nothing is wrong.
+	Fit
+)
+
+// String returns the condition in words.
+func (c Condition) String() string {
+	return [...]string{"absent", "out of service", "replaying", "stalled", "stuck", "slow", "fit"}[c]
+}
+
+// HasState reports whether the machine's state may be shown to a client that accepts an old one.
+func (c Condition) HasState() bool { return c > Replaying }
+
+// Serves reports whether the replica applies what its group commits. Only then may anybody wait for news at it.
+func (c Condition) Serves() bool { return c >= Slow }
+
+// CanLead reports whether the replica is a good leader. Any other hands the leadership to one that is, and does not take it back.
+func (c Condition) CanLead() bool { return c == Fit }
+
+// Condition returns the condition of this node's replica of group id. It takes no lock and does not wake the group.
+func (e *Engine) Condition(id wire.GroupID) Condition {
+	if g := e.lookup(id); g != nil {
+		return g.condition()
+	}
+	return Absent
+}
+
+func (g *group) condition() Condition {
+	if g.fault.Load() != nil {
+		return OutOfService
+	}
+	if g.applied.Load() < max(g.replayTo.Load(), 1) {
+		return Replaying
+	}
+	return g.ailment()
+}
+
+// ailment is condition without regard to what the machine has applied: Stalled, Stuck, Slow or Fit.
+func (g *group) ailment() Condition {
+	switch {
+	case g.e.fenced.Load() || g.diskErr() != nil:
+		return Stalled
+	case holdsApplier(g.e.calls.stuckNow()[g.id].Method):
+		return Stuck
+	case g.e.pace.slow.Load():
+		return Slow
+	}
+	return Fit
+}
+
+// maxIdleTail bounds the entries that lastCommand reads. Each election leaves one.
+const maxIdleTail = 16
+
+// lastCommand returns an index up to which a replica may have applied commands before this start. known is an index that it will
+// reach without a leader. The stored commit index lags, so every command in the log counts. Other entries change nothing that
+// a client sees.
+func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
+	var entries []wire.Entry
+	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
+		var err error
+		if entries, err = e.cfg.Log.Entries(id, entries[:0], last, last+1, 1); err != nil || entries[0].Kind == wire.EntryData {
+			break
+		}
+	}
+	return last
+}
+
+// noteWritten ends the replay before entries that replace others. Those were never committed, so nobody has seen them.
+func (g *group) noteWritten(entries []wire.Entry) {
+	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
+		g.replayTo.Store(uint64(entries[0].Index) - 1)
+	}
+}
+
+// unfit reports whether g should avoid the leadership. A replica that has applied all that it knows to be committed replays only
+// for lack of a leader, so it may become one.
+func (w *worker) unfit(g *group) bool {
+	return w.draining || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.told < g.handed
+}
+
+// heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
+func (w *worker) heedCondition(g *group) {
+	if now := g.condition(); now != g.told {
+		g.told = now
+		g.changed()
+	}
+	unfit := w.unfit(g)
+	g.core.SetUnfit(unfit)
+	if !unfit || g.view.Load().role != raft.Leader {
+		return
+	}
+	// A new leader has yet to hear which followers are fit, and may have a moment's replay left.
+	if w.e.ticks.Load()-g.steadySince.Load() < int64(w.e.cfg.electionTicks()) {
+		return
+	}
+	// Proposals wait during a transfer, so none is tried with a follower that does not keep up.
+	if to := bestFollower(g.core); to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {
+		_ = g.core.TransferTo(to.Node) // it is tried again with the next tick
+	}
+}

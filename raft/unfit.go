@@ -1,0 +1,24 @@
+package raft
+
+// A host may know that its replica would be a poor leader, for example because its state machine hangs. It then calls SetUnfit.
+// An unfit replica votes and replicates as any other, and only avoids the leadership:
+//
+//   - Its heartbeat replies have Reject set, so its leader knows (FollowerStatus.Unfit) and gives up a transfer to it.
+//   - It declines an order to campaign, unless the leader that gives the order is unfit too.
+//   - It campaigns one election timeout later than others. It does campaign, because its log may be the only one that can win.
+//
+// Safety depends on none of this.
+
+// byUnfitLeader is MsgTimeoutNow's Context when its sender is unfit.
+const byUnfitLeader = 1
+
+// SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host calls TransferTo.
+func (c *Core) SetUnfit(unfit bool) { c.unfit = unfit }
+
+// campaignDelay returns the ticks that this replica leaves to fitter ones after its election timeout.
+func (c *Core) campaignDelay() int {
+	if c.unfit && !c.soleVoter() {
+		return c.cfg.ElectionTicks
+	}
+	return 0
+}

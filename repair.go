@@ -17,6 +17,7 @@ import (
 	"flotilla/raft"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
@@ -30,6 +31,15 @@ func damaged(err error) bool {
 	var known *logstore.QuarantineError
 	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
 		errors.Is(err, ErrDamaged) || multiraft.Outvoted(err)
+}
+
+// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. Package server/keyspaces implements it.
+type KeyspaceFiles interface {
+	// Identify tells the store the cluster whose files it holds. Open calls it before the first machine is made.
+	Identify(cluster wire.ClusterID)
+	// Scrub reads all files once, and returns how many bytes it read and how many files it found damaged. It reports those
+	// itself. It calls wait with the size of each piece, and ends if that fails. One call runs at a time.
+	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
 // ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, and does not block.

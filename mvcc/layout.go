@@ -133,6 +133,7 @@ func readLease(id int64, b numbers) Lease {
 type head struct {
 	state.Head
 	applied      int64
+	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
 
 	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.

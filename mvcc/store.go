@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Damaged is called once for a machine that has found its file damaged and serves no more. It must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
+	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches and the defaults below.
+	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
+	Memory int64
 	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a slice of other work. Default: 8 MiB.
 	FlushBytes int64
 	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
@@ -76,7 +80,7 @@ type Store struct {
 
 // Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir with the first file.
 func Open(dir string, o Options) (*Store, error) {
-	if dir == "" || o.FlushBytes < 0 || o.MaxDirtyBytes < 0 || o.MaxOpenFiles < 0 {
+	if dir == "" || o.Memory < 0 || o.FlushBytes < 0 || o.MaxDirtyBytes < 0 || o.MaxOpenFiles < 0 {
 		return nil, errors.New("a store of keyspaces needs a directory, and limits that are not negative")
 	}
 	dir, err := filepath.Abs(dir)
@@ -84,13 +88,14 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, err
 	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, 8<<20), cmp.Or(o.MaxDirtyBytes, 256<<20)
+	memory := cmp.Or(o.Memory, math.MaxInt64)
+	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
 	if o.FreeSpace == nil {
 		o.FreeSpace = diskspace.Free
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), (*os.File).Sync
-	s.pool.MaxCached = cacheBytes
+	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { return key[0] == tableKeys } // every write reads this table
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }

@@ -135,4 +135,8 @@ type GroupConfig struct {
 	QuickVet bool
 	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
 	MaxCommand int
+
+	// salt is added to the replica's seed. After RestartGroup, it keeps answers to the reads of the earlier replica from confirming
+	// new ones.
+	salt uint64
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -39,8 +40,8 @@ func (h *Host) GroupFor(key []byte) *Group {
 func (g *Group) ID() GroupID { return g.id }
 
 // Propose replicates data, has the group's machine apply it and returns the result. If another node leads, the command is
-// forwarded once. If no leader is known, it fails at once with CodeNoLeader; WaitLeader waits for one. Deadline and retries are up
-// to the caller.
+// forwarded. A planned hand-over only delays it. If no leader is known otherwise, it fails at once with CodeNoLeader; WaitLeader
+// waits for one. Deadline and retries are up to the caller, but the wait ends soon after the leader was lost or replaced.
 //
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it again only if that is harmless or
 // your machine detects repeats.
@@ -62,7 +63,25 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	if placed, found := g.host.catalog.View().FindGroup(g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
-	return elsewhere(g, func(to NodeID) (Result, error) { return g.host.engine.ProposeAt(ctx, to, g.id, data) })
+	return elsewhere(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
+}
+
+// proposeAt has node to propose data. No replica here tells when that node is replaced as the leader, so a proposal that takes long
+// asks it. As at a replica, a former leader has two election timeouts to tell the outcome.
+func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	every := g.host.cfg.ElectionTimeout
+	defer time.AfterFunc(every, func() {
+		for refusals := 0; ctx.Err() == nil; _ = pause.For(ctx, every) {
+			if refusals++; g.host.engine.LeadsAt(ctx, to, g.id) == nil {
+				refusals = 0
+			} else if refusals > 2 {
+				cancel(errors.New("the leader was replaced, and has not told the outcome"))
+			}
+		}
+	}).Stop()
+	return g.host.engine.ProposeAt(ctx, to, g.id, data)
 }
 
 // proposed counts the outcome of a proposal and returns the error for its caller.
@@ -141,26 +160,39 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// elsewhere asks the other members of the group in turn, each at most once, and follows their hints at the leader. It goes on only
-// after an error that rules out an effect. If there is no other member, it returns why the replica here does not serve.
-func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (out T, err error) {
+// elsewhere asks the other members of the group in turn, and follows their hints at the leader. It goes on only after an error that
+// rules out an effect. If there is no other member, it returns why the replica here does not serve.
+// While the leadership changes hands, it begins again, for an election timeout at most.
+func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
+	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+		out, moving, err := askMembers(g, ask)
+		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || pause.For(g.host.life, delay) != nil {
+			return out, err
+		}
+	}
+}
+
+// askMembers is one round of elsewhere, in which each member is asked once at most. moving says that all refused, and that one
+// named a leader that had named another or is stopping.
+func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
 		err = s.Err
 	}
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
-	asked := map[NodeID]bool{g.host.identity.NodeID: true}
+	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	for _, id := range slices.Concat(placed.Members.Voters, placed.Members.Learners, placed.Voters) {
-		for id != wire.NoNode && !asked[id] {
-			asked[id] = true
+		for id != wire.NoNode && refusals[id] == 0 {
 			if out, err = ask(id); !worthAnotherMember(err) {
-				return out, err
+				return out, false, err
 			}
 			refused, _ := errors.AsType[*Error](err)
+			refusals[id] = refused.Code
 			id = refused.Leader
+			moving = moving || refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
 		}
 	}
-	return out, err
+	return out, moving, err
 }
 
 // worthAnotherMember reports whether err rules out an effect, and another member may not share it.
@@ -219,13 +251,13 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 //
 // Errors are *Error: CodeNoLeader when ctx ends, with the last obstacle as a cause; CodeUnknownGroup; CodeStopped.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
-	for pause := time.Millisecond; ; pause = min(2*pause, g.host.cfg.Heartbeat) {
+	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		leader, err := g.leader(ctx)
 		if err == nil {
 			return leader, nil
 		}
 		if err = g.confirmUnknown(ctx, err); CodeOf(err) != CodeUnknownGroup {
-			err = g.sleep(ctx, pause, err)
+			err = g.sleep(ctx, delay, err)
 		}
 		if err != nil {
 			return wire.NoNode, err
@@ -249,14 +281,14 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 
 // awaitReplica blocks while this node is to have a replica of the group and has not made it yet.
 func (g *Group) awaitReplica(ctx context.Context) error {
-	for pause := time.Millisecond; !g.local(); pause = min(2*pause, g.host.cfg.Heartbeat) {
+	for delay := time.Millisecond; !g.local(); delay = min(2*delay, g.host.cfg.Heartbeat) {
 		if err := g.learn(ctx); err != nil {
 			return err
 		}
 		if placed, _ := g.host.catalog.View().FindGroup(g.id); !placed.Hosted(g.host.identity.NodeID) {
 			break
 		}
-		if err := g.sleep(ctx, pause, errors.New("the replica here is not made yet")); err != nil {
+		if err := g.sleep(ctx, delay, errors.New("the replica here is not made yet")); err != nil {
 			return err
 		}
 	}

@@ -136,7 +136,9 @@ func (c *Core) stepHigher(m wire.Message) error {
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
+			ordered := c.leaderAlive() // hardly anything else deposes a live leader, and the vote request may come second
 			c.become(m.Term, wire.NoNode)
+			c.ordered = ordered
 		}
 	case wire.MsgReadIndex:
 		return c.refuseReadIndex(m)

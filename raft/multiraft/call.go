@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -65,7 +66,8 @@ func (c *Call) finish(r Result, err error) {
 
 // forward is Engine.forward through the Forwarder.
 func (c *Call) forward() {
-	e, req := c.s.e, c.r.forwardRequest()
+	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
+	e, req, turns := c.s.e, c.r.forwardRequest(), c.r.turns
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		c.finish(Result{}, e.failed(err))
@@ -82,10 +84,18 @@ func (c *Call) forward() {
 	}
 	c.cancel = func() { endHop() } // for a Leave from within the Forwarder
 	cancel := c.s.forward(c.r.hop, encoded, func(reply []byte, err error) {
-		if endHop() {
-			c.finish(e.endForward(req.group, reply, err))
+		if !endHop() {
+			return
+		}
+		if result, err := e.endForward(req.group, reply, err); c.r.redirected(err) {
+			c.proceed()
+		} else {
+			c.finish(result, err)
 		}
 	})
+	if c.r.turns != turns { // the reply came at once, and the next hop has begun
+		return
+	}
 	c.cancel = func() {
 		if endHop() {
 			cancel()

@@ -54,7 +54,7 @@ func (c *caller) answer(out outcome) {
 
 // leave gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller leaves:
 //
-//   - If the worker has not taken the proposal yet, worker.propose drops it. It is never applied: CodeTimeout.
+//   - If the worker has not taken the proposal yet, worker.proposeGroup drops it. It is never applied: CodeTimeout.
 //   - Otherwise nothing takes it back. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
 //
 // The same holds for a leader transfer. A read has no effect and is never taken.

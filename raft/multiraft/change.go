@@ -70,7 +70,7 @@ func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 
 // TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not forward again.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
-	_, err := e.forward(ctx, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
+	_, err := e.forward(ctx, e.life, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
 	return err
 }
 

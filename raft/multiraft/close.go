@@ -77,7 +77,7 @@ func (w *worker) checkDrained() {
 		}
 		v := g.view.Load()
 		leads := v.role == raft.Leader && len(v.members.AllVoters()) > 1
-		if leads || g.pending.len() > 0 || g.handed > wire.Index(g.applied.Load()) {
+		if leads || len(g.incoming)+g.pending.len() > 0 || g.handed > wire.Index(g.applied.Load()) {
 			return
 		}
 	}

@@ -69,6 +69,7 @@ func (g *group) publish(v *view) {
 	if v.leader != g.view.Load().leader {
 		g.steadySince.Store(g.e.ticks.Load())
 	}
+	v.tenure = g.tenureAfter(g.view.Load(), v)
 	old := g.view.Swap(v)
 	if g.rest.slept {
 		g.rest.slept = false

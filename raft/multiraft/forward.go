@@ -111,18 +111,18 @@ func readForwardReply(b []byte) (Result, error) {
 
 // ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
-	return e.forward(ctx, to, forwardRequest{group: id, op: opPropose, data: data})
+	return e.forward(ctx, e.life, to, forwardRequest{group: id, op: opPropose, data: data})
 }
 
 // QueryAt is Query with the machine of node to, which must hold a replica.
 func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
-	res, err := e.forward(ctx, to, forwardRequest{group: id, op: opQuery, data: request})
+	res, err := e.forward(ctx, e.life, to, forwardRequest{group: id, op: opQuery, data: request})
 	return res.Value, readOnly(err)
 }
 
 // QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has a state to show.
 func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
-	res, err := e.forward(ctx, to, forwardRequest{group: id, op: opQueryStale, data: request})
+	res, err := e.forward(ctx, e.life, to, forwardRequest{group: id, op: opQueryStale, data: request})
 	return res.Value, readOnly(err)
 }
 
@@ -142,14 +142,14 @@ func readOnly(err error) error {
 	return err
 }
 
-// forward sends req to another node and returns its answer. The wait ends with ctx or with the engine.
-func (e *Engine) forward(ctx context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
+// forward sends req to another node and returns its answer. The wait ends with ctx or until. The latter must end with the engine.
+func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		return Result{}, e.failed(err)
 	}
 	defer e.bytes.Add(-req.cost())
-	reply, err := e.carry(ctx, to, encoded)
+	reply, err := e.carry(ctx, until, to, encoded)
 	return e.endForward(req.group, reply, err)
 }
 
@@ -158,14 +158,14 @@ type untilForwarder interface {
 	ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
 
-// carry is Transport.Forward, which also ends with the engine.
-func (e *Engine) carry(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+// carry is Transport.Forward, which also ends with until.
+func (e *Engine) carry(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if t, ok := e.cfg.Transport.(untilForwarder); ok {
-		return t.ForwardUntil(ctx, e.life, to, request)
+		return t.ForwardUntil(ctx, until, to, request)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(e.life, func() { cancel(context.Cause(e.life)) })()
+	defer context.AfterFunc(until, func() { cancel(context.Cause(until)) })()
 	return e.cfg.Transport.Forward(ctx, to, request)
 }
 

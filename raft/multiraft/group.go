@@ -73,6 +73,7 @@ type view struct {
 	term    wire.Term
 	leader  wire.NodeID
 	members wire.Membership
+	tenure  *tenure // set by publish; nil before the first leader
 }
 
 // logReader is one group's part of the log store.

@@ -62,9 +62,10 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 }
 
 // waitOutLeader counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
-// that does not arrive within two election timeouts, they fail with CodeUnknownOutcome.
+// that does not arrive within two election timeouts, they fail with CodeUnknownOutcome. They fail at once if this replica could not
+// apply them anyway.
 func (g *group) waitOutLeader() {
-	if g.lostLead++; int(g.lostLead) > 2*g.e.cfg.electionTicks() {
+	if g.lostLead++; int(g.lostLead) > 2*g.e.cfg.electionTicks() || !g.ailment().Serves() {
 		g.lostLead = 0
 		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has told the outcome"))
 	}

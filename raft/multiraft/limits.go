@@ -104,6 +104,8 @@ const (
 
 	// maxForwardBytes bounds a forwarded request: a command and its frame.
 	maxForwardBytes = LargestCommand + 64
+	// maxRedirects is how often a proposal follows the leadership to another node. Balancing moves it once or twice in a row.
+	maxRedirects = 4
 	// forwardTimeout bounds what this node does on behalf of another one whose caller set no deadline, so that
 	// forwarded requests cannot pile up behind a group that makes no progress.
 	forwardTimeout = 30 * time.Second

@@ -179,14 +179,15 @@ func TestForwardOnce(t *testing.T) {
 			v.leader = pair[1].id
 			pair[0].engine.lookup(1).view.Store(&v)
 		}
-		_, err := a.engine.Propose(within(time.Second), 1, []byte("x"))
+		_, err := a.engine.ProposeAt(within(time.Second), b.id, 1, []byte("x"))
 		wantCode(t, err, wire.CodeNotLeader)
 		var w *wire.Error
 		if errors.As(err, &w); w.Leader != leader.id {
 			t.Errorf("names leader %d, want %d", w.Leader, leader.id)
 		}
-		if a.port.mu.forwards != 1 || b.port.mu.forwards != 0 {
-			t.Errorf("%d and %d hops, want 1 and 0", a.port.mu.forwards, b.port.mu.forwards)
+		mustPropose(t, a.engine, 1, "its sender follows the hint")
+		if a.port.mu.forwards != 3 || b.port.mu.forwards != 0 {
+			t.Errorf("%d and %d hops, want 3 and 0", a.port.mu.forwards, b.port.mu.forwards)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 
@@ -16,6 +17,7 @@ import (
 //	  |            v                                     |
 //	  +-----> goes to the leader (hop) ----- reply ------+
 //
+// A proposal that the other node refuses because the leadership has moved goes round again (redirected).
 // A request that is refused, or has nothing to wait for, is done when begin returns.
 type request struct {
 	group    wire.GroupID
@@ -33,6 +35,7 @@ type request struct {
 	proposal *proposal   // holds local for opPropose, opChange and opBarrier
 	read     *read       // holds local for opQuery, opQueryStale and opWait
 	hop      wire.NodeID // the node to forward it to, else NoNode
+	turns    int         // how often it was redirected
 	out      outcome     // valid when neither local nor hop is set
 }
 
@@ -66,8 +69,8 @@ func (r *request) begin(e *Engine, expired error) {
 	}
 }
 
-// mayHop reports whether r may be forwarded to the leader. A request takes one hop at most, because two nodes can each
-// take the other for the leader.
+// mayHop reports whether r may be forwarded to the leader. The node that gets it never passes it on, because two
+// nodes can each take the other for the leader.
 func (r *request) mayHop() bool {
 	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
@@ -117,24 +120,68 @@ func (r *request) left(err *wire.Error) {
 
 // wait blocks until r is done or ctx ends.
 func (r *request) wait(ctx context.Context) (Result, error) {
-	if r.local != nil {
-		if out, left := r.waitHere(ctx); left != nil {
-			r.left(left)
-		} else {
-			r.answered(out)
+	for {
+		if r.local != nil {
+			if out, left := r.waitHere(ctx); left != nil {
+				r.left(left)
+			} else {
+				r.answered(out)
+			}
+		}
+		if r.hop == wire.NoNode {
+			return r.out.result, r.out.err
+		}
+		result, err := r.g.e.forward(ctx, r.g.whileLeads(r.hop), r.hop, r.forwardRequest())
+		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
+			r.g.awaitSuccessor(ctx, r.hop)
+		}
+		if ctx.Err() != nil || !r.redirected(err) {
+			return result, err
 		}
 	}
-	if r.hop != wire.NoNode {
-		return r.g.e.forward(ctx, r.hop, r.forwardRequest())
-	}
-	return r.out.result, r.out.err
 }
 
-// waitHere is caller.wait with the two things that a Stepper lacks: the detour and concurrent queries.
+// redirected takes the error of a hop. If it says that a proposal had no effect, and another leader is known by now, r is
+// sent on its way there, and the result is true.
+func (r *request) redirected(err error) bool {
+	refusal, ok := errors.AsType[*wire.Error](err)
+	if !ok || r.op != opPropose || r.turns == maxRedirects || refusal.Ambiguous() || !refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
+		return false
+	}
+	e := r.g.e
+	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
+	if leader == r.hop || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
+		return false
+	}
+	r.turns++
+	r.proposal, r.hop, r.out = nil, leader, outcome{}
+	if leader == e.cfg.Self || leader == wire.NoNode { // the worker here knows best, and holds it during the election
+		r.hop = wire.NoNode
+		r.fail(r.beginProposal())
+	}
+	return true
+}
+
+// awaitSuccessor waits, for an election timeout at most, until a leader that is stopping has handed over.
+func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
+	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
+		select {
+		case <-*g.e.nextTick.Load():
+		case <-ctx.Done():
+			return
+		case <-g.e.done:
+		}
+	}
+}
+
+// waitHere is caller.wait with the things that a Stepper lacks: the detour, the end of a tenure and concurrent queries.
 func (r *request) waitHere(ctx context.Context) (out outcome, left *wire.Error) {
-	if r.op == opQuery {
+	switch {
+	case r.op == opQuery:
 		out, left = r.read.waitOrDetour(ctx)
-	} else {
+	case r.proposal != nil:
+		out, left = r.proposal.waitInTenure(ctx, r.g)
+	default:
 		out, left = r.local.wait(ctx, r.group)
 	}
 	if r.read != nil && r.read.beside && left == nil && out.err == nil {

@@ -73,7 +73,7 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 
 // idle reports whether no request waits for the worker and the machine has applied all that it was given.
 func (g *group) idle() bool {
-	return g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.told >= g.handed
+	return len(g.incoming)+g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.told >= g.handed
 }
 
 // rests publishes that g sleeps, if it does, and reports whether it needs no more ticks.

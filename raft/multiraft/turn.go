@@ -32,9 +32,10 @@ func (w *worker) turn() (again bool) {
 }
 
 // takeIn empties the inbox. Proposals stay in it while the disk is behind: they will be packed together.
+// If the disk hangs they come out, so that their callers can go to the next leader.
 func (w *worker) takeIn() {
 	awaited := w.outstanding - maxOutstandingBatches + 1
-	if w.e.fenced.Load() { // no batch comes back
+	if w.e.fenced.Load() || w.stalled { // no batch comes back
 		awaited = 0
 	}
 	w.mail.reset()
@@ -55,6 +56,7 @@ func (w *worker) tick() {
 		w.tickLeaderlessMetadata()
 		return
 	}
+	w.ageTenures()
 	w.e.stats.visits.Add(uint64(len(w.ticking)))
 	for _, g := range w.ticking {
 		if g.core != nil {
@@ -87,7 +89,7 @@ func (w *worker) tickGroup(g *group) {
 	if g.reads.tick(g, 2*w.e.cfg.electionTicks()) {
 		w.activate(g)
 	}
-	if g.core.HasReady() || g.core.Err() != nil {
+	if g.core.HasReady() || g.core.Err() != nil || len(g.incoming) > 0 {
 		w.activate(g)
 	}
 }
@@ -180,8 +182,6 @@ func (w *worker) stepMessage(l *letter) {
 func (w *worker) propose() {
 	for _, p := range w.mail.proposals {
 		switch g := p.g; {
-		case !p.take():
-			g.release(p.cost) // dropped: its caller has left with CodeTimeout (caller.leave)
 		case w.fenced:
 			p.settle(Result{}, g.errorf(wire.CodeStorage, "the log is fenced"))
 		case g.core == nil:
@@ -198,9 +198,21 @@ func (w *worker) propose() {
 	}
 }
 
+// proposeGroup appends g's incoming proposals. During a planned hand-over it leaves them where they are. Afterwards they go into
+// the log here, or are refused with the name of the new leader.
 func (w *worker) proposeGroup(g *group) {
 	defer w.contain(g)
 	g.used()
+	if g.core.HandingOver() {
+		return
+	}
+	g.incoming = slices.DeleteFunc(g.incoming, func(p *proposal) bool {
+		taken := p.take()
+		if !taken {
+			g.release(p.cost) // dropped: its caller has left with CodeTimeout (caller.leave)
+		}
+		return !taken
+	})
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])

@@ -18,9 +18,10 @@ type worker struct {
 	ticked atomic.Int64 // Engine.ticks at the last tick taken in; anyone may read it
 
 	groups  []*group
-	ticking []*group // those that do not rest
-	active  []*group // to be visited in this turn, each once
-	mail    mail     // taken out of the inbox in this turn
+	ticking []*group  // those that do not rest
+	active  []*group  // to be visited in this turn, each once
+	lapsed  []*tenure // those that have lapsed and not ended
+	mail    mail      // taken out of the inbox in this turn
 
 	rd      raft.Ready
 	out     outbox

@@ -107,7 +107,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if p, ok := cfg.Machine.(Progressor); ok {
 		g.progress = p.Progress()
 	}
-	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self))
+	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
 	g.reads.next = seed
 	if cfg.Campaign {
 		g.eager = int32(e.cfg.electionTicks())

@@ -122,7 +122,7 @@ func (l loop) Barrier(ctx context.Context, g GroupID) error {
 
 // Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
 func (l loop) Transfer(ctx context.Context, g GroupID, to NodeID) error {
-	if group := l.Group(g); !group.serves() {
+	if group := l.Group(g); !group.inService() {
 		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, l.engine.TransferLeaderAt(ctx, at, g, to) })
 		return group.confirmUnknown(ctx, err)
 	}

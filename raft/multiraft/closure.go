@@ -1,0 +1,90 @@
+package multiraft
+
+import (
+	"bytes"
+	"context"
+
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// ErrGroupClosed is the cause in the error of a replica whose group was closed by Engine.CloseGroup.
+var ErrGroupClosed = wire.NewVerdict("the group is closed")
+
+// closingData is the data of the entry that closes a group: a pack of version 0 without commands.
+//
+// No replica goes past that entry, so no snapshot includes it, and every start meets it again. A version that does not know the
+// entry cannot unpack it and takes its replica out of service, which is just as final.
+var closingData = wire.AppendUint(wire.AppendArray(nil, 1), 0)
+
+func isClosing(e *wire.Entry) bool { return e.Kind == wire.EntryData && bytes.Equal(e.Data, closingData) }
+
+// CloseGroup ends a group that this node leads through the group's own log. Once it has returned nil, no replica acknowledges a
+// later command or answers a later linearizable read, whatever it knows of the rest of the cluster. It does not wait for the
+// state machine. Errors are those of Propose, but nothing is forwarded.
+func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
+	g, err := e.group(id)
+	if err != nil {
+		return err
+	}
+	p := e.newProposal(g, nil, nil)
+	p.cost = 0 // it takes no room in the queues, which may be full
+	if !g.w.inbox.order(func(w *worker) { w.proposeClosing(p) }) {
+		return g.stopped()
+	}
+	out, left := p.wait(ctx, id)
+	switch {
+	case left != nil:
+		return left
+	case g.closed():
+		return nil
+	}
+	return out.err
+}
+
+func (g *group) closed() bool {
+	fault := g.fault.Load()
+	return fault != nil && fault.Cause == ErrGroupClosed
+}
+
+func (w *worker) proposeClosing(p *proposal) {
+	g := p.g
+	if !p.take() {
+		return
+	}
+	if w.fenced {
+		p.settle(Result{}, g.errorf(wire.CodeStorage, "the log is fenced"))
+		return
+	}
+	proposed := false
+	w.visit(g, func(core *raft.Core) {
+		g.used()
+		index, term, err := core.Propose(closingData)
+		if proposed = true; err != nil {
+			p.settle(Result{}, g.typed(err))
+			return
+		}
+		g.lostLead = 0
+		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
+	})
+	if !proposed {
+		p.settle(Result{}, g.fault.Load())
+	}
+}
+
+// closeAt ends g's replica if the committed entry e closes the group, and reports whether it does. The replica stays listed and
+// out of service until it is removed. The caller must then fail the waiting proposals, which include that of CloseGroup.
+func (w *worker) closeAt(g *group, e *wire.Entry) bool {
+	if !isClosing(e) {
+		return false
+	}
+	fault := &wire.Error{Code: wire.CodeUnknownGroup, Group: g.id, Cause: ErrGroupClosed, Detail: "it is being deleted"}
+	if g.fault.CompareAndSwap(nil, fault) {
+		w.e.stats.quarantined.Add(1)
+		w.e.awake.Store(g, nil)
+		g.changed()
+		w.e.appliers.put(g, nil) // fails the reads that are parked
+	}
+	w.evict(g)
+	return true
+}

@@ -64,6 +64,7 @@ type Host struct {
 	steward   *steward.Steward
 	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
+	restores  *restoreNotes
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
@@ -73,8 +74,11 @@ type Host struct {
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
-	// stopSteward ends the steward before the node closes.
+	// stopSteward ends the steward, and the reopening of replicas, before the node closes.
 	stopSteward context.CancelFunc
+
+	// machineTypes has the types of the machines made so far.
+	machineTypes sync.Map
 
 	givenUp sync.Once
 	ready   chan struct{}
@@ -314,6 +318,9 @@ func (h *Host) openSocket(context.Context) (err error) {
 
 // openEngine makes the engine and gives it every group whose log lives here.
 func (h *Host) openEngine(ctx context.Context) (err error) {
+	if err := h.openRestoreNotes(); err != nil {
+		return err
+	}
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
@@ -321,7 +328,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit,
+		NoGoexit: h.cfg.NoGoexit, NoteRestore: h.restores.store,
 	})
 	if err != nil {
 		return err
@@ -352,6 +359,7 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(h.watch)
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardship) })
+	h.tasks.Go(func() { h.reopenReplicas(stewardship) })
 	h.tasks.Go(func() { h.starts.Run(h.life) })
 	h.tasks.Go(h.watchStarts)
 	h.tasks.Go(h.watchRefusals)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"reflect"
 	"time"
 
 	"flotilla/catalog"
@@ -20,7 +21,7 @@ import (
 // deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
 // Snapshotter lets the log be shortened, and a Durable machine also avoids the replay.
 //
-// An error from Apply takes the group out of service on that node until its next start. So does a panic or runtime.Goexit in any
+// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that node until its next start. So does a panic or runtime.Goexit in any
 // method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an invalid command in
 // its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
 // everything that was acknowledged.
@@ -53,7 +54,7 @@ type Snapshotter interface {
 	Freeze() (Frozen, error)
 	// Restore replaces the whole state by a snapshot that includes all entries up to at. It must read state until io.EOF; after
 	// any other error the bytes read so far are invalid. An error or a crash must leave the machine as it was. After ErrNoSpace
-	// the call is repeated later. Any other error takes the group out of service on this node.
+	// the call is repeated later. Any other error takes the group out of service on this node, and so does nil before the end of state.
 	Restore(at Index, state io.Reader) error
 }
 
@@ -68,8 +69,8 @@ type Snapshotter interface {
 //   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
 //     node, and removes what it keeps; made anew, it begins at 0. Host.Close does not close it, and a machine may be made
 //     and never used. So the program should own the files, and close them after Host.Close.
-//   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrDamaged and
-//     Host.ReportDamage.
+//   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrReopen,
+//     ErrDamaged and Host.ReportDamage.
 //
 // Package kv/ledger is an example.
 type Durable interface {
@@ -112,14 +113,42 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 		}
 		return err
 	})
-	if err != nil {
+	if multiraft.Obstacle(err) && !errors.Is(err, ErrReopen) {
+		return fmt.Errorf("%w: %w", ErrReopen, err)
+	} else if err != nil {
 		return err
 	}
+	h.warnOfMethods(c.ID, m)
 	c.Machine, c.Vet = m, k.Vet
 	if d, durable := m.(Durable); durable {
 		return h.callMachine(c.ID, "Applied", func() error { c.Applied = d.Applied(); return nil })
 	}
 	return nil
+}
+
+// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet is neither. The compiler cannot
+// tell, and the machine would run as a plain one. That is no error, because the names may mean something else.
+func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
+	if _, told := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); told {
+		return
+	}
+	t := reflect.TypeOf(m)
+	if t.Kind() != reflect.Pointer { // methods with a pointer receiver are what a value lacks
+		t = reflect.PointerTo(t)
+	}
+	_, freezes := t.MethodByName("Freeze")
+	_, restores := t.MethodByName("Restore")
+	_, applied := t.MethodByName("Applied")
+	_, snapshotter := m.(Snapshotter)
+	_, durable := m.(Durable)
+	switch {
+	case applied && !durable:
+		h.log.Warn("a state machine has the method Applied but is no flotilla.Durable: each start applies commands to it again", "group", id, "type", fmt.Sprintf("%T", m),
+			"next", "if it keeps its state on disk, check the signatures and receivers of Applied, Freeze and Restore")
+	case (freezes || restores) && !snapshotter:
+		h.log.Warn("a state machine has Freeze or Restore but is no flotilla.Snapshotter: its log is never shortened", "group", id, "type", fmt.Sprintf("%T", m),
+			"next", "check the signatures and receivers of both methods")
+	}
 }
 
 // callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the log names it.
@@ -134,7 +163,7 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 
 // groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
-	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID)}
+	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.of(g.ID)}
 	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
 		c.Machine, c.Vet, c.Applied = h.meta, h.steward.Vet, h.meta.Applied()

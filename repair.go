@@ -25,8 +25,11 @@ import (
 const replaceWait = time.Minute
 
 // damaged reports whether err means that a replica has lost data, which peers can supply again. A failed machine does not count,
-// because it would fail again on the same log.
+// because it would fail again on the same log. Neither does a replica that the node may yet bring back by itself.
 func damaged(err error) bool {
+	if multiraft.Passing(err) {
+		return false
+	}
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
 	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
@@ -42,7 +45,8 @@ type KeyspaceFiles interface {
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
-// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, and does not block.
+// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, or of ErrReopen if cause
+// is one. It does not block.
 func (h *Host) ReportDamage(id GroupID, cause error) {
 	h.quarantine(id, fmt.Errorf("%w: %w", ErrDamaged, cause))
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"flotilla"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -36,7 +37,7 @@ func (m *Machine) flush() error {
 
 func (m *Machine) unflushed() bool {
 	v := m.view.Load()
-	return v.applied != m.stored.applied || v.dirty() > 0
+	return v.applied != m.stored.applied || v.dirty() > 0 || v.name != m.stored.name
 }
 
 func (m *Machine) fileSealed() error {
@@ -52,6 +53,7 @@ func (m *Machine) fileSealed() error {
 
 // withFile is read for an f whose errors are those of the file.
 func (m *Machine) withFile(f func(*draft) error) error {
+	defer m.progress.Add(1)
 	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
 }
 
@@ -129,10 +131,9 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 	m.stored = h
 	if err := m.store.syncDir(m.store.dir); err != nil {
 		// A crash may bring either file back, so no later commit could be called durable.
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.failLocked(fmt.Errorf("sync %s: %v", m.store.dir, err))
-		return m.err
+		failed := m.store.discreet(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
+		m.end(next.File, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: failed})
+		return m.failure()
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"math"
@@ -135,6 +136,7 @@ type head struct {
 	applied      int64
 	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
+	name         *name // nil in the header of a file from an earlier version
 
 	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.
 	written   int64
@@ -145,12 +147,13 @@ type head struct {
 // appendNote encodes what a file's header keeps.
 func appendNote(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
-	return h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, flag(s.running)))
+	return h.appendOrigin(h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, flag(s.running))))
 }
 
 func readNote(b numbers) (h head, s sweep, err error) {
 	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
 	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0}
 	h.Head, err = state.ReadHead(b)
+	err = cmp.Or(err, h.readOrigin(b))
 	return h, s, err
 }

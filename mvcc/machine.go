@@ -2,17 +2,13 @@ package mvcc
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/state"
 )
 
 // ErrClosed says that a machine's replica has left this node, or that its Store is closed.
@@ -23,6 +19,8 @@ type Machine struct {
 	store *Store
 	group flotilla.GroupID
 	view  atomic.Pointer[view]
+
+	progress atomic.Uint64 // see Progress
 
 	// The locks, in the order in which they are taken.
 	filing  sync.Mutex // held while a file is written
@@ -44,6 +42,7 @@ type Machine struct {
 var (
 	_ flotilla.Durable           = (*Machine)(nil)
 	_ flotilla.ConcurrentQuerier = (*Machine)(nil)
+	_ flotilla.Progressor        = (*Machine)(nil)
 )
 
 // view is the state after some batch. It never changes.
@@ -54,28 +53,6 @@ type view struct {
 }
 
 func (v *view) dirty() int64 { return v.data.Recent.Bytes + v.data.Sealed.Bytes }
-
-// load reads the file's header. Without an intact one the machine begins empty, and the node restores its snapshot and log.
-func (m *Machine) load() error {
-	if err := removeFile(m.newPath()); err != nil {
-		return err
-	}
-	v := &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}}}
-	stored, note, err := m.store.pool.Load(m.path())
-	switch {
-	case err == nil:
-		v.data.Stored = stored
-		v.head, v.sweep, err = readNote(note)
-	case errors.Is(err, tree.ErrDamaged):
-		m.store.options.Logger.Warn("a keyspace's file is rebuilt from snapshot and log", "group", m.group, "error", err)
-		err = removeFile(m.path())
-	case errors.Is(err, fs.ErrNotExist):
-		err = nil
-	}
-	m.stored = v.head
-	m.view.Store(v)
-	return err
-}
 
 func (m *Machine) path() string    { return m.store.path(m.group) }
 func (m *Machine) newPath() string { return m.path() + newSuffix }
@@ -94,20 +71,36 @@ func (m *Machine) Applied() flotilla.Index {
 	return flotilla.Index(m.stored.applied)
 }
 
-// Close ends the replica and removes its file. Reads under way finish.
+// Progress implements flotilla.Progressor. It counts the steps of Apply, and the writes to the file that Apply or Freeze may wait for.
+func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
+
+// Close ends the replica and removes its file. A damaged file is set aside instead. Reads under way finish.
 func (m *Machine) Close() error {
 	if !m.stop() {
 		return nil
 	}
-	err := os.Remove(m.path())
-	if err == nil {
-		err = m.store.syncDir(m.store.dir) // a file that came back could meet the log of a later replica
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
+	err := m.dispose()
 	m.store.forget(m)
 	m.store.tellEnded(m.group)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
 	return err
+}
+
+// dispose takes the file durably from its path, because a file that came back could meet the log of a later replica.
+func (m *Machine) dispose() error {
+	s := m.store
+	if doubt := s.doubt(m.group); doubt != nil {
+		s.making.Lock()
+		defer s.making.Unlock()
+		s.setDoubt(m.group, nil)
+		return s.setAsideDamaged(m.group, doubt)
+	}
+	if err := os.Remove(m.path()); err != nil {
+		return err
+	}
+	return s.syncDir(s.dir)
 }
 
 // stop gives up memory and descriptors, and reports whether this call has done so.
@@ -189,31 +182,6 @@ func (m *Machine) read(f func(*draft) error) error {
 	defer d.end()
 	if err = f(d); d.data.Err != nil {
 		return m.judge(d.data.Stored.File, d.data.Err)
-	}
-	return err
-}
-
-// judge turns an error of f into one that the node acts on. A lack of room or descriptors has the call repeated. Damage ends the
-// machine and removes the file, so that peers or the next start rebuild it.
-func (m *Machine) judge(f *tree.File, err error) error {
-	if diskspace.Full(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
-		return fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err)
-	}
-	if !errors.Is(err, tree.ErrDamaged) {
-		return err
-	}
-	m.mu.Lock()
-	current := m.err == nil && f == m.view.Load().data.Stored.File
-	if current {
-		err = errors.Join(fmt.Errorf("%w: %w", flotilla.ErrDamaged, err), removeFile(m.path()))
-		m.failLocked(err)
-	}
-	m.mu.Unlock()
-	if current {
-		m.store.options.Logger.Error("a keyspace's file is damaged", "group", m.group, "error", err)
-		if tell := m.store.options.Damaged; tell != nil {
-			tell(m.group, err)
-		}
 	}
 	return err
 }

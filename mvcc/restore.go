@@ -31,11 +31,11 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	m.dropRewrite()
 	empty, err := m.create()
 	if err != nil {
-		return m.judge(nil, err)
+		return m.classify(err)
 	}
 	defer m.discard(empty.File)
 	l := loader{store: m.store}
-	l.head, l.data.Stored = head{Head: r.Head(), applied: int64(at)}, empty
+	l.head, l.data.Stored = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}, empty
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	if err = r.Each(l.addLease, l.addRecord); err == nil {
 		err = l.spill(0)
@@ -46,7 +46,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 			m.sealed, m.plan = nil, plan{}
 		})
 	}
-	return m.judge(empty.File, err)
+	return m.classify(err)
 }
 
 // loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer.

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -20,6 +19,7 @@ import (
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/diskspace"
 	"flotilla/mvcc/internal/tree"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -36,7 +36,8 @@ const (
 type Options struct {
 	// Logger hears of trouble with files.
 	Logger *slog.Logger
-	// Damaged is called once for a machine that has found its file damaged and serves no more. It must not block or call the machine.
+	// Damaged is called once for a machine that has found its file damaged and serves no more. The error is a flotilla.ErrReopen:
+	// making the machine again repairs it. It must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
 	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches and the defaults below.
 	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
@@ -69,13 +70,16 @@ type Store struct {
 	ticking sync.Mutex
 	active  []*Machine // under ticking
 
-	making sync.Mutex         // held while a machine is made, or the files without one are removed
-	closed bool               // under making
-	unread []flotilla.GroupID // under making: groups whose machine could not be made
+	making    sync.Mutex                // held while a machine is made, or the files without one are removed
+	closed    bool                      // under making
+	cluster   wire.ClusterID            // under making; zero before Identify
+	leftovers map[flotilla.GroupID]bool // under making; see Leftovers
+	listed    bool                      // under making: leftovers includes those of earlier processes
 
 	mu       sync.RWMutex // no other lock is taken under it
 	machines map[flotilla.GroupID]*Machine
-	woken    []*Machine // active from the next Tick on
+	doubts   map[flotilla.GroupID]error // why a machine has ended whose file is yet to be checked
+	woken    []*Machine                 // active from the next Tick on
 }
 
 // Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir with the first file.
@@ -94,6 +98,7 @@ func Open(dir string, o Options) (*Store, error) {
 		o.FreeSpace = diskspace.Free
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
+	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), (*os.File).Sync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { return key[0] == tableKeys } // every write reads this table
@@ -117,15 +122,19 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	if s.closed {
 		return nil, ErrClosed
 	}
-	if earlier := s.Lookup(g); earlier != nil {
+	earlier := s.Lookup(g)
+	if earlier != nil {
 		earlier.stop()
 	}
 	m := &Machine{store: s, group: g}
 	if err := m.load(); err != nil {
-		s.unread = append(s.unread, g)
-		return nil, fmt.Errorf("keyspace of group %d: %w", g, err)
+		if s.leftovers[g] = true; earlier != nil {
+			s.forget(earlier)
+			s.tellEnded(g)
+		}
+		return nil, s.discreet(fmt.Errorf("keyspace of group %d: %w", g, m.classify(err)))
 	}
-	m.active = m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
+	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.mu.Lock()
 	s.machines[g] = m
 	if m.active {
@@ -193,9 +202,7 @@ func (s *Store) prune() {
 	}
 	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
 	for _, f := range files {
-		name, ours := strings.CutSuffix(strings.TrimSuffix(f.Name(), newSuffix), fileSuffix)
-		n, err := strconv.ParseUint(name, 10, 64)
-		if g := flotilla.GroupID(n); !ours || err != nil || s.Lookup(g) != nil || slices.Contains(s.unread, g) {
+		if g, suffix, ours := parseName(f.Name()); !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}
 		if err := removeFile(filepath.Join(s.dir, f.Name())); err != nil {

@@ -1,4 +1,4 @@
-// Package scrub periodically rereads a node's log and snapshots, to find damage before the data is needed.
+// Package scrub periodically rereads a node's log, snapshots and keyspace files, to find damage before the data is needed.
 //
 // A pass is slow and yields to commits. Every finding is a checksum mismatch, so the damage is certain. The caller takes the
 // affected replicas out of service.
@@ -31,6 +31,8 @@ type Config struct {
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
+	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
+	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
 	// Busy says that something more urgent waits for the disk.
 	Busy func() bool
 	// Damaged takes a replica out of service whose log has lost something.
@@ -48,7 +50,7 @@ type Event any
 type Passed struct {
 	Bytes     int64
 	Snapshots int
-	// Damaged counts replicas and snapshots.
+	// Damaged counts logs, snapshots and keyspace files.
 	Damaged int
 	Took    time.Duration
 }
@@ -79,6 +81,7 @@ type Stats struct {
 	Bytes            uint64
 	DamagedLogs      uint64
 	DamagedSnapshots uint64
+	DamagedKeyspaces uint64
 	// Last is when the last pass was done, zero before.
 	Last time.Time
 }
@@ -88,8 +91,8 @@ type Scrubber struct {
 	cfg   Config
 	pacer *pace.Pacer
 
-	passes, failed, bytes, logs, snapshots atomic.Uint64
-	last                                   atomic.Int64
+	passes, failed, bytes, logs, snapshots, keyspaces atomic.Uint64
+	last                                              atomic.Int64
 }
 
 // New returns a Scrubber that does nothing before Run.
@@ -124,8 +127,10 @@ func (s *Scrubber) Pass(ctx context.Context) {
 		s.snapshots.Add(1)
 		s.cfg.Events(SnapshotDamaged{Group: d.Header.Group, Index: d.Header.Index, Err: d.Err, Remade: s.cfg.Remake(ctx, d.Header.Group)})
 	}
-	s.bytes.Add(uint64(log.Bytes + snaps.Bytes))
-	if err := errors.Join(err, err2); err != nil {
+	bytes, files, err3 := s.scrubKeyspaces(ctx)
+	bytes += log.Bytes + snaps.Bytes
+	s.bytes.Add(uint64(bytes))
+	if err := errors.Join(err, err2, err3); err != nil {
 		if ctx.Err() == nil {
 			s.failed.Add(1)
 			s.cfg.Events(PassFailed{err})
@@ -135,14 +140,25 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	s.passes.Add(1)
 	s.last.Store(time.Now().UnixNano())
 	s.cfg.Events(Passed{
-		Bytes: log.Bytes + snaps.Bytes, Snapshots: snaps.Snapshots, Damaged: len(log.Damaged) + len(snaps.Damaged), Took: time.Since(began),
+		Bytes: bytes, Snapshots: snaps.Snapshots, Damaged: len(log.Damaged) + len(snaps.Damaged) + files, Took: time.Since(began),
 	})
+}
+
+// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be made anew before.
+func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
+	if s.cfg.Keyspaces == nil {
+		return 0, 0, nil
+	}
+	bytes, damaged, err = s.cfg.Keyspaces(func(n int) error { return s.pacer.Wait(ctx, n) })
+	s.keyspaces.Add(uint64(damaged))
+	return bytes, damaged, err
 }
 
 // Stats returns the present counts.
 func (s *Scrubber) Stats() Stats {
 	st := Stats{
 		Passes: s.passes.Load(), Failed: s.failed.Load(), Bytes: s.bytes.Load(), DamagedLogs: s.logs.Load(), DamagedSnapshots: s.snapshots.Load(),
+		DamagedKeyspaces: s.keyspaces.Load(),
 	}
 	if at := s.last.Load(); at != 0 {
 		st.Last = time.Unix(0, at)

@@ -50,6 +50,9 @@ type Config struct {
 	// Promote says whether a learner that has caught up is to become a voter of the group: placement may want
 	// it to stay one. Called by workers often, it must not block. Nil promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
+	// NoteRestore durably replaces the note of a group's last restore. The next start passes it in GroupConfig.Restored. It may
+	// wait for the disk, is called concurrently for different groups, and may be nil.
+	NoteRestore func(wire.GroupID, RestoreNote) error
 	// Events receives the events, in the engine's goroutines. It must not block, and may be nil.
 	Events func(Event)
 	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default time.Now.

@@ -3,14 +3,10 @@ package multiraft
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 
 	"flotilla/internal/crashpoint"
-	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream"
 )
 
 // taking is the install of a stored snapshot into this replica; snapshotstream/DESIGN.md has the steps. Immutable.
@@ -136,7 +132,10 @@ func (a *applier) install(g *group, t *taking) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	admit := g.excludeReaders()
 	defer admit()
-	err := a.e.load(g.snaps.machine, g, g.id, t.state.Index)
+	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
+	if err == nil {
+		err = a.e.load(g.snaps.machine, g.id, &t.state, func(int) error { return a.e.ended(g) })
+	}
 	if _, broken := errors.AsType[*restoreError](err); broken {
 		g.quarantine(err) // before readers are admitted to what is left of the state
 		return err
@@ -218,59 +217,4 @@ func (b *pendingBook) jump(g *group, index wire.Index, term wire.Term) {
 		}
 		b.failFirst(why)
 	}
-}
-
-// restoreError means that a machine failed to restore an intact snapshot.
-type restoreError struct{ cause error }
-
-// Error returns the cause.
-func (e *restoreError) Error() string { return fmt.Sprintf("restore the state machine: %v", e.cause) }
-
-// Unwrap returns the cause.
-func (e *restoreError) Unwrap() error { return e.cause }
-
-// load restores m from the stored snapshot at index at. g is nil while the replica starts. After a *restoreError the machine's
-// state is undefined. Other errors leave it unchanged: those of the store, wire.ErrNoSpace, and a stop of the engine or the
-// replica.
-func (e *Engine) load(m Snapshotter, g *group, id wire.GroupID, at wire.Index) error {
-	var broken error
-	panicked := false // a panic leaves the machine undefined, even if a damaged snapshot caused it
-	err := e.cfg.Snapshots.Load(id, at, func(r io.Reader) error {
-		from := &witness{Reader: r, e: e, g: g}
-		err := e.foreign(id, "Restore", func(c *foreignCall) error {
-			from.call = c
-			return m.Restore(at, from)
-		})
-		panicked = guard.Aborted(err)
-		if err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) || panicked {
-			broken = &restoreError{cause: err}
-		}
-		return err
-	})
-	if broken != nil && (panicked || !errors.Is(err, snapshotstream.ErrCorrupt)) {
-		return broken
-	}
-	return err
-}
-
-// witness is a reader that fails when the engine stops or the group ends, and remembers why it ended early.
-type witness struct {
-	io.Reader
-	e    *Engine
-	g    *group
-	call *foreignCall
-	err  error
-}
-
-// Read implements io.Reader.
-func (w *witness) Read(p []byte) (n int, err error) {
-	w.call.pause()
-	defer w.call.resume()
-	if err = w.e.ended(w.g); err == nil {
-		n, err = w.Reader.Read(p)
-	}
-	if err != nil && err != io.EOF {
-		w.err = err
-	}
-	return n, err
 }

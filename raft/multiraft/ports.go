@@ -76,7 +76,7 @@ type Snapshotter interface {
 	Freeze() (Frozen, error)
 	// Restore replaces the machine's state with the one read from state, which includes all entries up to at. It must read until
 	// io.EOF: after any other read error, the bytes read so far cannot be trusted. If it fails, it must leave the machine
-	// unchanged. An error of its own other than wire.ErrNoSpace quarantines the replica.
+	// unchanged. An error of its own other than wire.ErrNoSpace quarantines the replica, and so does nil before the end of state.
 	Restore(at wire.Index, state io.Reader) error
 }
 
@@ -124,6 +124,8 @@ type GroupConfig struct {
 	Fault error
 	// Applied is the index the machine's state already includes: 0 for one that lives in memory.
 	Applied wire.Index
+	// Restored is the last note that Config.NoteRestore has stored for the group, if any.
+	Restored RestoreNote
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.
 	Since wire.Index
 	// Campaign has the replica stand for election at once, unless the group has a leader. Set it on one replica of a group.
@@ -139,4 +141,7 @@ type GroupConfig struct {
 	// salt is added to the replica's seed. After RestartGroup, it keeps answers to the reads of the earlier replica from confirming
 	// new ones.
 	salt uint64
+	// pace and commit are set by RestartGroup: Restart.Pace, and a way to write the log of a started engine.
+	pace   func(bytes int) error
+	commit func(wire.LogUpdate) error
 }

@@ -99,8 +99,10 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 		return err
 	})
 	switch {
-	case guard.Aborted(err):
+	case guard.Aborted(err), errors.Is(err, ErrReopen):
 		return fmt.Errorf("freeze group %d: %w", g.id, err)
+	case err == nil && frozen == nil:
+		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
 		g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
 	default:
@@ -116,11 +118,13 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 // save writes a frozen state.
 func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 	err := e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
-		err := e.foreign(g.id, methodWriteTo, func(c *foreignCall) error {
-			_, err := frozen.WriteTo(&interruptible{Writer: w, e: e, g: g, call: c})
+		to, counted := &interruptible{to: w, g: g}, int64(0)
+		err := e.foreign(g.id, methodWriteTo, func(c *foreignCall) (err error) {
+			to.call = c
+			counted, err = frozen.WriteTo(to)
 			return err
 		})
-		if err != nil {
+		if err := to.finish(counted, err); err != nil {
 			return err
 		}
 		return e.ended(g) // a removed replica must not get a snapshot after its others were dropped
@@ -129,29 +133,6 @@ func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
 	g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
-}
-
-// interruptible is a writer that fails when the engine stops or the group ends.
-type interruptible struct {
-	io.Writer
-	e    *Engine
-	g    *group
-	call *foreignCall
-}
-
-// Write implements io.Writer. It splits p, because one large write at the store's pace could delay a stop for long.
-func (w *interruptible) Write(p []byte) (n int, err error) {
-	w.call.pause()
-	defer w.call.resume()
-	for len(p) > 0 && err == nil {
-		if err := w.e.ended(w.g); err != nil {
-			return n, err
-		}
-		var written int
-		written, err = w.Writer.Write(p[:min(len(p), savePieceBytes)])
-		n, p = n+written, p[written:]
-	}
-	return n, err
 }
 
 // ended returns an error if the engine has stopped or g has a fault. g may be nil.

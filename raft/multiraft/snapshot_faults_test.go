@@ -299,7 +299,7 @@ func TestPanicUponADamagedState(t *testing.T) {
 	snaps := newMemSnaps()
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
 	e := &Engine{cfg: Config{Snapshots: snaps}, life: t.Context()}
-	err := e.load(panicky{}, nil, 1, 9)
+	err := e.load(panicky{}, 1, &wire.Snapshot{Index: 9}, func(int) error { return nil })
 	var broken *restoreError
 	if !errors.As(err, &broken) {
 		t.Errorf("it was taken for what it had been: %v", err)

@@ -12,71 +12,130 @@ import (
 // errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
+var errUnmoved = errors.New("a restart of the replica finishes it")
+
 // restored is the state from which a replica starts.
 type restored struct {
 	state   wire.GroupState
 	applied wire.Index
-	term    wire.Term // of the entry at applied
+	term    wire.Term // of the entry at applied, 0 if only the log knows it
+	partial bool      // the machine has kept what a Restore left that had not read the whole state
+	spoiled error     // what was wrong with the last snapshot that was found damaged
 }
 
-// restore reconciles a replica's machine, snapshots and log when it starts.
-// A stored snapshot is complete and holds only committed entries. If the log lacks its last entry, a crash interrupted the
-// install, and restore finishes it. If the snapshot is damaged, the store sets it aside, and the previous one serves if the log
-// reaches back to it. If a gap remains between the machine and the log's start, the replica cannot run.
+// restore reconciles a replica's machine, snapshots and log when it starts. Its error is a *startError.
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
+	if cfg.Restored.Index != 0 && cfg.Restored.Index == cfg.Applied {
+		r.term, r.partial = cfg.Restored.Term, cfg.Restored.Partial
+	}
+	err := e.useSnapshot(cfg, &r)
+	if err == nil {
+		err = e.checkJoin(cfg, &r)
+	}
+	if err == nil {
+		return r, nil
+	}
+	failed := &startError{cause: err, cfg: *cfg}
+	failed.cfg.Applied = r.applied
+	if r.term != 0 {
+		failed.cfg.Restored = RestoreNote{Index: r.applied, Term: r.term, Partial: r.partial}
+	}
+	return r, failed
+}
+
+// useSnapshot restores the newest snapshot if the machine needs it.
+// A stored snapshot is complete and holds only committed entries. If the log lacks its last entry, a crash interrupted the
+// install, and useSnapshot finishes it. If the snapshot is damaged, the store sets it aside, and the previous one serves if the log
+// reaches back to it.
+func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	machine, _ := cfg.Machine.(Snapshotter)
-	var spoiled error
 	for machine != nil && e.cfg.Snapshots != nil {
 		s, _, ok := e.cfg.Snapshots.Newest(cfg.ID)
 		if !ok || s.Index+1 < r.state.First {
-			break // too old to be of use
+			return nil // too old to be of use
 		}
 		lacks, err := e.lacks(cfg.ID, &r.state, &s)
 		if err != nil {
-			return r, err
+			return err
 		}
 		// A machine on disk replays the log if that reaches back far enough, which is cheaper than a restore.
-		if r.applied == 0 || r.applied+1 < r.state.First || lacks && r.applied < s.Index {
-			err := e.load(machine, nil, cfg.ID, s.Index)
-			if errors.Is(err, snapshotstream.ErrCorrupt) {
+		usable := !r.partial && r.applied+1 >= r.state.First
+		if r.applied == 0 || !usable || lacks && r.applied < s.Index {
+			switch err := e.loadAtStart(cfg, r, &s, lacks); {
+			case errors.As(err, new(*restoreError)):
+				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
+			case errors.Is(err, snapshotstream.ErrCorrupt):
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
-				spoiled = fmt.Errorf("snapshot at %d: %w", s.Index, err)
+				r.spoiled = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if at, _ := e.newest(cfg.ID); at == s.Index {
-					return r, spoiled // the store could not set it aside, so this loop would never end
+					return r.spoiled // the store could not set it aside, so this loop would never end
 				}
 				continue
-			}
-			if errors.Is(err, wire.ErrNoSpace) && r.applied+1 >= r.state.First {
+			case errors.Is(err, wire.ErrNoSpace) && usable:
 				e.emit(SnapshotFailed{Group: cfg.ID, Err: err})
-				break // start from the old state; a leader will offer the snapshot again
+				return nil // start from the old state; the log or a leader supplies the rest
+			case err != nil:
+				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			}
-			if err != nil {
-				return r, fmt.Errorf("snapshot at %d: %w", s.Index, err)
-			}
-			r.applied, r.term = s.Index, s.Term
 		}
 		if lacks {
-			if err := e.moveLog(&r, &s); err != nil {
-				return r, err
-			}
-		} else if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
+			return e.moveLog(cfg, r, &s)
+		}
+		if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
 			r.state.Membership = s.Membership
 		}
-		break
+		return nil
 	}
-	if r.applied+1 < r.state.First {
-		if machine == nil {
-			return r, errNoRestore
-		}
-		gap := fmt.Errorf("%w: the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
-			raft.ErrInconsistent, r.state.First-1, r.applied)
-		if spoiled != nil {
-			gap = fmt.Errorf("%w; %w", gap, spoiled)
-		}
-		return r, gap
+	return nil
+}
+
+// loadAtStart restores s into a machine that is not in use yet. lacks says that the log does not hold the entry that s ends with.
+func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lacks bool) error {
+	machine, note, pace := cfg.Machine.(Snapshotter), RestoreNote{Index: s.Index, Term: s.Term}, cfg.pace
+	if pace == nil {
+		pace = func(int) error { return nil }
 	}
-	return r, nil
+	if lacks && !r.partial { // the note of a partial state must stay until that is replaced
+		if err := e.noteRestore(machine, cfg.ID, note); err != nil {
+			return err
+		}
+	}
+	if err := e.load(machine, cfg.ID, s, pace); err != nil {
+		return err
+	}
+	r.applied, r.term = s.Index, s.Term
+	if r.partial {
+		if err := e.noteRestore(machine, cfg.ID, note); err != nil {
+			return err
+		}
+		r.partial = false
+	}
+	return nil
+}
+
+// checkJoin returns an error unless the log continues the machine's state.
+func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
+	var why string
+	_, restores := cfg.Machine.(Snapshotter)
+	switch term, err := e.cfg.Log.Term(cfg.ID, r.applied); {
+	case r.applied+1 < r.state.First && !restores:
+		return errNoRestore
+	case r.applied+1 < r.state.First:
+		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
+			r.state.First-1, r.applied)
+	case r.partial:
+		why = fmt.Sprintf("the state machine has kept only a part of the snapshot at %d, and no snapshot is here to replace it", r.applied)
+	case err == nil && r.term != 0 && term != r.term:
+		why = fmt.Sprintf("the state machine has restored a snapshot that ends with entry %d of term %d, the log has term %d there, and the snapshot is gone",
+			r.applied, r.term, term)
+	default:
+		return nil
+	}
+	if r.spoiled != nil {
+		return fmt.Errorf("%w: %s; %w", raft.ErrInconsistent, why, r.spoiled)
+	}
+	return fmt.Errorf("%w: %s", raft.ErrInconsistent, why)
 }
 
 // lacks reports whether a log does not hold the entry that a snapshot ends with.
@@ -92,12 +151,15 @@ func (e *Engine) lacks(id wire.GroupID, state *wire.GroupState, s *wire.Snapshot
 }
 
 // moveLog makes the log begin after s, which the machine has restored.
-func (e *Engine) moveLog(r *restored, s *wire.Snapshot) error {
+func (e *Engine) moveLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
-	if e.started.Load() {
-		return fmt.Errorf("a crash cut off the install of the snapshot at %d: start the node again to finish it", s.Index)
+	commit := cfg.commit
+	if commit == nil && e.started.Load() { // only the log writer may commit, and the caller may be a worker, which must not wait
+		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errUnmoved)
+	} else if commit == nil {
+		commit = func(u wire.LogUpdate) error { return e.cfg.Log.Commit([]wire.LogUpdate{u}) }
 	}
-	if err := e.cfg.Log.Commit([]wire.LogUpdate{raft.MoveTo(id, r.state.HardState, *s, s.Term)}); err != nil {
+	if err := commit(raft.MoveTo(id, r.state.HardState, *s, s.Term)); err != nil {
 		return fmt.Errorf("move the log to the snapshot at %d: %w", s.Index, err)
 	}
 	r.state, _ = e.cfg.Log.State(id)

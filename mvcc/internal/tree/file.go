@@ -80,7 +80,7 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 	f.kept = f.end
 	var headers [firstNode]byte
 	if _, err := fd.ReadAt(headers[:], 0); err != nil {
-		return v, nil, f.readError(0, err)
+		return v, nil, f.readError(ref{}, err)
 	}
 	for _, h := range [][]byte{headers[:headerBytes], headers[headerBytes:]} {
 		if order.Uint32(h) != checksum(h[4:]) {
@@ -96,7 +96,7 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		}
 	}
 	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
-		return Version{}, nil, f.damage(0, "no intact header, or the file is cut short")
+		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is cut short"))
 	}
 	return v, note, nil
 }
@@ -171,7 +171,7 @@ func (f *File) Hold() error {
 	if f.fd == nil {
 		fd, err := os.OpenFile(f.path, os.O_RDWR, 0)
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%w: %s is gone", ErrDamaged, f.path)
+			return gone(f.path)
 		} else if err != nil {
 			return err
 		}
@@ -229,28 +229,54 @@ func (f *File) read(r ref, buffer *window) (node, error) {
 	if n := f.cache.get(r); n != nil {
 		return n, nil
 	}
-	n, err := cmp.Or(buffer, new(window)).read(f.fd, r)
-	if err != nil {
-		return nil, f.readError(r.offset, err)
-	}
-	if checksum(n) != r.sum {
-		return nil, f.damage(r.offset, "the checksum differs")
-	}
-	if len(n) <= maxCacheNode && buffer == nil {
+	n, err := f.fetch(r, cmp.Or(buffer, new(window)))
+	if err == nil && len(n) <= maxCacheNode && buffer == nil {
 		f.pool.remember(&f.cache, r, n)
 	}
-	return n, nil
+	return n, err
 }
 
-func (f *File) readError(offset int64, err error) error {
-	if err == io.EOF || errors.Is(err, syscall.EIO) {
-		return f.damage(offset, err.Error())
+var errChecksum = errors.New("the checksum differs")
+
+// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and alone: the error may pass, or
+// may belong to the bytes that were read ahead.
+func (f *File) fetch(r ref, buffer *window) (n node, err error) {
+	for range 2 {
+		if n, err = buffer.read(f.fd, r); err == nil && checksum(n) == r.sum {
+			return n, nil
+		}
+		buffer.data = buffer.data[:0]
+	}
+	return nil, f.readError(r, cmp.Or(err, errChecksum))
+}
+
+func (f *File) readError(at ref, err error) error {
+	if err == io.EOF || err == errChecksum || errors.Is(err, syscall.EIO) {
+		return f.damage(at, err)
 	}
 	return err
 }
 
-func (f *File) damage(offset int64, what string) error {
+// damage is an ErrDamaged with its place. The zero ref stands for the headers.
+type damage struct {
+	path  string
+	at    ref
+	cause error
+}
+
+func (f *File) damage(at ref, cause error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return fmt.Errorf("%w: %s at byte %d: %s", ErrDamaged, f.path, offset, what)
+	return &damage{path: f.path, at: at, cause: cause}
 }
+
+func (d *damage) Error() string {
+	return fmt.Sprintf("%v: %s at byte %d: %v", ErrDamaged, d.path, d.at.offset, d.cause)
+}
+
+// Is matches ErrDamaged, and syscall.EIO if that is the cause. It hides io.EOF, which callers would take for a regular end.
+func (d *damage) Is(target error) bool {
+	return target == ErrDamaged || target == syscall.EIO && errors.Is(d.cause, target)
+}
+
+func gone(path string) error { return fmt.Errorf("%w: %s is gone", ErrDamaged, path) }

@@ -1,18 +1,98 @@
 package tree
 
-import "os"
+import (
+	"errors"
+	"io/fs"
+	"os"
+)
 
-// Verify reads all entries below the key end in a file that nobody writes. It needs no permission to write.
-func Verify(path string, end []byte) error {
-	v, _, err := new(Pool).Load(path)
+// Look returns the newest commit of a file that nobody writes, with its note. It needs no permission to write. The caller holds the
+// file, and must Retire and Release it.
+func Look(path string) (Version, []byte, error) {
+	pool := new(Pool)
+	v, note, err := pool.Load(path)
+	if err != nil {
+		return v, nil, err
+	}
+	if v.File.fd, err = os.Open(path); err != nil {
+		return Version{}, nil, err
+	}
+	pool.open.Add(1)
+	v.File.holders = 1
+	return v, note, nil
+}
+
+// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the file, and neither
+// uses nor fills the cache. next is the key to go on with, or nil at the end. The caller holds the file.
+func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
+	c := check{file: v.File, limit: limit}
+	if v.root.size > 0 {
+		err = c.node(v.root, from, new(window))
+	}
+	return c.next, c.bytes, err
+}
+
+type check struct {
+	file         *File
+	limit, bytes int64
+	leaves       window
+	leaf         bool // whether one was read; a call that ended before would make no progress
+	next         []byte
+}
+
+func (c *check) node(at ref, from []byte, buffer *window) error {
+	n, err := c.file.fetch(at, buffer)
 	if err != nil {
 		return err
 	}
-	if v.File.fd, err = os.Open(path); err != nil {
+	if c.bytes += int64(len(n)); n.level() == 0 {
+		c.leaf = true
+		return nil
+	}
+	i, below := 0, &c.leaves
+	if from != nil {
+		i, _ = n.search(from)
+	}
+	if n.level() > 1 {
+		below = new(window)
+	}
+	for ; i < n.count() && c.next == nil; i, from = i+1, nil {
+		if c.leaf && c.bytes >= c.limit {
+			c.next = append([]byte{}, n.key(i)...)
+		} else if err := c.node(n.child(i), from, below); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the file's writer may call it.
+func (v Version) CheckHeader() error {
+	f := v.File
+	found, _, err := new(Pool).Load(f.path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return gone(f.path)
+	case err != nil:
+		return err
+	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
+		return f.damage(ref{}, errors.New("the newest header is lost"))
+	}
+	return nil
+}
+
+// Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact
+// now, or if earlier is about no node.
+func Recheck(path string, earlier error) error {
+	d, ok := errors.AsType[*damage](earlier)
+	if !ok || d.at.size == 0 {
+		return nil
+	}
+	fd, err := os.Open(path)
+	if err != nil {
 		return err
 	}
-	defer v.File.fd.Close()
-	r := Reader{Map: Map{Stored: v}, Once: true}
-	r.Scan(nil, end, func(_, _ []byte) bool { return true })
-	return r.Err
+	defer fd.Close()
+	_, err = (&File{path: path, fd: fd}).fetch(d.at, new(window))
+	return err
 }

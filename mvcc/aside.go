@@ -1,0 +1,99 @@
+package mvcc
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla"
+)
+
+// A file that cannot be used is renamed, because it may be the last copy of most of its keys. These suffixes follow fileSuffix.
+const (
+	// damagedSuffix marks a damaged file until its replacement is whole. If that replacement is damaged before, it gets
+	// damagedAgainSuffix, and so does each later one in its place. So a bad disk keeps two files of a keyspace at most.
+	damagedSuffix      = ".damaged"
+	damagedAgainSuffix = ".damaged-again"
+	// foreignSuffix is followed by the cluster, group and index of the file. Only an operator removes such a file.
+	foreignSuffix = ".foreign-"
+)
+
+// parseName returns the group in the name of a file, and what follows fileSuffix.
+func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
+	number, suffix, ours := strings.Cut(file, fileSuffix)
+	n, err := strconv.ParseUint(number, 10, 64)
+	return flotilla.GroupID(n), suffix, ours && err == nil && strconv.FormatUint(n, 10) == number
+}
+
+// setAsideDamaged renames the file of g. The caller holds s.making.
+func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
+	to := s.path(g) + damagedSuffix
+	if _, err := os.Lstat(to); err == nil {
+		to = s.path(g) + damagedAgainSuffix
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := os.Rename(s.path(g), to); err != nil {
+		return err
+	}
+	s.leftovers[g] = true
+	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is whole", "group", g, "file", to, "error", why)
+	return s.syncDir(s.dir)
+}
+
+func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
+	to := fmt.Sprintf("%s%s%s-%d-%d", e.path, foreignSuffix, e.found.cluster, e.found.group, applied)
+	if err := os.Rename(e.path, to); err != nil {
+		return err
+	}
+	s.options.Logger.Warn("a file that is not the keyspace's own is set aside, and the keyspace is rebuilt", "group", e.want.group, "file", to, "error", e,
+		"next", "remove it if nobody needs it")
+	return s.syncDir(s.dir)
+}
+
+// Leftovers returns the groups that have a file which no machine uses: one that was set aside as damaged, or one from which no
+// machine could be made. The Store's owner knows when it is no longer needed, and then calls DropLeftovers.
+func (s *Store) Leftovers() []flotilla.GroupID {
+	s.making.Lock()
+	defer s.making.Unlock()
+	if !s.listed {
+		files, err := os.ReadDir(s.dir)
+		s.listed = err == nil || errors.Is(err, fs.ErrNotExist)
+		for _, f := range files {
+			if g, suffix, ours := parseName(f.Name()); ours && (suffix == damagedSuffix || suffix == damagedAgainSuffix) {
+				s.leftovers[g] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(s.leftovers))
+}
+
+// DropLeftovers removes those files of g. replacement is the group's machine, which must have caught up with the group. It is nil
+// if the keyspace has left this node. If the group has another machine by now, or that one has failed, nothing is removed.
+func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
+	paths := []string{s.path(g) + damagedAgainSuffix, s.path(g) + damagedSuffix}
+	if replacement == nil {
+		paths = append(paths, s.path(g))
+	} else if err := replacement.Flush(); err != nil {
+		return err
+	}
+	s.making.Lock()
+	defer s.making.Unlock()
+	if s.closed || s.Lookup(g) != replacement || replacement != nil && replacement.failure() != nil {
+		return ErrClosed
+	}
+	for _, path := range paths {
+		if err := removeFile(path); err != nil {
+			return err
+		}
+	}
+	if delete(s.leftovers, g); replacement == nil {
+		s.setDoubt(g, nil)
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package mvcc
+
+import (
+	"fmt"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// name says whose a file is. It is stored in the header, so that a file which was put back under the wrong number, or into another
+// cluster, does not serve one tenant the keys of another. A zero cluster stands for any. A name is never changed in place.
+type name struct {
+	cluster wire.ClusterID
+	group   wire.GroupID
+}
+
+// The fields that a file's note has after those of state.Head. A version that does not know them skips them.
+const (
+	noteTerm    = 13
+	noteGroup   = 14
+	noteCluster = 15
+)
+
+// appendOrigin appends the term and the name of h.
+func (h *head) appendOrigin(b []byte) []byte {
+	if b = mvccwire.AppendInt(b, noteTerm, h.term); h.name == nil {
+		return b
+	}
+	return mvccwire.AppendBytes(mvccwire.AppendInt(b, noteGroup, int64(h.name.group)), noteCluster, h.name.cluster[:])
+}
+
+// readOrigin reads what appendOrigin wrote. The name stays nil in the file of an earlier version.
+func (h *head) readOrigin(b []byte) error {
+	var n [noteGroup + 1]int64
+	var blobs [noteCluster + 1][]byte
+	err := mvccwire.Decode(b, n[:], blobs[:])
+	if h.term = n[noteTerm]; blobs[noteCluster] != nil {
+		h.name = &name{group: wire.GroupID(n[noteGroup])}
+		copy(h.name.cluster[:], blobs[noteCluster])
+	}
+	return err
+}
+
+// foreignError says that a file is intact, but not that of the keyspace whose number it has.
+type foreignError struct {
+	path        string
+	found, want name
+}
+
+func (e *foreignError) Error() string {
+	if e.found.cluster != e.want.cluster && e.want.cluster != (wire.ClusterID{}) {
+		return fmt.Sprintf("%s is the file of group %d of another cluster, %s", e.path, e.found.group, e.found.cluster)
+	}
+	return fmt.Sprintf("%s is the file of group %d, not of group %d", e.path, e.found.group, e.want.group)
+}
+
+// check returns a *foreignError unless the file at path, which has the name n, may be that of want. A nil name passes.
+func (n *name) check(path string, want name) error {
+	var anyCluster wire.ClusterID
+	if n == nil || n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
+		return nil
+	}
+	return &foreignError{path: path, found: *n, want: want}
+}
+
+// Identify implements flotilla.KeyspaceFiles. From then on files are named after the cluster, and those of another are refused.
+func (s *Store) Identify(cluster wire.ClusterID) {
+	s.making.Lock()
+	defer s.making.Unlock()
+	s.cluster = cluster
+}

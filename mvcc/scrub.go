@@ -1,0 +1,99 @@
+package mvcc
+
+import (
+	"cmp"
+	"errors"
+
+	"flotilla"
+	"flotilla/mvcc/internal/tree"
+)
+
+const (
+	// scrubSlice is how much of a file is read between two pauses. No view is held during a pause, so a slow scrub keeps neither
+	// layers in memory nor a replaced file on the disk.
+	scrubSlice = 256 << 10
+	// scrubOpening is what the opening of a file and its headers count as. It paces a node with thousands of tiny files.
+	scrubOpening = 16 << 10
+)
+
+// Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had found the damage.
+func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
+	for _, g := range s.Groups() {
+		m := s.Lookup(g)
+		if m == nil || m.failure() != nil {
+			continue
+		}
+		var stop error
+		failed := m.scrub(func(n int64) bool {
+			bytes, stop = bytes+n, wait(int(n))
+			return stop == nil
+		})
+		switch {
+		case stop != nil:
+			return bytes, damaged, stop
+		case errors.Is(failed, flotilla.ErrDamaged):
+			damaged++
+		case !errors.Is(failed, ErrClosed):
+			err = cmp.Or(err, failed) // the other files are still read
+		}
+	}
+	return bytes, damaged, err
+}
+
+// scrub reads the machine's file in slices, and calls goOn with the size of each.
+func (m *Machine) scrub(goOn func(bytes int64) bool) error {
+	stored := m.view.Load().data.Stored
+	if stored.File == nil {
+		return nil
+	}
+	if err := m.scrubHeader(); err != nil || !goOn(scrubOpening) {
+		return err
+	}
+	defer m.closeIdle()
+	var from []byte
+	// A writer may add keys faster than they are read. What it adds is left to the next pass.
+	for left := 2*stored.Live + scrubSlice; left > 0; {
+		next, n, err := m.scrubFrom(from)
+		if err != nil || !goOn(n) || next == nil {
+			return err
+		}
+		from, left = next, left-n
+	}
+	return nil
+}
+
+func (m *Machine) scrubHeader() error {
+	if !m.filing.TryLock() {
+		return nil // a new header is being written
+	}
+	defer m.filing.Unlock()
+	if stored := m.view.Load().data.Stored; stored.File != nil {
+		return m.judge(stored.File, stored.CheckHeader())
+	}
+	return nil
+}
+
+// scrubFrom checks one slice. Unlike read, it does not count as a use, so a keyspace at rest stays at rest.
+func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
+	var stored tree.Version
+	m.mu.Lock()
+	if err = m.err; err == nil {
+		stored = m.view.Load().data.Stored
+		err = stored.File.Hold()
+	}
+	m.mu.Unlock()
+	if err == nil {
+		defer stored.File.Release()
+		next, bytes, err = stored.Check(from, scrubSlice)
+	}
+	return next, bytes, m.judge(stored.File, err)
+}
+
+// closeIdle closes the file of a machine that Tick does not visit.
+func (m *Machine) closeIdle() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.active {
+		m.view.Load().data.Stored.File.Rest()
+	}
+}

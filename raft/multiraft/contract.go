@@ -1,0 +1,202 @@
+package multiraft
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"flotilla/internal/guard"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// This file has the calls that move a state into a machine or out of it. A mistake there loses data without an error, so the
+// engine checks all that it can see of them.
+
+// RestoreNote is what a node remembers of the last Restore of a machine on disk. Such a machine stores only the index, and a crash
+// can come between its Restore and the move of the log. If the snapshot is then lost, nothing else shows that the log's entries up
+// to that index may be others than those in the state.
+type RestoreNote struct {
+	Index wire.Index
+	Term  wire.Term
+	// Partial says that Restore claimed success without having read the whole state.
+	Partial bool
+}
+
+// noteRestore has Config.NoteRestore store n, if m keeps its state on disk.
+func (e *Engine) noteRestore(m Snapshotter, id wire.GroupID, n RestoreNote) error {
+	if _, durable := m.(interface{ Applied() wire.Index }); !durable || e.cfg.NoteRestore == nil {
+		return nil
+	}
+	if err := e.cfg.NoteRestore(id, n); err != nil {
+		return fmt.Errorf("note the restore at %d: %w", n.Index, err)
+	}
+	return nil
+}
+
+// restoreError means that a machine has failed in Restore, and that its state is undefined.
+type restoreError struct{ cause error }
+
+// Error returns the cause.
+func (e *restoreError) Error() string { return fmt.Sprintf("restore the state machine: %v", e.cause) }
+
+// Unwrap returns the cause.
+func (e *restoreError) Unwrap() error { return e.cause }
+
+// load restores m from the stored snapshot s. between is called with the size of each piece that was read, and its error ends the
+// reading. After a *restoreError the machine's state is undefined. Other errors leave it unchanged: those of the store and of
+// between, wire.ErrNoSpace, and a stop of the engine.
+func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, between func(bytes int) error) error {
+	var broken error
+	undefined := false // even if a damaged snapshot was the cause
+	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
+		from := &witness{from: r, e: e, between: between}
+		err := e.foreign(id, "Restore", func(c *foreignCall) error {
+			from.call = c
+			return m.Restore(s.Index, from)
+		})
+		from.close()
+		undefined = guard.Aborted(err)
+		if err == nil {
+			if err = from.checkEnd(); err != nil {
+				undefined = true
+				err = errors.Join(err, e.noteRestore(m, id, RestoreNote{Index: s.Index, Term: s.Term, Partial: true}))
+			}
+		}
+		if undefined || err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) {
+			broken = &restoreError{cause: err}
+		} else if from.err != nil && !errors.Is(err, from.err) { // the store must hear of damage, whatever the machine makes of it
+			err = fmt.Errorf("%w: %w", err, from.err)
+		}
+		return err
+	})
+	if broken != nil && (undefined || !errors.Is(err, snapshotstream.ErrCorrupt)) {
+		return broken
+	}
+	return err
+}
+
+var errReturned = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
+
+// witness is the reader that Restore gets. It fails when the engine stops, and remembers how far it was read and why it ended early.
+type witness struct {
+	from    io.Reader
+	e       *Engine
+	between func(bytes int) error
+	call    *foreignCall
+
+	mu     sync.Mutex // a machine may have left a goroutine behind
+	closed bool
+	bytes  int64
+	last   int // the size of the last piece
+	eof    bool
+	err    error
+}
+
+// Read implements io.Reader.
+func (w *witness) Read(p []byte) (n int, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.closed:
+		return 0, errReturned
+	case w.eof:
+		return 0, io.EOF
+	case w.err != nil:
+		return 0, w.err
+	}
+	w.call.pause()
+	defer w.call.resume()
+	if err = cmp.Or(w.e.ended(nil), w.between(w.last)); err == nil {
+		n, err = w.from.Read(p)
+	}
+	w.last, w.bytes = n, w.bytes+int64(n)
+	if w.eof = err == io.EOF; !w.eof {
+		w.err = err
+	}
+	return n, err
+}
+
+// close ends the machine's access. From then on the fields need no lock.
+func (w *witness) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closed = true
+}
+
+// checkEnd returns an error unless a Restore that has returned nil has had the whole state, verified.
+func (w *witness) checkEnd() error {
+	if w.eof {
+		return nil
+	}
+	if w.err != nil {
+		return fmt.Errorf("the state machine's Restore returned nil although a read had failed after %d bytes: it must return that error: %w", w.bytes, w.err)
+	}
+	if err := CheckConsumed(w.from); err != nil {
+		return fmt.Errorf("after %d bytes of the snapshot: %w", w.bytes, err)
+	}
+	return nil
+}
+
+// CheckConsumed returns an error if a Restore that has returned nil has left some of state unread. A decoder that knows where its
+// value ends need not have asked for io.EOF, and that of JSON may leave the encoder's line feed.
+func CheckConsumed(state io.Reader) error {
+	rest, err := io.ReadAll(io.LimitReader(state, 2))
+	if err == nil && len(rest) > 0 && string(rest) != "\n" {
+		return errors.New("the state machine's Restore returned nil before the end of the state: it must read until io.EOF")
+	}
+	return err
+}
+
+var errNotFrozen = errors.New("the state machine's Freeze returned neither a state nor an error")
+
+// interruptible is the writer that Frozen.WriteTo gets. It fails when the engine stops or the group ends, and from then on.
+type interruptible struct {
+	to   io.Writer
+	g    *group
+	call *foreignCall
+
+	mu    sync.Mutex // a machine may have left a goroutine behind
+	bytes int64
+	err   error
+}
+
+// Write implements io.Writer. It splits p, because one large write at the store's pace could delay a stop for long.
+func (w *interruptible) Write(p []byte) (n int, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.call.pause()
+	defer w.call.resume()
+	for len(p) > 0 && w.err == nil {
+		if w.err = w.g.e.ended(w.g); w.err == nil {
+			var written int
+			written, w.err = w.to.Write(p[:min(len(p), savePieceBytes)])
+			n, p = n+written, p[written:]
+		}
+	}
+	w.bytes += int64(n)
+	return n, w.err
+}
+
+// bufioBytes is the size of the pieces in which a bufio.Writer passes small writes on.
+const bufioBytes = 4096
+
+// finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted and err.
+func (w *interruptible) finish(counted int64, err error) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	failed := w.err
+	w.err = errReturned
+	switch {
+	case err != nil:
+		return err
+	case failed != nil:
+		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w", failed)
+	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
+		// Any other wrong count is let pass: a machine that compresses often counts what went into the compressor.
+		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns", counted, w.bytes)
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"flotilla/internal/diskspace"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// ErrReopen, among the causes of a quarantine, says that a new machine may work where this one has failed.
+var ErrReopen = errors.New("the state machine is to be opened again")
+
+// startError is why a replica could not be brought up from its machine, snapshots and log.
+type startError struct {
+	cause error
+	// cfg describes the machine as the attempt has left it, so that the next one can use it.
+	cfg GroupConfig
+}
+
+func (e *startError) Error() string { return e.cause.Error() }
+func (e *startError) Unwrap() error { return e.cause }
+
+// Passing reports whether RestartGroup may bring back a replica that is out of service with err. Either its machine has asked for
+// that by ErrReopen, or its start has met an obstacle that left the machine intact.
+func Passing(err error) bool {
+	if errors.Is(err, ErrReopen) {
+		return true
+	}
+	return errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError)) &&
+		(Obstacle(err) || errors.Is(err, errUnmoved) || errors.Is(err, snapshotstream.ErrNotHeld)) // the last: a newer one has replaced it
+}
+
+// Obstacle reports whether err says nothing about the data: room, descriptors or memory were short, or the disk did not answer.
+func Obstacle(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return errors.Is(err, wire.ErrNoSpace) || diskspace.Full(err) ||
+		errno == syscall.EMFILE || errno == syscall.ENFILE || errno == syscall.ENOMEM || errno == syscall.EIO
+}
+
+// Restart says how RestartGroup makes the new replica.
+type Restart struct {
+	// Config returns its configuration. It is called once nothing uses the earlier machine, which is not closed. If that
+	// machine can serve again, intact is the configuration with it. Otherwise intact is nil.
+	Config func(intact *GroupConfig) GroupConfig
+	// Pace is called with the size of each piece that is read from a snapshot. It may wait, and its error ends the attempt.
+	Pace func(bytes int) error
+}
+
+// RestartGroup does for one replica that is out of service what a restart of the node would do. The replica keeps its log and so
+// its votes, and needs no peer. It stays out of service until the new one is restored, which takes as long as a snapshot takes to
+// load. nil means that the new replica has taken over; its status says whether it serves. The engine must be started.
+func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) error {
+	done, ok := e.claim(id, func(error) {})
+	if !ok {
+		return busy(id)
+	}
+	defer done(nil)
+	old, err := e.group(id)
+	if err != nil {
+		return err
+	}
+	fault := old.fault.Load()
+	if fault == nil {
+		return old.errorf(wire.CodeConflict, "the replica here is in service")
+	}
+	if err := e.await(ctx, id, old.quiesce); err != nil {
+		return err
+	}
+	var intact *GroupConfig
+	if start, ok := errors.AsType[*startError](fault); ok && Passing(fault) && !errors.Is(fault, ErrReopen) {
+		intact = new(start.cfg)
+	}
+	cfg := r.Config(intact)
+	if cfg.ID != id || cfg.Machine == nil && cfg.Fault == nil {
+		return fmt.Errorf("restart group %d: state machine is missing", id)
+	}
+	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // the first term derives from the earlier seed, so no two are equal
+	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
+		return e.await(ctx, id, func(then func(error)) {
+			e.order(id, then, func(w *worker) { w.commitAlone(func() { then(nil) }, u) })
+		})
+	}
+	g, err := e.newGroup(cfg)
+	if err != nil {
+		return fmt.Errorf("restart group %d: %w", id, err)
+	}
+	return e.await(context.WithoutCancel(ctx), id, func(then func(error)) {
+		e.order(id, then, func(w *worker) {
+			w.replace(old, g)
+			then(nil)
+		})
+	})
+}
+
+// quiesce calls then once the machine of g, which has a fault, is no longer called and its core's last updates are in the log.
+// Without that wait, the next core could start from a log that changes under it.
+func (g *group) quiesce(then func(error)) {
+	e := g.e
+	settle := func(w *worker) {
+		if state, _ := e.cfg.Log.State(g.id); state.Err != nil { // the store takes no update of a damaged log
+			then(nil)
+			return
+		}
+		w.commitAlone(func() { then(nil) }, wire.LogUpdate{Group: g.id})
+	}
+	ordered := e.appliers.last(g, func() {
+		g.excludeReaders()() // later ones see the fault
+		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next order.
+		e.order(g.id, then, settle)
+	})
+	if !ordered {
+		then(g.stopped())
+	}
+}
+
+// replace puts g in the place of old, which is out of service.
+func (w *worker) replace(old, g *group) {
+	w.disown(old)
+	w.e.stats.quarantined.Add(^uint64(0))
+	w.e.groups.Store(g.id, g)
+	w.e.awake.Store(g, nil)
+	w.adopt(g)
+	g.changed()
+}

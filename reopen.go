@@ -1,0 +1,164 @@
+package flotilla
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"flotilla/internal/pace"
+	"flotilla/raft/multiraft"
+)
+
+// ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to Host.ReportDamage. The replica goes
+// out of service, and the node starts it again without a restart of its own: it calls the constructor, and gives the new machine
+// what it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose
+// state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers.
+//
+// The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error.
+var ErrReopen = multiraft.ErrReopen
+
+const (
+	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
+	maxReopening = 2
+	// The pause before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
+	// reopenShare times what the last attempt took, so that a restore which keeps failing near its end leaves the disk to others.
+	reopenElections = 5
+	reopenShare     = 3
+	// unreadableAttempts is after how many I/O errors in a row a replica's files count as damaged, if its peers can replace them.
+	unreadableAttempts = 6
+)
+
+// reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
+type reopening struct {
+	running    bool
+	pause      time.Duration
+	due        time.Time
+	unreadable int // attempts in a row that were made because of an I/O error
+}
+
+// reopened is the end of an attempt.
+type reopened struct {
+	id   GroupID
+	took time.Duration
+}
+
+// reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
+type reopener struct {
+	host    *Host
+	pacer   *pace.Pacer
+	records map[GroupID]*reopening
+	running int
+	ended   chan reopened
+}
+
+// reopenReplicas runs a reopener until ctx ends.
+func (h *Host) reopenReplicas(ctx context.Context) {
+	r := &reopener{
+		host: h, pacer: pace.Hurried(h.cfg.SnapshotRate, h.engine.Busy), records: map[GroupID]*reopening{}, ended: make(chan reopened, maxReopening),
+	}
+	look := time.NewTicker(h.cfg.Heartbeat)
+	defer look.Stop()
+	feed := h.engine.Follow()
+	defer feed.Close()
+	for {
+		var ticks <-chan time.Time
+		if len(r.records) > 0 {
+			ticks = look.C
+		}
+		select {
+		case <-feed.Changed():
+			r.notice(feed.Take())
+			continue
+		case end := <-r.ended:
+			r.rest(end)
+		case <-ticks:
+		case <-ctx.Done():
+			return
+		}
+		r.startDue(ctx)
+	}
+}
+
+// notice begins a record for each of the replicas that needs one.
+func (r *reopener) notice(changed []GroupID) {
+	for _, id := range changed {
+		if s, _ := r.host.engine.GroupStatus(id); s.Err != nil && r.records[id] == nil && multiraft.Passing(s.Err) {
+			r.records[id] = &reopening{pause: r.host.cfg.Heartbeat, due: time.Now().Add(r.host.cfg.Heartbeat)}
+		}
+	}
+}
+
+func (r *reopener) longestPause() time.Duration { return reopenElections * r.host.cfg.ElectionTimeout }
+
+func (r *reopener) rest(end reopened) {
+	record := r.records[end.id]
+	r.running--
+	record.running, record.pause = false, min(2*record.pause, r.longestPause())
+	record.due = time.Now().Add(max(record.pause, reopenShare*end.took))
+}
+
+// startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
+// keeps its long pause.
+func (r *reopener) startDue(ctx context.Context) {
+	h, now := r.host, time.Now()
+	for id, record := range r.records {
+		if record.running || now.Before(record.due) {
+			continue
+		}
+		s, _ := h.engine.GroupStatus(id)
+		if s.Err == nil || !multiraft.Passing(s.Err) {
+			if now.Sub(record.due) > r.longestPause() {
+				delete(r.records, id)
+			}
+			continue
+		}
+		if r.running == maxReopening {
+			return
+		}
+		if record.unreadable++; !errors.Is(s.Err, syscall.EIO) {
+			record.unreadable = 0
+		}
+		record.running = true
+		r.running++
+		giveUp := record.unreadable > unreadableAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
+		h.tasks.Go(func() {
+			r.attempt(ctx, id, s.Err, giveUp)
+			r.ended <- reopened{id: id, took: time.Since(now)}
+		})
+	}
+}
+
+func (h *Host) isConnected(id NodeID) bool {
+	_, up := h.connected()[id]
+	return up
+}
+
+// attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
+// damaged, and so is filled from its peers.
+func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) {
+	h := r.host
+	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
+		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
+			if intact != nil {
+				c = *intact
+			} else {
+				c = h.groupConfig(h.placed(id))
+			}
+			if c.Campaign = false; giveUp {
+				c.Fault = fmt.Errorf("%w: its files stay unreadable: %s", ErrDamaged, why) // without the cause, which would pass
+			}
+			return c
+		},
+		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
+	})
+	if reverted := h.starts.Err(); reverted != nil { // standStill may have met the earlier replica
+		h.engine.Quarantine(id, reverted)
+	}
+	if s, here := h.engine.GroupStatus(id); err == nil && here && s.Err == nil {
+		h.log.Info("a replica is back in service", "group", id, "applied", s.Applied)
+	}
+	h.steward.Wake()
+}

@@ -1,0 +1,42 @@
+package keyspaces
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc"
+)
+
+// leftoversEvery is how often a node looks whether the files that it has set aside are still needed.
+const leftoversEvery = time.Second
+
+// dropLeftovers removes the damaged files of keyspaces whose replica here is whole again, or that have left this node. A file that
+// nothing has replaced stays, because it may be the last copy.
+func (n *Node) dropLeftovers() {
+	for _, id := range n.store.Leftovers() {
+		var replacement *mvcc.Machine
+		var err error
+		switch replica, here := n.host.Replica(id); {
+		case !here && n.awaits(id), here && (replica.Err != nil || replica.Leader == 0):
+			continue
+		case here:
+			if replacement, err = n.caughtUp(n.life, id); err != nil {
+				continue
+			}
+		}
+		if err := n.store.DropLeftovers(id, replacement); err == nil {
+			n.log.Info("the files that were set aside for a keyspace are no longer needed, and are removed", "group", id)
+		} else if !errors.Is(err, mvcc.ErrClosed) && !errors.Is(err, flotilla.ErrNoSpace) {
+			n.log.Warn("the files that were set aside for a keyspace cannot be removed", "group", id, "error", err)
+		}
+	}
+}
+
+// awaits reports whether this node is to get a replica of a keyspace, as it is while a damaged one is made anew from its peers.
+func (n *Node) awaits(id flotilla.GroupID) bool {
+	g, found := n.host.View().FindGroup(id)
+	self := n.host.NodeID()
+	return found && !g.Deleted && (g.Members.Contains(self) || slices.Contains(g.Voters, self) || slices.Contains(g.Learners, self))
+}

@@ -143,6 +143,8 @@ type Health struct {
 	Alive error
 	// Disk is not nil while the disk hangs or is full, and is ErrReverted if it went back in time.
 	Disk error
+	// SlowDisk is set while one write to the log after another is slow. The node serves, and leaves leading to others.
+	SlowDisk bool
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
@@ -159,6 +161,7 @@ type Health struct {
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	health.SlowDisk = h.engine.DiskSlow()
 	health.Foreign, health.Reverted = h.estranged()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()

@@ -14,12 +14,15 @@ import (
 )
 
 // New returns a Server in front of a node.
-func New(host *flotilla.Host, cfg Config) *Server { return Over(node{host, cfg.Version.Version}, cfg) }
+func New(host *flotilla.Host, cfg Config) *Server {
+	return Over(node{host, cfg.Version.Version, new(kvGroups)}, cfg)
+}
 
 // node adapts a flotilla.Host to the Host interface.
 type node struct {
 	host    *flotilla.Host
 	version string
+	kv      *kvGroups
 }
 
 var _ Host = node{}
@@ -29,13 +32,23 @@ func (n node) GroupOf(shard wire.Shard) wire.GroupID { return n.host.Routing().S
 
 // Propose implements Groups.
 func (n node) Propose(ctx context.Context, g wire.GroupID, command []byte) ([]byte, error) {
+	if err := n.kv.check(ctx, n.host.Group(g)); err != nil {
+		return nil, err
+	}
 	r, err := n.host.Group(g).Propose(ctx, command)
 	return r.Value, err
 }
 
 // Query implements Groups.
 func (n node) Query(ctx context.Context, g wire.GroupID, request []byte, c protocol.Consistency) ([]byte, error) {
+	if err := n.kv.check(ctx, n.host.Group(g)); err != nil {
+		return nil, err
+	}
 	if c == protocol.Stale {
+		// A stale read promises an answer from any replica in service, so one that replays without a leader gives it too.
+		if answer, err := n.host.Group(g).QuerySerializable(ctx, request); wire.CodeOf(err) != wire.CodeNoLeader {
+			return answer, err
+		}
 		return n.host.Group(g).QueryStale(ctx, request)
 	}
 	return n.host.Group(g).Query(ctx, request)

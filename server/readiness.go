@@ -14,17 +14,39 @@ import (
 
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
 func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry) Health {
-	leaders, votes := leadersKnown(replicas, totals.Asleep), Check{Name: "replicas"}
+	leaders := leadersKnown(replicas, totals.Asleep)
 	if leaders.Err == nil && len(h.Leaderless) > 0 {
 		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
 	}
 	if len(h.Awaited) > 0 {
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
 	}
+	votes := inService(replicas)
 	if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}
 	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
+}
+
+// inService checks that no group goes on without its replica here, because stopping another node could cost it the majority.
+// A group that has stopped on other nodes too is only named: its fault is not this node's, and would turn every node unready.
+func inService(replicas []flotilla.GroupStatus) Check {
+	c := Check{Name: "replicas"}
+	var out, left []wire.GroupID
+	for _, g := range replicas {
+		if g.Err != nil {
+			out = append(out, g.ID)
+		}
+		if g.LeftBehind {
+			left = append(left, g.ID)
+		}
+	}
+	if len(left) > 0 {
+		c.Err = fmt.Errorf("this node is out of service in %s: keep the other nodes running", groupNames(left))
+	} else if len(out) > 0 {
+		c.Note = "out of service in " + groupNames(out)
+	}
+	return c
 }
 
 // certificateValid is the check that peers and clients can still connect. It carries a note once the end is near.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -85,6 +86,16 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		}
 		if len(got) != 1 || !strings.HasPrefix(got[0], want) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// A replica that is out of service is always named. It fails the node only if its group goes on without it.
+func TestReplicaOutOfServiceIsNotHidden(t *testing.T) {
+	for _, left := range []bool{false, true} {
+		c := inService([]flotilla.GroupStatus{{ID: 1}, {ID: 3, Err: errors.New("quarantined"), LeftBehind: left}})
+		if (c.Err != nil) != left || !strings.Contains(fmt.Sprint(c.Err, c.Note), "out of service in group 3") {
+			t.Errorf("left behind: %v, and the check is %+v", left, c)
 		}
 	}
 }

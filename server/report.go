@@ -99,6 +99,9 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	} else if 0 <= free && free < lowDiskBytes {
 		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
 	}
+	if h.SlowDisk && h.Disk == nil {
+		find(protocol.LevelFault, "disk_slow", fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
+	}
 	if len(h.Rebuilding) > 0 {
 		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), "keep the other nodes running")
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -15,13 +16,15 @@ import (
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
 )
 
+// healthOf is gRPC's health check, which is about the node. Group 0 has a replica on every node, and it shares the log with all others.
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":
 		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVICE_UNKNOWN}
-	case s.host.Serving():
+	case s.host.Serving() && s.host.Group(wire.MetadataGroup).Condition().Serves():
 		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 	}
 	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
@@ -59,12 +62,27 @@ func (c *call) watchHealth() error {
 	return err
 }
 
-// probe reads the client's keyspace. If the client names none and can reach none, it checks the node instead.
-func (s *Server) probe(r *http.Request, stale bool) (_ mvccwire.Summary, err error) {
+// alarms returns the names of the alarms that are raised in the keyspace, sorted.
+func (c *call) alarms(stale bool) (names []string, _ error) {
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAlarm, nil), stale, 0))
+	var raised pb.AlarmResponse
+	if err == nil {
+		err = decode(answer.Message, &raised)
+	}
+	for _, a := range raised.Alarms {
+		names = append(names, a.Alarm.String())
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it checks the node
+// instead.
+func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	c.needsLeader = !stale
 	if c.keyspace, err = c.choose(); err == nil {
-		return c.summary(stale)
+		return c.alarms(stale)
 	}
 	scope := c.conn.rights.Scope
 	if scope == pki.ScopeMetrics || scope == pki.ScopeCluster && errors.Is(err, noSuchKeyspace(DefaultKeyspace)) {
@@ -72,20 +90,22 @@ func (s *Server) probe(r *http.Request, stale bool) (_ mvccwire.Summary, err err
 			err = rpctypes.ErrGRPCNoLeader
 		}
 	}
-	return mvccwire.Summary{}, err
+	return nil, err
 }
 
 // health serves /health, with etcd's parameters serializable and exclude.
 func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	code, reason := http.StatusServiceUnavailable, ""
-	switch summary, err := s.probe(r, query.Get("serializable") == "true"); {
+	alarms, err := s.probe(r, query.Get("serializable") == "true")
+	alarms = slices.DeleteFunc(alarms, func(name string) bool { return slices.Contains(query["exclude"], name) })
+	switch {
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		reason = "RAFT NO LEADER"
 	case err != nil:
 		reason = "RANGE ERROR:" + status.Convert(err).Message()
-	case summary.NoSpace && !slices.Contains(query["exclude"], "NOSPACE"):
-		reason = "ALARM NOSPACE"
+	case len(alarms) > 0:
+		reason = "ALARM " + alarms[0]
 	default:
 		code = http.StatusOK
 	}

@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
@@ -130,12 +132,27 @@ func (c *call) beginRenewals(renewals chan<- *renewal) error {
 	}
 }
 
-// renew gives a lease its full time. Renewing twice is harmless, so it tries again after an unknown outcome.
+// renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be
+// replaced: the client's own deadline runs meanwhile. Each try gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
-	for began := time.Now(); ; {
-		answer, err := c.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, id))
-		if !errors.Is(err, rpctypes.ErrGRPCTimeout) || time.Since(began) > c.server.cfg.requestTimeout() || pause.For(c.ctx, maxRetryPause) != nil {
+	cfg, try := &c.server.cfg, *c
+	for began, patience := time.Now(), cfg.ElectionTimeout; ; patience *= 2 {
+		ctx, cancel := context.WithTimeout(c.ctx, patience)
+		try.ctx = ctx
+		answer, err := try.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, id))
+		cancel()
+		limit := cfg.requestTimeout() - cfg.ElectionTimeout
+		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+			limit = cfg.leaderWait() - cfg.ElectionTimeout
+		}
+		if !mayPass(err) || time.Since(began) > limit || c.server.life.Err() != nil || pause.For(c.ctx, maxRetryPause) != nil {
 			return answer, err
 		}
 	}
+}
+
+// mayPass reports whether the same request may succeed at this node a moment after it has failed with err.
+func mayPass(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }

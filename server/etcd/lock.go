@@ -2,13 +2,16 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
 )
 
@@ -72,8 +75,8 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 		return cl, 0, err
 	}
 	cl.name, cl.key = r.name, fmt.Appendf(nil, "%s/%x", r.name, cl.lease)
-	detached := *c
-	detached.ctx = c.keyspace.life // the outcome is needed even if the client leaves
+	detached, release := c.detach()
+	defer release()
 	made, err := detached.transact(nil, putOp(cl.key, r.value, cl.lease), rangeOp(&pb.RangeRequest{Key: cl.key}), rangeOp(oldestClaim(r.name)))
 	if err != nil {
 		return cl, 0, err
@@ -86,12 +89,34 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 	if err != nil {
 		detached.withdraw(cl, own)
 	}
-	return cl, revision, err
+	return cl, revision, claimOutcome(err)
+}
+
+// detach returns a call for the writes of a claim, which must go on when the client has left. They outlast the start of the
+// server's Close by an election timeout.
+func (c *call) detach() (_ *call, release func()) {
+	detached := *c
+	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.life))
+	detached.ctx, detached.needsLeader, detached.takesTurns = ctx, false, false
+	stop := context.AfterFunc(c.keyspace.life, func() {
+		_ = pause.For(ctx, c.server.cfg.ElectionTimeout)
+		cancel()
+	})
+	return &detached, func() { stop(); cancel() }
+}
+
+// claimOutcome returns the error for a request whose claim may have been made. "No leader" would promise that there is none, but
+// without a leader it cannot be withdrawn, and this node may end before there is one.
+func claimOutcome(err error) error {
+	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
+	}
+	return err
 }
 
 // withdraw deletes the claim that a failed request has written, unless another request with its lease may have won the lock.
 // Requests reach the log in any order. A later one has changed the key. An earlier one may have won if the claim is the oldest.
-// A claim that stays ends with its lease.
+// It tries until the keyspace has answered or c.ctx ends. A claim that stays ends with its lease.
 func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
 	op := deleteOp(cl.key)
 	if written.Version > 1 {
@@ -103,7 +128,11 @@ func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
 		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
 	}
 	unchanged := &pb.Compare{Key: cl.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: written.ModRevision}}
-	_, _ = c.transact([]*pb.Compare{unchanged}, op)
+	for {
+		if _, err := c.transact([]*pb.Compare{unchanged}, op); !mayPass(err) || pause.For(c.ctx, maxRetryPause) != nil {
+			return
+		}
+	}
 }
 
 // awaitTurn returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.

@@ -5,6 +5,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -15,9 +16,13 @@ func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	}
 }
 
-// status answers without a leader too, if a replica is here.
+// status answers without a leader too, if a replica has a state to show.
 func (c *call) status([]byte) (encoded, error) {
 	summary, err := c.summary(true)
+	if err != nil {
+		return nil, err
+	}
+	alarms, err := c.alarms(true)
 	if err != nil {
 		return nil, err
 	}
@@ -35,8 +40,11 @@ func (c *call) status([]byte) (encoded, error) {
 	if position.Leader == wire.NoNode {
 		response.Errors = append(response.Errors, rpctypes.ErrNoLeader.Error())
 	}
-	if summary.NoSpace {
-		response.Errors = append(response.Errors, "alarm:NOSPACE")
+	for _, name := range alarms {
+		response.Errors = append(response.Errors, "alarm:"+name)
+	}
+	if condition := c.keyspace.group.Condition(); condition != multiraft.Absent && !condition.Serves() {
+		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
 	}
 	return encode(response)
 }

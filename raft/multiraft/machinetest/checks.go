@@ -20,7 +20,7 @@ func sameLog(t *trial) {
 	got, err := apply(other, cmds, 7)
 	t.must(cmp.Or(err, sameResults(want, got)), "the same log in other batches")
 	state := t.stateOf(one)
-	t.isState(one, state, "written twice")
+	t.isState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
 	t.isState(other, state, "the same log in other batches")
 }
 
@@ -135,11 +135,12 @@ func allOrNothing(t *trial) {
 	state := t.stateOf(ahead)
 	refused := func(what string, r io.Reader) {
 		if err := m.Restore(t.last, r); err == nil {
-			t.Fatalf("a state that %s was taken", what)
+			t.Fatalf("Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
+				"The decoders of json and gob stop after a value, so call Decode once more", what)
 		}
 		t.isState(m, before, "after a state that %s was refused", what)
 	}
-	for _, n := range spread(len(state)) {
+	for _, n := range spread(len(bytes.TrimSuffix(state, []byte("\n")))) { // json.Encoder ends a whole value with a newline
 		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
 	}
 	refused("goes on", bytes.NewReader(append(bytes.Clone(state), 0)))

@@ -130,6 +130,9 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, most int) ([][]by
 		if err != nil {
 			return nil, fmt.Errorf("apply %d commands from %d on: %w", n, cmds[0].Index, err)
 		}
+		if results == nil { // as on a node, each caller gets an empty result
+			results = make([][]byte, n)
+		}
 		if len(results) != n {
 			return nil, fmt.Errorf("%d results of %d commands", len(results), n)
 		}

@@ -50,6 +50,9 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 			c.save(batch[len(batch)-1].Index)
 		}
 	}
+	if c.fault == "no results" { // which is allowed
+		results = nil
+	}
 	if c.fault == "drops a result" {
 		results = results[1:]
 	}
@@ -191,6 +194,8 @@ func harness(fault string) Harness {
 }
 
 func TestRightMachine(t *testing.T) { Run(t, harness("")) }
+
+func TestMachineWithoutResults(t *testing.T) { Run(t, harness("no results")) }
 
 // TestFaultyMachines: each fault is found by the demand that it breaks.
 func TestFaultyMachines(t *testing.T) {

@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -27,10 +28,12 @@ func (h *Host) Admin() *Admin { return h.steward.Admin() }
 
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
+	h.calls.Handle(closeService, h.serveClose)
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
+		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace,
 	})
 }
 
@@ -56,6 +59,7 @@ func (l loop) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := l.engine.GroupStatus(id)
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
+		Closed:  errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Settled: s.SteadyTicks > l.electionsToSettle()*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
 	}, here
 }

@@ -80,6 +80,12 @@ func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return c.order(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 }
 
+// ForceDeleteGroup deletes a group that has no majority, which DeleteGroup refuses as unsafe. Replicas that run but are cut off
+// may go on acknowledging writes, and these are lost.
+func (c *Client) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
+	return c.order(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})
+}
+
 // TransferLeader hands the leadership of a group to another of its voters.
 func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	return c.order(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})

@@ -34,6 +34,13 @@ func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	return err
 }
 
+// ForceDeleteKeyspace deletes a keyspace that has no majority, which DeleteKeyspace refuses as unsafe. Replicas that run but are
+// cut off may go on acknowledging writes, and these are lost.
+func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
+	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
+	return err
+}
+
 // SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	_, err := c.changeKeyspace(ctx, "set quota of keyspace", protocol.Keyspace{Op: protocol.KeyspaceQuota, Name: name, Quota: bytes})

@@ -32,7 +32,9 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 	case protocol.OpCreateGroup:
 		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
 	case protocol.OpDeleteGroup:
-		g, err = a.Group, n.deleteGroup(ctx, a.Group)
+		g, err = a.Group, n.deleteGroup(ctx, a.Group, admin.DeleteGroup)
+	case protocol.OpForceDeleteGroup:
+		g, err = a.Group, n.deleteGroup(ctx, a.Group, admin.ForceDeleteGroup)
 	case protocol.OpTransfer:
 		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
 	case protocol.OpSnapshot:
@@ -48,7 +50,7 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 }
 
 // deleteGroup refuses a keyspace, so that a mistyped number destroys no data.
-func (n node) deleteGroup(ctx context.Context, id wire.GroupID) error {
+func (n node) deleteGroup(ctx context.Context, id wire.GroupID, remove func(context.Context, wire.GroupID) error) error {
 	if _, known := n.host.View().FindGroup(id); !known {
 		if _, err := n.host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // catches up
 			return queryError(id, err)
@@ -57,7 +59,7 @@ func (n node) deleteGroup(ctx context.Context, id wire.GroupID) error {
 	if g, _ := n.host.View().FindGroup(id); g.Name != "" && !g.Deleted {
 		return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name}
 	}
-	return n.host.Admin().DeleteGroup(ctx, id)
+	return remove(ctx, id)
 }
 
 // administer passes an administrative operation to the host, and waits out elections.

@@ -33,6 +33,8 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 			}
 		case protocol.KeyspaceDelete:
 			err = admin.DeleteKeyspace(ctx, k.Name)
+		case protocol.KeyspaceForceDelete:
+			err = admin.ForceDeleteKeyspace(ctx, k.Name)
 		case protocol.KeyspaceQuota:
 			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
 		default:

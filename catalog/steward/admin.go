@@ -121,23 +121,6 @@ func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 	return nil
 }
 
-// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
-func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
-		_, found := v.FindGroup(id)
-		_, begun := v.FindImport(id)
-		switch {
-		case id == wire.MetadataGroup:
-			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it is the cluster's own"}
-		case !found && !begun:
-			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
-		case slices.Contains(v.Routing.Shards[:], id):
-			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "keys are routed to it"}
-		}
-		return catalog.DeleteGroup{ID: id}, nil
-	})
-}
-
 // PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the topology's present version, the
 // error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {

@@ -51,6 +51,9 @@ func Decide(o *Observation) Decision {
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
+		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted { // whoever closed it may have failed since
+			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{ID: r.Group}}))
+		}
 		if r.Out { // it may turn out to be damaged later
 			d.Waiting = append(d.Waiting, r.Group)
 		}

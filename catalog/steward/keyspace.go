@@ -95,15 +95,6 @@ func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, er
 	return a.find(ctx, name, (*catalog.View).Keyspace)
 }
 
-// DeleteKeyspace deletes a keyspace and its data on all nodes, or cancels its import. The name is free again afterwards.
-func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
-	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
-	if err != nil {
-		return err
-	}
-	return a.DeleteGroup(ctx, id)
-}
-
 // SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
 func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	if bytes <= 0 {
@@ -154,6 +145,9 @@ func (a *Admin) admitName(ctx context.Context, name string) error {
 		}
 		return catalog.CreateGroup{Name: name}, a.s.allHostKeyspaces(v)
 	})
+	if err == nil && a.s.cfg.AdmitKeyspace != nil {
+		return a.s.cfg.AdmitKeyspace(ctx)
+	}
 	return err
 }
 

@@ -41,6 +41,8 @@ type Replica struct {
 	Out, Damaged bool
 	// Refusing are the nodes that answer that they do not serve the group.
 	Refusing []wire.NodeID
+	// Closed says that the group was closed through its log, as the first step of its deletion. The replica is Out then.
+	Closed bool
 }
 
 // Meta is group 0 as a steward uses it. Steward.Vet must be the Vet of that group.

@@ -42,6 +42,10 @@ type Config struct {
 	Keyspaces KeyspaceHost
 	// EtcdFiles may be nil.
 	EtcdFiles EtcdFiles
+	// Close ends a data group through its own log, so that it acknowledges nothing more. May be nil.
+	Close func(context.Context, wire.GroupID) error
+	// AdmitKeyspace returns an error if the disks have no room for another keyspace. May be nil.
+	AdmitKeyspace func(context.Context) error
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.

@@ -32,6 +32,8 @@ const (
 	OpTransfer AdminOp = 10
 	// OpSnapshot makes Node write a snapshot of its replica of Group. The reply's Text is the snapshot's index, in decimal.
 	OpSnapshot AdminOp = 11
+	// OpForceDeleteGroup is OpDeleteGroup without closing Group first, for a group without a majority.
+	OpForceDeleteGroup AdminOp = 12
 )
 
 // adminOps tells a client how to treat each operation.
@@ -39,17 +41,18 @@ var adminOps = map[AdminOp]struct {
 	action            string
 	repeatable, local bool
 }{
-	OpAddNode:         {action: "add node", repeatable: true},
-	OpRemoveNode:      {action: "remove node", repeatable: true},
-	OpForceRemoveNode: {action: "remove node", repeatable: true},
-	OpDrainNode:       {action: "drain node", repeatable: true},
-	OpUndrainNode:     {action: "undrain node", repeatable: true},
-	OpMoveNode:        {action: "move node", repeatable: true},
-	OpJoinToken:       {action: "make join token"},
-	OpCreateGroup:     {action: "create group"},
-	OpDeleteGroup:     {action: "delete group", repeatable: true},
-	OpTransfer:        {action: "transfer leadership", repeatable: true},
-	OpSnapshot:        {action: "write snapshot", repeatable: true, local: true},
+	OpAddNode:          {action: "add node", repeatable: true},
+	OpRemoveNode:       {action: "remove node", repeatable: true},
+	OpForceRemoveNode:  {action: "remove node", repeatable: true},
+	OpDrainNode:        {action: "drain node", repeatable: true},
+	OpUndrainNode:      {action: "undrain node", repeatable: true},
+	OpMoveNode:         {action: "move node", repeatable: true},
+	OpJoinToken:        {action: "make join token"},
+	OpCreateGroup:      {action: "create group"},
+	OpDeleteGroup:      {action: "delete group", repeatable: true},
+	OpForceDeleteGroup: {action: "delete group", repeatable: true},
+	OpTransfer:         {action: "transfer leadership", repeatable: true},
+	OpSnapshot:         {action: "write snapshot", repeatable: true, local: true},
 }
 
 // Action names the operation in error messages.

@@ -21,6 +21,8 @@ const (
 	KeyspaceImport KeyspaceOp = 5
 	// KeyspaceExport asks for a snapshot of etcd, which arrives as a series of ReplyExport. Timeout is ignored.
 	KeyspaceExport KeyspaceOp = 6
+	// KeyspaceForceDelete is KeyspaceDelete without closing the keyspace first, for one without a majority.
+	KeyspaceForceDelete KeyspaceOp = 7
 )
 
 // Keyspace holds the operation and arguments of a KindKeyspace request.

@@ -39,7 +39,7 @@ func groupCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
-				Flags: clientFlags(), Action: action(sh.groupDelete),
+				Flags: clientFlags(toggle("unsafe-force", forcedDeletion)), Action: action(sh.groupDelete),
 			},
 			{
 				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
@@ -111,10 +111,16 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 	return ids
 }
 
+// forcedDeletion describes --unsafe-force of the commands that delete.
+const forcedDeletion = "also without a majority: replicas that run but are cut off may go on taking writes, which are lost"
+
 func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
-	group := s.groupID(0)
+	group, remove := s.groupID(0), (*client.Client).DeleteGroup
+	if s.on("unsafe-force") {
+		remove = (*client.Client).ForceDeleteGroup
+	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := c.DeleteGroup(ctx, group); err != nil {
+		if err := remove(c.Client, ctx, group); err != nil {
 			return err
 		}
 		return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {

@@ -40,7 +40,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: action(sh.keyspaceList)},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
-				Flags:  patientFlags(each, toggle("yes", "confirm; needed where there is no terminal to ask on")),
+				Flags:  patientFlags(each, toggle("yes", "confirm; needed where there is no terminal to ask on"), toggle("unsafe-force", forcedDeletion)),
 				Action: action(sh.keyspaceDelete),
 			},
 			{
@@ -203,6 +203,10 @@ func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
 
 func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
 	names, yes := s.keyspaceNames(len(s.args)), s.on("yes")
+	remove := (*client.Client).DeleteKeyspace
+	if s.on("unsafe-force") {
+		remove = (*client.Client).ForceDeleteKeyspace
+	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		if !yes {
 			if err := sh.confirm(c.base, "Delete "+list(names)+", with all keys, for good?"); err != nil {
@@ -211,7 +215,7 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
 		}
 		return c.eachKeyspace(sh, names, "deleted", func(ctx context.Context, r *keyspaceResult) error {
 			r.Deleted = true
-			return c.DeleteKeyspace(ctx, r.Name)
+			return remove(c.Client, ctx, r.Name)
 		})
 	})
 }

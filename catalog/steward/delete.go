@@ -1,0 +1,86 @@
+package steward
+
+import (
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
+//
+// The group is first closed through its own log, so that it acknowledges nothing after the call. That takes a majority of its
+// voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome if the group may still close. The replicas of a closed group
+// finish the deletion by themselves.
+func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
+	return a.deleteGroup(ctx, id, Gently)
+}
+
+// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group. Replicas that run but are cut off
+// from group 0 may go on acknowledging writes, and these are lost.
+func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
+	return a.deleteGroup(ctx, id, Force)
+}
+
+// DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free again afterwards.
+func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
+	return a.deleteKeyspace(ctx, name, Gently)
+}
+
+// ForceDeleteKeyspace deletes a keyspace as ForceDeleteGroup does.
+func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
+	return a.deleteKeyspace(ctx, name, Force)
+}
+
+func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
+	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
+	if err != nil {
+		return err
+	}
+	return a.deleteGroup(ctx, id, how)
+}
+
+func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
+	decide := func(v *catalog.View) (catalog.Change, error) { return catalog.DeleteGroup{ID: id}, deletable(v, id) }
+	if how == Force || a.s.cfg.Close == nil {
+		return a.carry(ctx, decide)
+	}
+	if err := a.s.cfg.Administrable(); err != nil {
+		return err
+	}
+	// Closing cannot be undone, so it is not begun on an old catalog or while group 0 could not finish the deletion.
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return err
+	}
+	v := a.s.cfg.Meta.View()
+	if err := deletable(v, id); err != nil {
+		return err
+	}
+	if g, found := v.FindGroup(id); !found || g.Deleted { // an import has acknowledged nothing
+		return a.carry(ctx, decide)
+	}
+	if err := a.s.cfg.Close(ctx, id); err != nil {
+		return err
+	}
+	r, err := a.s.insist(ctx, catalog.DeleteGroup{ID: id})
+	if err != nil || r.Outcome.Refused() {
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is closed, and is deleted as soon as group 0 takes the change"}
+	}
+	return nil
+}
+
+// deletable returns why group id cannot be deleted, or nil.
+func deletable(v *catalog.View, id wire.GroupID) error {
+	_, found := v.FindGroup(id)
+	_, begun := v.FindImport(id)
+	switch {
+	case id == wire.MetadataGroup:
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it is the cluster's own"}
+	case !found && !begun:
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
+	case slices.Contains(v.Routing.Shards[:], id):
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "keys are routed to it"}
+	}
+	return nil
+}

@@ -1,0 +1,103 @@
+package flotilla
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+const (
+	// closeService has the leader of a group close it. The request is the group's id, and the reply is empty.
+	closeService = "flotilla.close"
+	// closeElections is for how many election timeouts a deletion waits for its group to have a leader.
+	closeElections = 4
+)
+
+func (h *Host) serveClose(ctx context.Context, _ NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	id := GroupID(r.UintMax(wire.MaxNumber))
+	if err := r.Done(); err != nil || id == wire.MetadataGroup {
+		return nil, &Error{Code: CodeBadRequest, Group: id, Cause: err}
+	}
+	return nil, h.engine.CloseGroup(ctx, id)
+}
+
+// closeGroup is steward.Config.Close.
+//
+// A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
+// is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority.
+func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
+	patience := closeElections * h.cfg.ElectionTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)*4/5) // the caller is to hear the reason
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	doubt, unledAt := false, time.Now()
+	for delay := time.Millisecond; ; delay = min(2*delay, h.cfg.Heartbeat) {
+		round := h.askToClose(ctx, id)
+		doubt = doubt || round.doubt
+		switch {
+		case round.closed || h.placed(id).Deleted || h.catalog.View().Swept(id):
+			return nil
+		case round.oldLeader == wire.NoNode:
+			unledAt = time.Now()
+		case round.able != wire.NoNode:
+			_ = h.engine.TransferLeaderAt(ctx, round.oldLeader, id, round.able) // the next round shows the outcome
+		case time.Since(unledAt) > h.cfg.ElectionTimeout:
+			return nil
+		}
+		if pause.For(ctx, delay) != nil {
+			break
+		}
+	}
+	const next = "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
+	if doubt {
+		return &Error{Code: CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
+	}
+	return &Error{Code: CodeUnsafe, Group: id, Detail: "it has no leader, and replicas out of reach could go on taking writes: " + next}
+}
+
+// closeRound is what the members of a group have answered to a request to close it.
+type closeRound struct {
+	closed bool
+	// doubt says that a request has an unknown outcome.
+	doubt bool
+	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
+	oldLeader, able NodeID
+}
+
+// askToClose asks all members at once, so that a silent one delays nothing.
+func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
+	ctx, cancel := context.WithTimeout(ctx, 2*h.cfg.ElectionTimeout)
+	defer cancel()
+	placed := h.placed(id)
+	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(placed.Members.Members(), placed.Voters))))
+	answers := make(chan closeRound, len(members))
+	for _, node := range members {
+		go func() {
+			var a closeRound
+			_, err := h.Call(ctx, node, closeService, wire.AppendUint(nil, uint64(id)))
+			switch code := CodeOf(err); {
+			case err == nil:
+				a.closed = true
+				cancel()
+			case code == CodeUnknownOutcome:
+				a.doubt = true
+			case code == CodeNotLeader && placed.Members.IsVoter(node):
+				a.able = node
+			case code == CodeUnreachable && h.engine.LeadsAt(ctx, node, id) == nil:
+				a.oldLeader = node
+			}
+			answers <- a
+		}()
+	}
+	for range members {
+		a := <-answers
+		round = closeRound{round.closed || a.closed, round.doubt || a.doubt, max(round.oldLeader, a.oldLeader), max(round.able, a.able)}
+	}
+	return round
+}

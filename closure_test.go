@@ -1,0 +1,45 @@
+package flotilla_test
+
+import (
+	"testing"
+	"time"
+
+	"flotilla"
+)
+
+func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
+	fleet(t, 5, func(t *testing.T, c *testCluster) {
+		ctx, admin := t.Context(), c.hosts[1].Admin()
+		id := createKeyspace(t, c.hosts[1], "a")
+		placed, _ := c.hosts[1].View().FindGroup(id)
+		c.close(placed.Voters[1])
+		c.close(placed.Voters[2])
+		pauseFor(t, 5*time.Second)
+		wantErr(t, admin.DeleteKeyspace(ctx, "a"), &flotilla.Error{Code: flotilla.CodeUnsafe})
+		_, err := admin.CreateKeyspace(ctx, "a")
+		wantErr(t, err, flotilla.ErrKeyspaceExists)
+		check(t, admin.ForceDeleteKeyspace(ctx, "a"))
+		_, err = admin.FindKeyspace(ctx, "a")
+		wantErr(t, err, flotilla.ErrNoKeyspace)
+	})
+}
+
+// The group is closed as by a node that fails before it tells group 0.
+func TestInterruptedDeletionFinishes(t *testing.T) {
+	fleet(t, 3, func(t *testing.T, c *testCluster) {
+		ctx, h := t.Context(), c.hosts[1]
+		id := createKeyspace(t, h, "a")
+		leader, err := h.Group(id).WaitLeader(ctx)
+		check(t, err)
+		_, err = h.Call(ctx, leader, "flotilla.close", []byte{byte(id)})
+		check(t, err)
+		for node, h := range c.hosts {
+			if _, err := h.Group(id).Propose(ctx, []byte("late")); err == nil {
+				t.Errorf("node %d acknowledges a write to a closed group", node)
+			}
+		}
+		pauseFor(t, 3*time.Second)
+		_, err = h.Admin().FindKeyspace(ctx, "a")
+		wantErr(t, err, flotilla.ErrNoKeyspace)
+	})
+}

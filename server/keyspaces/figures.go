@@ -27,7 +27,8 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 		s := machine.Summary()
 		k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
 		k.WritesPerSecond = n.meters.rate(k.Group)
-		if s.NoSpace {
+		// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
+		if s.NoSpace && s.Quota-s.Size < MaxCommand {
 			k.Alarm = protocol.AlarmNoSpace
 		}
 	}

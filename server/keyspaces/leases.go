@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
+	"flotilla/mvcc/mvccwire"
 )
 
 const (
@@ -27,6 +28,7 @@ const (
 type leases struct {
 	node  *Node
 	began time.Time
+	room  room // admits grants, and all other growth
 
 	mu    sync.Mutex
 	queue *expiry.Queue
@@ -37,6 +39,7 @@ type leases struct {
 
 func newLeases(n *Node) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]time.Duration{}}
+	l.room.node = n
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
 	return l
 }
@@ -45,6 +48,7 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
 	l.node.every(expireEvery, l.readAll)
+	l.node.host.Handle(roomService, l.room.serve)
 	imports := map[flotilla.GroupID]bool{}
 	l.node.every(expireEvery, func() {
 		for _, g := range append(changes().Take(), slices.Collect(maps.Keys(imports))...) {
@@ -163,7 +167,7 @@ func (l *leases) expire(b expiry.Batch) {
 	}
 	appliedIn := b.Term
 	for _, p := range proposals {
-		if result, err := p.Result(); err != nil || result.Term != b.Term {
+		if result, err := p.Result(); err != nil || result.Term != b.Term || !expired(result.Value) {
 			appliedIn = 0
 		}
 	}
@@ -172,4 +176,11 @@ func (l *leases) expire(b expiry.Batch) {
 	l.expiring--
 	l.mu.Unlock()
 	l.expireDue()
+}
+
+// expired reports whether the answer to an expiry settles it: the lease has ended, or was renewed or revoked before. Any other
+// refusal, as under the alarm CORRUPT, leaves the lease due.
+func expired(answer []byte) bool {
+	_, err := mvccwire.ReadAnswer(answer)
+	return err == nil || err == mvccwire.ErrLeaseNotFound
 }

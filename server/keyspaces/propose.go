@@ -4,9 +4,40 @@ import (
 	"context"
 
 	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
 )
 
-// Propose is Group.Propose for a client's command to a keyspace.
+// Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
+// grow while the disk of a voter is short of room, and what would exceed the quota by the values that it stores again.
+//
+// Both are judged before the log, so that replicas of all versions still compute the same from it.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+	size, kept := mvcc.Growth(command)
+	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
+		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date
+			return flotilla.Result{}, err
+		}
+		values, err := m.Weigh(kept)
+		// If the request alone does not fit, the machine refuses it and raises the alarm.
+		if s := m.Summary(); err == nil && s.Size+size <= s.Quota && s.Size+size+values > s.Quota {
+			return flotilla.Result{}, mvccwire.ErrNoSpace
+		}
+		size += values
+	}
+	if size > 0 {
+		placed, _ := n.host.View().FindGroup(g.ID())
+		if !n.leases.room.admit(ctx, placed.Members.Voters, size) {
+			return flotilla.Result{}, mvccwire.ErrNoSpace
+		}
+	}
 	return g.Propose(ctx, command)
+}
+
+// AdmitKeyspace fails with CodeConflict while a node is short of room. The host calls it before it makes or imports a keyspace.
+func (n *Node) AdmitKeyspace(ctx context.Context) error {
+	if n.leases.room.admit(ctx, n.leases.room.nodes(), 1) {
+		return nil
+	}
+	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "a node's disk is nearly full: delete keys and compact, delete a keyspace, or enlarge the disk"}
 }

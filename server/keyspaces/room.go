@@ -1,0 +1,139 @@
+package keyspaces
+
+import (
+	"context"
+	"encoding/binary"
+	"maps"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/diskspace"
+)
+
+const (
+	// roomService answers an empty request with the node's room as a varint, or with nothing if its log is full.
+	roomService = "flotilla.room"
+	// logReserve is the free space below which the log takes no entries, and snapshotReserve that below which no snapshot is written.
+	logReserve      = 64 << 20
+	snapshotReserve = 128 << 20
+	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
+	slack = 12 << 20
+	// copies is how often a byte of a keyspace may come to be on a disk: in the log, the file, two snapshots, and a rewrite.
+	copies = 5
+	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
+	roomAge      = 500 * time.Millisecond
+	roomPatience = 250 * time.Millisecond
+)
+
+// room refuses growth while the disks can still take what frees space. A node's room is its free space without the reserves and
+// without what its keyspaces will yet write. Each node asks the others for theirs while it has writes, and spends only its share
+// between two surveys. A node that does not answer, or whose log is full already, holds nobody back: it is one sick replica.
+type room struct {
+	node *Node
+
+	mu      sync.Mutex
+	shares  map[flotilla.NodeID]int64 // the growth that this node may admit, by the node that stores it
+	spent   int64                     // since the survey began
+	at      time.Time
+	running chan struct{} // closed when the survey under way ends; nil without one
+}
+
+// admit reports whether size more bytes fit on all of nodes. It waits for a survey only if the last one does not allow them.
+func (r *room) admit(ctx context.Context, nodes []flotilla.NodeID, size int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for surveys := 0; ; surveys++ {
+		fits := r.shares != nil
+		for _, id := range nodes {
+			if share, known := r.shares[id]; known && r.spent+size > share {
+				fits = false
+			}
+		}
+		if r.running == nil && r.node.life.Err() == nil && (time.Since(r.at) > roomAge || !fits && r.spent > 0) {
+			r.running = make(chan struct{})
+			go r.survey(r.spent) // it ends within roomPatience
+		}
+		if fits {
+			r.spent += size
+			return true
+		}
+		running := r.running
+		if running == nil || surveys == 3 {
+			return r.shares == nil
+		}
+		r.mu.Unlock()
+		select {
+		case <-running:
+		case <-ctx.Done():
+		}
+		if r.mu.Lock(); ctx.Err() != nil {
+			return true // the proposal reports the timeout
+		}
+	}
+}
+
+func (r *room) nodes() (ids []flotilla.NodeID) {
+	for _, n := range r.node.host.View().Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// survey asks all nodes. Their answers account for the growth that was spent before.
+func (r *room) survey(spent int64) {
+	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
+	defer cancel()
+	nodes, shares := r.nodes(), map[flotilla.NodeID]int64{}
+	answers := make(chan map[flotilla.NodeID]int64, len(nodes))
+	for _, id := range nodes {
+		go func() {
+			reply, _ := r.node.host.Call(ctx, id, roomService, nil)
+			if bytes, n := binary.Varint(reply); n > 0 {
+				answers <- map[flotilla.NodeID]int64{id: bytes / copies / int64(len(nodes))}
+			} else {
+				answers <- nil
+			}
+		}()
+	}
+	for range nodes {
+		select {
+		case a := <-answers:
+			maps.Copy(shares, a)
+		case <-ctx.Done():
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	close(r.running)
+	r.shares, r.spent, r.at, r.running = shares, r.spent-spent, time.Now(), nil
+}
+
+func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+	free, err := diskspace.Free(r.node.files.dir)
+	if err != nil || free < logReserve {
+		return nil, err
+	}
+	var sum, largest int64
+	for _, g := range r.node.store.Groups() {
+		if m := r.node.store.Lookup(g); m != nil {
+			size := m.Summary().Size
+			sum, largest = sum+size, max(largest, size)
+		}
+	}
+	left := roomLeft(free, sum, largest, flotilla.DiskUsage{})
+	if left < free/2 { // only then is it worth measuring what is written already
+		left = roomLeft(free, sum, largest, r.node.host.DiskUsage())
+	}
+	return binary.AppendVarint(nil, left), nil
+}
+
+// roomLeft returns the room of a node whose keyspaces have these sizes. Each will need its file and two snapshots, and the largest
+// must be able to be written once more. Once there is data worth a snapshot, the snapshots' reserve is kept too.
+func roomLeft(free, sum, largest int64, used flotilla.DiskUsage) int64 {
+	owed := max(sum-used.Keyspaces, 0) + max(2*sum-used.Snapshots, 0) + largest
+	return free - owed - slack - min(logReserve+sum, snapshotReserve)
+}

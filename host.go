@@ -321,6 +321,9 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	if err := h.openRestoreNotes(); err != nil {
 		return err
 	}
+	if files, ok := h.cfg.EtcdFiles.(KeyspaceFiles); ok {
+		files.Identify(h.identity.ClusterID)
+	}
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.

@@ -36,7 +36,8 @@ func damaged(err error) bool {
 		errors.Is(err, ErrDamaged) || multiraft.Outvoted(err)
 }
 
-// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. Package server/keyspaces implements it.
+// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node looks for it in
+// Config.EtcdFiles, which package server/keyspaces sets.
 type KeyspaceFiles interface {
 	// Identify tells the store the cluster whose files it holds. Open calls it before the first machine is made.
 	Identify(cluster wire.ClusterID)
@@ -57,8 +58,12 @@ func (h *Host) quarantine(id GroupID, cause error) {
 }
 
 func (h *Host) newScrubber() *scrub.Scrubber {
+	var keyspaces func(func(int) error) (int64, int, error)
+	if files, ok := h.cfg.EtcdFiles.(KeyspaceFiles); ok {
+		keyspaces = files.Scrub
+	}
 	return scrub.New(scrub.Config{
-		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Busy: h.engine.Busy,
+		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Keyspaces: keyspaces, Busy: h.engine.Busy,
 		Damaged: h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeSnapshot(ctx, g)

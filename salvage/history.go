@@ -21,8 +21,9 @@ type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
 
-	// The base is view if set (group 0 only), else snapshot if set, else the empty state.
+	// The base is view if set (group 0 only), else kept or snapshot if set, else the empty state.
 	view      *catalog.View
+	kept      *kept
 	snapshot  *snapshot
 	stretches []stretch
 
@@ -68,6 +69,15 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	if g == wire.MetadataGroup {
 		j.startAtCatalog(h)
 	}
+	if j.follow(h); j.startAtKept(h) {
+		j.follow(h)
+	}
+	return h, nil
+}
+
+// follow continues h from its base as far as the logs go.
+func (j *job) follow(h *history) {
+	g := h.group
 	h.committed = max(h.committed, h.index)
 	slices.SortStableFunc(h.replicas, func(a, b *replica) int { return cmp.Compare(a.First, b.First) })
 	for _, r := range h.replicas {
@@ -85,7 +95,6 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	} else if r != nil {
 		h.extend(r, r.Last)
 	}
-	return h, nil
 }
 
 // startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots hold committed entries only.

@@ -80,6 +80,14 @@ func (j *job) newMachine(g *catalog.Group) (flotilla.Snapshotter, error) {
 	return machine, nil
 }
 
+// restoreWhole calls Restore, and fails if that leaves some of state unread.
+func restoreWhole(machine flotilla.Snapshotter, at wire.Index, state io.Reader) error {
+	if err := machine.Restore(at, state); err != nil {
+		return err
+	}
+	return multiraft.CheckConsumed(state)
+}
+
 // writeState writes the state at the end of h to w.
 func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *history) error {
 	if g.ID == wire.MetadataGroup {
@@ -90,8 +98,12 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err != nil {
 		return err
 	}
-	if s := h.snapshot; s != nil {
-		if err := s.read(func(body io.Reader) error { return machine.Restore(s.Header.Index, body) }); err != nil {
+	if h.kept != nil {
+		if err := h.kept.restore(machine); err != nil {
+			return fmt.Errorf("restore %s: %w", h.kept.Path, err)
+		}
+	} else if s := h.snapshot; s != nil {
+		if err := s.read(func(body io.Reader) error { return restoreWhole(machine, s.Header.Index, body) }); err != nil {
 			return fmt.Errorf("restore %s: %w", s.Path, err)
 		}
 	}

@@ -30,6 +30,9 @@ type Config struct {
 	// NewMachine makes an empty Snapshotter for a data group; kind is "" for the default kind. A Durable machine must keep its
 	// files in a scratch place, never in a node's. Save uses one machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
+	// Kept, if set, lists the states that Durable machines have left in a directory of the cluster. One is used if it is ahead of
+	// what the snapshots and logs give, as when those are damaged. It must not write to dir.
+	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
 	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are Missing.
 	AcceptLoss, AcceptEmpty bool
 	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged writes can be among them,
@@ -120,6 +123,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 type job struct {
 	cfg       Config
 	dirs      []*directory
+	kept      map[wire.GroupID][]kept
 	catalog   *catalog.View // as it is saved
 	histories []*history    // in the order of report.Groups
 	report    Report

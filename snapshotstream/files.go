@@ -5,6 +5,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"syscall"
 
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/writeback"
@@ -66,8 +68,35 @@ func (osFiles) Create(path string) (File, error) {
 	return opened(os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600))
 }
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
-func (osFiles) Rename(from, to string) error   { return os.Rename(from, to) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
+
+// Rename copies the file if snap/ and recv/ lie on different volumes. The copy is durable under its name before the original goes.
+func (osFiles) Rename(from, to string) error {
+	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
+		return err
+	}
+	original, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer original.Close()
+	temp := to + tmpSuffix // a start removes it
+	copied, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(copied, original)
+	if err = errors.Join(err, copied.Sync(), copied.Close()); err == nil {
+		err = os.Rename(temp, to)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(temp))
+	}
+	if err := atomicfile.SyncDir(filepath.Dir(to)); err != nil {
+		return err
+	}
+	return os.Remove(from)
+}
 
 func (osFiles) Mkdir(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {

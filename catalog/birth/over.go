@@ -67,7 +67,7 @@ func MarkedNode(dir string) (wire.NodeID, string) {
 	return m.node, m.cluster
 }
 
-// StartOver removes paths if dir is marked, and returns the addresses from the mark. Otherwise it returns zero values. The mark
+// StartOver empties paths if dir is marked, and returns the addresses from the mark. Otherwise it returns zero values. The mark
 // stays until Unmark, so the step is repeated after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
 	m, err := readMark(dir)
@@ -81,11 +81,29 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 		return "", nil, fmt.Errorf("start over in %s: the file %s names nobody to join: correct it, the node's own address and one member at least, a line each", dir, markFile)
 	}
 	for _, p := range paths {
-		if err := os.RemoveAll(p); err != nil {
+		if err := empty(p); err != nil {
 			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 		}
 	}
 	return m.addrs[0], m.addrs[1:], atomicfile.SyncDir(dir)
+}
+
+// empty removes a file or a link, or a directory. If that is a volume of its own, it is emptied durably and stays, with its
+// lost+found.
+func empty(path string) error {
+	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
+		return os.RemoveAll(path)
+	}
+	entries, err := os.ReadDir(path)
+	for _, e := range entries {
+		if e.Name() != "lost+found" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(path, e.Name())))
+		}
+	}
+	if err == nil && os.Remove(path) != nil { // a mount point refuses
+		return atomicfile.SyncDir(path)
+	}
+	return err
 }
 
 // Unmark takes the mark away, if there is one.

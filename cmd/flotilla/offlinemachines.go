@@ -2,11 +2,14 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 
 	"flotilla"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+	"flotilla/salvage"
 )
 
 // salvageMachines makes the machines of an offline save, one at a time. That of a keyspace needs a scratch directory.
@@ -40,4 +43,16 @@ func (m *salvageMachines) discard() {
 	}
 	_ = os.RemoveAll(m.dir) // what is left does not spoil the archive
 	m.dir, m.store = "", nil
+}
+
+// keyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their damage may lie in a part that
+// the state does not need.
+func keyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
+	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
+	for _, f := range files {
+		k := salvage.Kept{Path: f.Path, Group: f.Group, Write: f.WriteState}
+		k.Index, k.Term, k.Err = f.Applied()
+		states = append(states, k)
+	}
+	return states, err
 }

@@ -37,7 +37,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 	machines := &salvageMachines{beside: filepath.Dir(s.args[0])}
 	defer machines.discard()
 	cfg := salvage.Config{
-		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: machines.next,
+		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: machines.next, Kept: keyspaceFiles,
 		AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
 		Version: versionInfo().Version,
 	}

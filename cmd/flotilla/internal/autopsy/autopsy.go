@@ -36,13 +36,16 @@ func (f Finding) String() string { return fmt.Sprintf("%s: %s", f.Part, f.Messag
 
 // Verify reads every record in dir and reports what is wrong. wait is how long it waits for a node that holds dir.
 func Verify(dir string, wait time.Duration, report func(Finding)) error {
-	_, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), wait)
+	var cluster wire.ClusterID
+	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), wait)
 	var corrupt *catalog.CorruptionError
 	switch {
 	case errors.As(err, &corrupt):
 		report(Finding{Part: "catalog", Message: err.Error()})
 	case err != nil:
 		return err
+	default:
+		cluster = view.Identity.ClusterID
 	}
 	err = logstore.Verify(filepath.Join(dir, "log"), func(f logstore.Finding) {
 		out := Finding{Part: "log", Harmless: f.Harmless, Message: f.String()}
@@ -54,13 +57,24 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	if err != nil {
 		return err
 	}
-	err = mvcc.Verify(filepath.Join(dir, flotilla.KeyspaceDir), func(g wire.GroupID, err error) {
-		report(Finding{Part: "keyspaces", Group: &g, Message: err.Error()})
-	})
-	if err != nil {
+	if err := verifyKeyspaces(filepath.Join(dir, flotilla.KeyspaceDir), cluster, report); err != nil {
 		return err
 	}
 	return snapshotstream.VerifyDir(dir, func(f snapshotstream.Finding) {
 		report(Finding{Part: "snapshots", Group: &f.Group, Harmless: f.Harmless, Message: f.String()})
 	})
+}
+
+func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) error {
+	files, err := mvcc.Files(dir, cluster)
+	for _, f := range files {
+		if f.Aside {
+			report(Finding{Part: "keyspaces", Group: &f.Group, Harmless: true, Message: f.Path + " was set aside and is not in use"})
+		} else if err := f.Verify(); errors.Is(err, flotilla.ErrDamaged) {
+			report(Finding{Part: "keyspaces", Group: &f.Group, Message: err.Error()})
+		} else if err != nil {
+			return err
+		}
+	}
+	return err
 }

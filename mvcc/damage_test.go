@@ -1,0 +1,69 @@
+package mvcc_test
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/mvcc"
+	"flotilla/raft/wire"
+)
+
+func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
+	var told error
+	r := start(t, mvcc.Options{Damaged: func(_ flotilla.GroupID, err error) { told = err }})
+	for i := range 200 {
+		r.apply(put(i, 5000))
+	}
+	must(t, r.Flush())
+	whole, err := os.ReadFile(r.path())
+	must(t, err)
+	flipped, applied := bytes.Clone(whole), r.index
+	flipped[len(whole)*3/4] ^= 1
+	scrub := func() {
+		t.Helper()
+		must(t, os.WriteFile(r.path(), flipped, 0o600))
+		_, damaged, err := r.store.Scrub(func(int) error { return nil })
+		if must(t, err); damaged != 1 || !errors.Is(told, flotilla.ErrReopen) || strings.Contains(told.Error(), r.dir) {
+			t.Fatalf("%d damaged files, and the node is told %v", damaged, told)
+		}
+	}
+	scrub()
+	must(t, os.WriteFile(r.path(), whole, 0o600))
+	if r.make(1).index != applied {
+		t.Fatal("an error that has passed cost the file")
+	}
+	scrub()
+	r.make(1)
+	if kept, _ := os.ReadFile(r.path() + ".damaged"); r.index != 0 || !bytes.Equal(kept, flipped) {
+		t.Fatalf("the machine begins at %d, and %d bytes are set aside", r.index, len(kept))
+	}
+	must(t, r.store.DropLeftovers(1, r.Machine))
+	if files, _ := os.ReadDir(r.dir); len(files) != 0 {
+		t.Fatalf("left: %v", files)
+	}
+}
+
+func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	old, err := os.ReadFile(filepath.Join("testdata", "format1", "1.tree"))
+	must(t, err)
+	must(t, os.WriteFile(r.path(), old, 0o600))
+	r.store.Identify(wire.ClusterID{1})
+	r.make(1).tick(untilRest)
+	named, err := os.ReadFile(r.path())
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(r.dir, "2.tree"), named, 0o600))
+	if own, other := r.make(1).index, r.make(2).index; own == 0 || other != 0 {
+		t.Fatalf("its own group begins at %d, another at %d", own, other)
+	}
+	r.store.Identify(wire.ClusterID{2})
+	r.make(1)
+	if kept, _ := filepath.Glob(filepath.Join(r.dir, "*.foreign-*")); r.index != 0 || len(kept) != 2 {
+		t.Fatalf("another cluster begins at %d, and keeps %v", r.index, kept)
+	}
+}

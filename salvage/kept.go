@@ -1,0 +1,87 @@
+package salvage
+
+import (
+	"cmp"
+	"io"
+	"slices"
+
+	"flotilla"
+	"flotilla/raft/wire"
+)
+
+// Kept is the state that a Durable machine has left in a data directory. It holds only committed entries, as a snapshot does.
+type Kept struct {
+	Path  string
+	Group flotilla.GroupID
+	// Index is the last entry that the state includes. Term is that entry's, or 0 if it is not known.
+	Index flotilla.Index
+	Term  flotilla.Term
+	// Err, if not nil, says why the state cannot be used.
+	Err error
+	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called several times.
+	Write func(io.Writer) error
+}
+
+// kept is a Kept and the directory that holds it.
+type kept struct {
+	Kept
+	dir *directory
+}
+
+func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
+	if j.cfg.Kept == nil {
+		return nil
+	}
+	if j.kept == nil {
+		j.kept = map[wire.GroupID][]kept{}
+	}
+	states, err := j.cfg.Kept(d.path, cluster)
+	for _, k := range states {
+		if k.Err != nil {
+			j.note("group %d: %s is not used: %v", k.Group, k.Path, k.Err)
+		} else if k.Group != wire.MetadataGroup {
+			j.kept[k.Group] = append(j.kept[k.Group], kept{k, d})
+		}
+	}
+	return err
+}
+
+// startAtKept makes the newest intact state of a machine the base, if it is ahead of all that snapshots and logs have given. It
+// reports whether it has done so.
+func (j *job) startAtKept(h *history) bool {
+	all := j.kept[h.group]
+	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })
+	for _, k := range all {
+		if k.Index <= h.index {
+			break
+		}
+		h.committed = max(h.committed, k.Index)
+		if err := k.Write(io.Discard); err != nil {
+			j.note("group %d: %s is not used: %v", h.group, k.Path, err)
+			continue
+		}
+		j.note("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
+		h.kept, h.stretches, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
+		for _, r := range h.replicas {
+			if term, known := r.term(h.index); known && r.commit >= h.index {
+				h.term = term
+			}
+		}
+		h.cut = h.term == 0 // without the term, no log can be shown to continue the state
+		return true
+	}
+	return false
+}
+
+// restore gives the state to machine.
+func (k *kept) restore(machine flotilla.Snapshotter) error {
+	r, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		w.CloseWithError(k.Write(w))
+	}()
+	defer func() { <-written }()
+	defer r.Close()
+	return restoreWhole(machine, k.Index, r)
+}

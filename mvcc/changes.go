@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"math"
 
 	"flotilla/mvcc/mvccwire"
 )
@@ -15,6 +16,9 @@ type Event struct {
 	Prev     []byte // the pair at the revision before; nil if there was none, it is compacted, or nobody asked
 }
 
+// eventOverhead is what an Event takes in a list that grows, besides its records.
+const eventOverhead = 128
+
 // Changes is a piece of a keyspace's history.
 type Changes struct {
 	Events    []Event // whole revisions, in order
@@ -23,69 +27,157 @@ type Changes struct {
 	Compacted int64   // if not 0, the history begins only here, and there are no Events
 }
 
-// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes. If from is in the
-// future, it leaves the file closed.
+// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes, however large that is.
+// If from is in the future, it leaves the file closed.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
-	return m.changes(from, maxBytes, withPrev, false)
+	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
 
 // Tail is Changes for a reader that follows the writes closely, and must not be overtaken by a compaction right after one. It also
 // returns compacted history that this replica still has, which it does for at least two seconds.
 func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error) {
-	return m.changes(from, maxBytes, withPrev, true)
+	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).unswept)
 }
 
-func (m *Machine) changes(from int64, maxBytes int, withPrev, unswept bool) (c Changes, err error) {
-	if now := m.view.Load().Revision; from > now {
-		return Changes{Through: now, Revision: now}, m.failure()
-	}
-	from = max(from, 1)
-	err = m.read(func(d *draft) error {
-		oldest := d.Compacted
-		if unswept {
-			oldest = d.sweep.goal
-		}
-		c = Changes{Through: d.Revision, Revision: d.Revision}
-		if from < oldest {
-			c.Through, c.Compacted = from-1, d.Compacted
-			return nil
-		}
+func (d *draft) unswept() int64 { return d.sweep.goal }
+
+func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
+	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {
 		d.eachRecord(position{from, 0}, d.Revision, func(r record) bool {
-			if n := len(c.Events); maxBytes <= 0 && n > 0 && r.revision > c.Events[n-1].Revision {
-				c.Through = r.revision - 1
+			if n := len(s.Events); maxBytes <= 0 && n > 0 && r.revision > s.Events[n-1].Revision {
+				s.Through = r.revision - 1
 				return false
 			}
 			if d.survives(r, oldest) {
-				e := d.event(r, withPrev && r.revision > oldest)
-				c.Events, maxBytes = append(c.Events, e), max(maxBytes, 0)-len(e.KV)-len(e.Prev)
+				e := d.borrowEvent(r, r.decode(), withPrev && r.revision > oldest).owned()
+				s.Events, maxBytes = append(s.Events, e), max(maxBytes, 0)-len(e.KV)-len(e.Prev)
 			}
 			return true
 		})
+	})
+	return s.Changes, err
+}
+
+// SliceQuery asks for a piece of the history of a bounded size.
+type SliceQuery struct {
+	// The slice begins in revision From, after the first Skip changes. Skip is 0 or the Rest of the slice before.
+	From, Skip int64
+	// MaxBytes bounds the memory of the events.
+	MaxBytes int
+	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must not keep key.
+	Wants func(key []byte, deleted bool) (event, prev bool)
+}
+
+// Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or its own Rest is not 0.
+// All replicas count the changes of a revision alike, so another replica can go on where one has stopped.
+type Slice struct {
+	Changes
+	// If Rest is not 0, the revision goes on after so many changes, and Through is the revision before.
+	Rest int64
+	// If Need is not 0, the first event alone takes so many bytes, more than MaxBytes, and the slice is empty.
+	Need int
+}
+
+// scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if few changes are wanted.
+const scanFactor = 2
+
+// Slice is Tail within strict bounds of memory and time. One revision can delete millions of keys or gigabytes of values.
+func (m *Machine) Slice(q SliceQuery) (Slice, error) {
+	return m.readHistory(q.From, (*draft).unswept, func(d *draft, s *Slice, from, oldest int64) {
+		through := d.Revision
+		if q.Skip > 0 {
+			through = from
+		}
+		s.Through = through
+		room, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
+		d.eachRecord(position{from, q.Skip}, through, func(r record) bool {
+			first := r.position == position{from, q.Skip}
+			if scan -= len(r.pair) + int(recordOverhead); scan < 0 && !first {
+				s.cutBefore(r.position, from)
+				return false
+			}
+			kv := r.decode()
+			wanted, withPrev := q.Wants(kv.Key, r.deleted)
+			if !wanted || !d.survives(r, oldest) {
+				return true
+			}
+			e := d.borrowEvent(r, kv, withPrev && r.revision > oldest)
+			size := eventOverhead + len(e.KV) + len(e.Prev)
+			switch room -= size; {
+			case room >= 0:
+				s.Events = append(s.Events, e.owned())
+			case first:
+				s.Through, s.Need = from-1, size
+			default:
+				s.cutBefore(r.position, from)
+			}
+			return room >= 0
+		})
+	})
+}
+
+// cutBefore ends a slice that began in revision from. Only that revision may be cut, so a later one is left to the next slice.
+func (s *Slice) cutBefore(p position, from int64) {
+	s.Through = p.revision - 1
+	if p.revision == from {
+		s.Rest = p.sub
+		return
+	}
+	n := len(s.Events)
+	for n > 0 && s.Events[n-1].Revision == p.revision {
+		n--
+	}
+	clear(s.Events[n:])
+	s.Events = s.Events[:n]
+}
+
+// readHistory has fill read the events, unless revision from is in the future or before the oldest one.
+func (m *Machine) readHistory(from int64, oldest func(*draft) int64, fill func(d *draft, s *Slice, from, oldest int64)) (s Slice, err error) {
+	if now := m.view.Load().Revision; from > now {
+		return Slice{Changes: Changes{Through: now, Revision: now}}, m.failure()
+	}
+	from = max(from, 1)
+	err = m.read(func(d *draft) error {
+		s.Through, s.Revision = d.Revision, d.Revision
+		if from < oldest(d) {
+			s.Through, s.Compacted = from-1, d.Compacted
+			return nil
+		}
+		d.data.Once = true // a long history would push the keys of all keyspaces out of the cache
+		fill(d, &s, from, oldest(d))
 		return nil
 	})
 	if err != nil {
-		return Changes{}, err
+		return Slice{}, err
 	}
-	return c, nil
+	return s, nil
 }
 
-func (d *draft) event(r record, withPrev bool) Event {
-	kv := r.decode()
-	e := Event{Key: kv.Key, Revision: r.revision, Deleted: r.deleted, KV: r.pair}
+// borrowEvent returns the event of r, whose pair is kv. Its bytes are valid until the next use of d.
+func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
+	e := Event{Revision: r.revision, Deleted: r.deleted, KV: r.pair}
 	if r.deleted {
-		e.KV = mvccwire.KeyValue{Key: kv.Key, ModRevision: r.revision}.Append(make([]byte, 0, len(r.pair)+10))
+		d.pair = mvccwire.KeyValue{Key: kv.Key, ModRevision: r.revision}.Append(d.pair[:0])
+		e.KV = d.pair
 	}
 	if !withPrev || kv.CreateRevision == r.revision {
 		return e
 	}
 	for r.previous.revision == e.Revision {
-		r = d.record(r.previous)
+		r = d.borrowRecord(r.previous)
 	}
 	// If the change before was a deletion, the sweep may have removed it.
 	if value := d.borrow(recordKey(d.key[:0], r.previous)); value != nil {
 		if before := readRecord(d.key, value); !before.deleted {
-			e.Prev = bytes.Clone(before.pair)
+			e.Prev = before.pair
 		}
 	}
+	return e
+}
+
+// owned returns a borrowed event with bytes of its own, and with its key.
+func (e Event) owned() Event {
+	e.KV, e.Prev = bytes.Clone(e.KV), bytes.Clone(e.Prev)
+	e.Key = record{pair: e.KV}.decode().Key
 	return e
 }

@@ -271,12 +271,39 @@ func (g *game) compareEvents() {
 		return s.watches.progress(ctx, g.draw.revision)
 	})
 	for id, q := range g.watches {
-		all, _ := both(g.pair, q, func(_ context.Context, s *side) (*pb.WatchResponse, error) { return s.watches.take(id), nil })
+		all, _ := both(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+			r := s.watches.take(id)
+			if s == g.etcd && q.PrevKv {
+				return r, s.addFirstPrevs(ctx, r)
+			}
+			return r, nil
+		})
 		g.events += len(all.Events)
 	}
 	if stray := g.subject.watches.events; len(stray) > 0 {
 		g.t.Fatalf("%sevents of no watch: %v", g.where, stray)
 	}
+}
+
+// addFirstPrevs makes up for a race in etcd. It starts a watch before it notes the option prev_kv, so the first events may go out
+// without their previous pairs. This looks them up as etcd would have. No compaction has come since they were sent.
+func (s *side) addFirstPrevs(ctx context.Context, r *pb.WatchResponse) error {
+	for _, e := range r.Events {
+		if e.PrevKv != nil {
+			break
+		}
+		if e.Kv.CreateRevision == e.Kv.ModRevision {
+			continue
+		}
+		before, err := pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: e.Kv.Key, Revision: e.Kv.ModRevision - 1})
+		if err != nil && rpctypes.Error(err) != rpctypes.ErrCompacted {
+			return err
+		}
+		if len(before.GetKvs()) > 0 {
+			e.PrevKv = before.Kvs[0]
+		}
+	}
+	return nil
 }
 
 // TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several messages.

@@ -66,6 +66,7 @@ func (h *Hub) publish(e *Event) {
 		}
 		if !w.stream.admit(e.Revision) {
 			w.next = e.Revision
+			w.wasLive = true
 			w.moveTo(&w.stream.behind)
 			continue
 		}

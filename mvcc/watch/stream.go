@@ -127,7 +127,7 @@ func (s *Stream) CatchUp(b Batch) {
 		return
 	}
 	for _, w := range s.behind.all() {
-		if w.next < b.Compacted {
+		if w.next < b.Compacted && (!w.wasLive || b.gone() && w.next <= b.From) {
 			w.overtake(b.Compacted)
 		}
 	}
@@ -140,10 +140,7 @@ func (s *Stream) CatchUp(b Batch) {
 		var events []Event
 		events, rest = firstRevision(rest)
 		for _, e := range events {
-			if e.Revision <= b.Compacted {
-				e.Prev = nil // the answer must not depend on what a replica still has in memory
-			}
-			s.replay(&e, b.From)
+			s.replay(&e, b)
 		}
 	}
 	for _, w := range s.behind.all() {
@@ -159,13 +156,20 @@ func (s *Stream) CatchUp(b Batch) {
 	}
 }
 
-// replay queues e for the watches that are behind and need nothing before revision from.
-func (s *Stream) replay(e *Event, from int64) {
-	var shared *Event
+// replay queues e for the watches that are behind and need nothing before b.
+func (s *Stream) replay(e *Event, b Batch) {
+	var shared, bare *Event
 	s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], e.Key)
 	defer clear(s.hub.matches)
 	for _, w := range s.hub.matches {
-		if w.next >= from && w.wants(e) {
+		switch {
+		case w.next < b.From || !w.wants(e):
+		case e.Revision <= b.Compacted && !w.wasLive: // the answer must not depend on what a replica still has in memory
+			if bare == nil {
+				bare = (&Event{Key: e.Key, Revision: e.Revision, Deleted: e.Deleted, KV: e.KV}).clone()
+			}
+			s.deliver(w, bare)
+		default:
 			if shared == nil {
 				shared = e.clone()
 			}

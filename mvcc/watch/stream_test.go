@@ -122,3 +122,15 @@ func BenchmarkOneEventAmongWatches(b *testing.B) {
 		})
 	}
 }
+
+func TestCompactionSparesAWatchThatABurstPutBehind(t *testing.T) {
+	s := NewHub(1).Open(1<<10, func() {})
+	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
+	s.hub.Publish(put(2, 2<<10))
+	s.hub.Publish(put(3, 1))
+	expect(t, s, "0@1 created", "0@2 2(k)")
+	b := put(3, 1)
+	b.Compacted = 4
+	s.CatchUp(b)
+	expect(t, s, "0@3 3(k)")
+}

@@ -49,6 +49,8 @@ type watch struct {
 	open int64
 	// busy is set if the watch had an event since the last Tick.
 	busy bool
+	// wasLive is set once the watch has fallen behind. A compaction then spares it for as long as a replica has its events.
+	wasLive bool
 }
 
 func (w *watch) wants(e *Event) bool {

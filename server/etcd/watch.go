@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/bell"
+	"flotilla/internal/budget"
+	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )
@@ -24,6 +26,8 @@ const (
 	// and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
+	// positionLife is how long the watches of a stream share one linearizable read.
+	positionLife = 100 * time.Millisecond
 )
 
 // errStalled has a code after which clients resume their watches.
@@ -42,6 +46,9 @@ type watchCall struct {
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
+	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
+	asked   watch.Position
+	askedAt time.Time
 }
 
 func (c *call) watch() error {
@@ -95,8 +102,8 @@ func (w *watchCall) receive() error {
 func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	switch r := request.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
-		now := w.feed.Position(w.ctx)
 		wanted := watchRequest(r.CreateRequest)
+		now := w.positionFor(wanted)
 		return func() { w.create(wanted, now) }
 	case *pb.WatchRequest_CancelRequest:
 		now := w.feed.LocalPosition()
@@ -106,6 +113,17 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 		return func() { w.stream.RequestProgress(now) }
 	}
 	return func() {}
+}
+
+// positionFor returns where the keyspace stands for a new watch. One that names its start misses nothing at a node that lags, so
+// it shares a recent linearizable read. A client resumes its watches one after the other, and each would cost a round trip.
+func (w *watchCall) positionFor(r watch.Request) watch.Position {
+	if r.Start == 0 || time.Since(w.askedAt) > positionLife {
+		w.asked = w.feed.Position(w.ctx)
+		w.askedAt = time.Now()
+	}
+	here := w.feed.LocalPosition()
+	return watch.Position{Revision: max(here.Revision, w.asked.Revision), Compacted: max(here.Compacted, w.asked.Compacted)}
 }
 
 func watchRequest(r *pb.WatchCreateRequest) watch.Request {
@@ -158,17 +176,35 @@ func (w *watchCall) flush() error {
 		return err
 	}
 	w.wake()
-	return w.feed.CatchUp(w.ctx, w.stream, from)
+	return w.feed.CatchUpSending(w.ctx, w.stream, from, w.sendEvents)
 }
 
-// sendTimed sends a message. While that takes too long, the stream counts as stalled.
+// sendEvents sends events of a large revision. The transport may only queue them, so it keeps hold until they are written.
+func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Hold) error {
+	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
+	defer hold.Close()
+	return w.timed(func() error {
+		unwritten := account{new(gauge), new(gauge)}
+		err := w.transport.send(encoded{head, events}, unwritten)
+		for delay := time.Millisecond; err == nil && unwritten.conn.amount.Load() > 0; delay = min(delay+delay/4, maxRetryPause) {
+			err = pause.For(w.ctx, delay)
+		}
+		return err
+	})
+}
+
 func (w *watchCall) sendTimed(message [][]byte) error {
+	return w.timed(func() error { return w.send(message) })
+}
+
+// timed calls send. While that takes too long, the stream counts as stalled.
+func (w *watchCall) timed(send func() error) error {
 	if patience := stallElections * w.server.cfg.ElectionTimeout; w.stall == nil {
 		w.stall = time.AfterFunc(patience, w.countStalled)
 	} else {
 		w.stall.Reset(patience)
 	}
-	err := w.send(message)
+	err := send()
 	if !w.stall.Stop() {
 		w.keyspace.stalled.add(-<-w.stalled)
 	}

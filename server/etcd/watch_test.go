@@ -184,7 +184,7 @@ func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
 	w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true})
 	w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
 	w.deleteAll()
-	for _, want := range []string{"0 false 01234", "1 true 01", "1 true 23", "1 false 4"} {
+	for _, want := range []string{"0 false 01234", "1 true 0", "1 true 1", "1 true 2", "1 true 3", "1 false 4"} {
 		r := w.next()
 		got := fmt.Append(nil, r.WatchId, r.Fragment, " ")
 		for _, e := range r.Events {
@@ -229,6 +229,9 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 	slow.requestProgress()
 	slow.expect(slow.expectRun(had, last), &pb.WatchResponse{WatchId: -1})
 	slow.compact(last)
+	for range 100 { // a watch is spared until the history is swept
+		c.Node(1).Keyspaces.Store().Tick()
+	}
 	for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
 		if had += int64(len(r.Events)); r.Header.Revision != had || had == last {
 			t.Fatalf("%d revisions of %d came up to revision %d", had, last, r.Header.Revision)

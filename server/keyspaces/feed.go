@@ -40,6 +40,7 @@ type Feed struct {
 	users    int // under feeds.mu
 	stop     context.CancelFunc
 	running  sync.WaitGroup
+	shared   sharedBatches
 	catchUps *semaphore.Weighted
 	// watches and wantsPrev mirror the hub.
 	watches   atomic.Int64
@@ -64,6 +65,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	if f == nil {
 		life, stop := context.WithCancel(context.Background())
 		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
+		f.shared.of = map[batchKey]*sharedBatch{}
 		f.running.Go(func() { f.follow(life, now.Revision) })
 		n.feeds.of[g] = f
 	}
@@ -109,50 +111,59 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 // follow publishes the history after revision until ctx ends.
 func (f *Feed) follow(ctx context.Context, revision int64) {
 	for {
-		b, err := f.await(ctx, revision+1)
+		b, err := f.await(ctx, historyRequest{from: revision + 1, noPrev: !f.wantsPrev.Load(), maxBytes: historyBytes})
 		if err != nil {
 			return
 		}
 		f.Do(func(h *watch.Hub) {
-			h.Publish(b)
+			if b.large() {
+				h.Skip(b.From)
+			} else {
+				h.Publish(b.Batch)
+			}
 			revision = h.Revision()
 		})
 	}
 }
 
 // CatchUp gives s one batch of the history that begins at from. It fails only if ctx ends.
+// If the stream's watches want more of one revision than a batch holds, it cancels them.
 func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
-	if err := f.catchUps.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	defer f.catchUps.Release(1)
-	b, err := f.await(ctx, from)
-	if err == nil {
-		f.Do(func(*watch.Hub) { s.CatchUp(b) })
-	}
-	return err
+	return f.CatchUpSending(ctx, s, from, nil)
 }
 
-// await returns a batch that is not empty. It fails only if ctx ends.
-func (f *Feed) await(ctx context.Context, from int64) (watch.Batch, error) {
+// CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit in a batch go straight to send,
+// whose errors it returns.
+func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
+	h, err := f.sharedBatch(ctx, from)
+	if err != nil {
+		return err
+	}
+	if h.large() {
+		return f.passLarge(ctx, s, from, send)
+	}
+	f.Do(func(*watch.Hub) { s.CatchUp(h.Batch) })
+	return nil
+}
+
+// await returns an answer to q that is not empty. It fails only if ctx ends.
+func (f *Feed) await(ctx context.Context, q historyRequest) (history, error) {
 	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
-		noPrev := !f.wantsPrev.Load()
-		h, err := f.read(ctx, from, noPrev)
+		h, err := f.read(ctx, q)
 		switch {
 		case err != nil:
 			if failures++; failures == warnAfter {
-				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", from, "error", err)
+				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", q.from, "error", err)
 			}
 			_ = pause.For(ctx, delay)
 			delay = min(2*delay, lastRetry)
 		case h.Empty():
 			delay, failures = firstRetry, 0
 		default:
-			h.NoPrev = noPrev
-			return h.Batch, nil
+			return h, nil
 		}
 	}
-	return watch.Batch{}, ctx.Err()
+	return history{}, ctx.Err()
 }
 
 // Position returns where the keyspace stands. A node may acknowledge a forwarded write before its own replica applies it, so
@@ -160,7 +171,7 @@ func (f *Feed) await(ctx context.Context, from int64) (watch.Batch, error) {
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host := f.node.Host()
 	replica, _ := host.Replica(f.group)
-	if since := f.noQuorum.Load(); replica.Err == nil && replica.Leader == host.NodeID() || since != nil && time.Since(*since) < positionRest {
+	if since := f.noQuorum.Load(); host.Group(f.group).Condition().Serves() && replica.Leader == host.NodeID() || since != nil && time.Since(*since) < positionRest {
 		return f.LocalPosition()
 	}
 	limited, cancel := context.WithTimeout(ctx, positionWait)

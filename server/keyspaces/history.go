@@ -14,8 +14,10 @@ import (
 const (
 	// historyService gives a node without a replica the events for its watches.
 	historyService = "keyspace.history"
-	// historyBytes is the size from which a batch takes no further revision.
+	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
+	// A read that begins more than liveLag revisions ago is a catch-up, and takes a turn at the processors.
+	liveLag = 1024
 	// historyWait is how long the call of another node waits for a revision.
 	historyWait = 2 * time.Second
 )
@@ -51,14 +53,12 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 }
 
 // serving returns the machine of the replica here, and whether that knows a leader.
-// It returns nil if the replica is missing, out of service, or new and still catching up.
+// It returns nil unless the replica applies what its group commits.
 func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
-	host := n.Host()
-	placed, _ := host.View().FindGroup(g)
-	r, here := host.Replica(g)
-	if !here || !placed.Members.Contains(host.NodeID()) || r.Err != nil || r.Applied < placed.SinceOf(host.NodeID()) {
+	if !n.Host().Group(g).Condition().Serves() {
 		return nil, false
 	}
+	r, _ := n.Host().Replica(g)
 	return n.Store().Lookup(g), r.Leader != wire.NoNode
 }
 
@@ -104,12 +104,36 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 	if m == nil {
 		return history{}, notServing(q.group)
 	}
+	return n.readMachine(ctx, m, q)
+}
+
+// stalled returns the machine of the replica here if its state is true, though perhaps old. It is for when no member serves.
+func (n *Node) stalled(g flotilla.GroupID) *mvcc.Machine {
+	if !n.Host().Group(g).Condition().HasState() {
+		return nil
+	}
+	return n.Store().Lookup(g)
+}
+
+func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	now := m.Summary()
-	h := history{Batch: watch.Batch{From: q.from, Compacted: now.Compacted}, revision: now.Revision}
+	h := history{skip: q.skip, Batch: watch.Batch{From: q.from, Compacted: now.Compacted}, revision: now.Revision}
 	if now.Revision < q.from {
 		return h, nil
 	}
-	changes, err := m.Tail(q.from, historyBytes, !q.noPrev)
+	wants := q.wants
+	if wants == nil {
+		h.NoPrev, wants = q.noPrev, func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
+	}
+	if q.wants != nil || q.from < now.Revision-liveLag {
+		turn := n.Tenant(q.group).Share.Turn()
+		if err := turn.Yield(ctx); err != nil {
+			return h, err
+		}
+		defer turn.End(ctx)
+	}
+	changes, err := m.Slice(mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants})
+	h.rest, h.need = changes.Rest, changes.Need
 	if err != nil || changes.Compacted != 0 {
 		h.Compacted = changes.Compacted
 		return h, err
@@ -130,9 +154,22 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, request []by
 	if m, led := n.serving(q.group); m != nil && !led && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}
-	ctx, cancel := context.WithTimeout(ctx, historyWait)
+	whole := q.maxBytes == 0
+	if whole {
+		q.maxBytes = historyBytes
+	}
+	waiting, cancel := context.WithTimeout(ctx, historyWait)
 	defer cancel()
-	h, err := n.readHistory(ctx, q)
+	h, err := n.readHistory(waiting, q)
+	// A node of version 0.2 needs its revision whole. It gets that if the budget has room for the events and their encoding.
+	hold := n.Tenant(q.group).Memory.Hold()
+	defer hold.Close()
+	for q.wait = false; err == nil && whole && h.large(); {
+		q.maxBytes *= 2
+		if err = hold.TryTake(3*int64(q.maxBytes) - hold.Size()); err == nil {
+			h, err = n.readHistory(ctx, q)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -12,28 +12,43 @@ type historyRequest struct {
 	from   int64
 	wait   bool
 	noPrev bool
+	// With maxBytes, the answer is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
+	maxBytes int
+	skip     int64
+	// wants, if set, picks the events in place of noPrev. It does not reach another node.
+	wants func(key []byte, deleted bool) (event, prev bool)
 }
 
 func (q historyRequest) encode() []byte {
 	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, int64(q.group)), 2, q.from)
-	return mvccwire.AppendBool(mvccwire.AppendBool(b, 3, q.wait), 4, q.noPrev)
+	b = mvccwire.AppendBool(mvccwire.AppendBool(b, 3, q.wait), 4, q.noPrev)
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, 5, int64(q.maxBytes)), 6, q.skip)
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
-	var n [5]int64
-	if err := mvccwire.Decode(b, n[:], nil); err != nil || n[2] < 1 {
+	var n [7]int64
+	if err := mvccwire.Decode(b, n[:], nil); err != nil || n[2] < 1 || n[5] < 0 || n[5] > maxResponse || n[6] < 0 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
-	return historyRequest{group: flotilla.GroupID(n[1]), from: n[2], wait: n[3] != 0, noPrev: n[4] != 0}, nil
+	return historyRequest{group: flotilla.GroupID(n[1]), from: n[2], wait: n[3] != 0, noPrev: n[4] != 0, maxBytes: int(n[5]), skip: n[6]}, nil
 }
 
 // history answers a historyRequest.
 type history struct {
 	watch.Batch
 	revision int64 // of the replica
+	// skip repeats that of the request. rest and need are those of an mvcc.Slice.
+	skip, rest int64
+	need       int
 }
 
-// The fields of an encoded history. The last three repeat, and a previous record follows its event.
+// large reports whether revision From does not fit in one slice.
+func (h history) large() bool { return h.rest > 0 || h.need > 0 }
+
+// Empty reports whether the replica has not reached revision From.
+func (h history) Empty() bool { return !h.large() && h.Batch.Empty() }
+
+// The fields of an encoded history. Put, delete and previous repeat, and a previous record follows its event.
 const (
 	historyThrough = iota + 1
 	historyCompacted
@@ -41,12 +56,17 @@ const (
 	historyPut
 	historyDelete
 	historyPrev
+	historySkip
+	historyRest
+	historyNeed
 )
 
 func (h history) encode() []byte {
 	b := mvccwire.AppendInt(nil, historyThrough, h.Through)
 	b = mvccwire.AppendInt(b, historyCompacted, h.Compacted)
 	b = mvccwire.AppendInt(b, historyRevision, h.revision)
+	b = mvccwire.AppendInt(mvccwire.AppendInt(b, historySkip, h.skip), historyRest, h.rest)
+	b = mvccwire.AppendInt(b, historyNeed, int64(h.need))
 	for _, e := range h.Events {
 		field := historyPut
 		if e.Deleted {
@@ -61,16 +81,21 @@ func (h history) encode() []byte {
 
 // decodeHistory refuses events that are out of order or outside the batch. The events are parts of b.
 func decodeHistory(from int64, b []byte) (history, error) {
-	var n [historyRevision + 1]int64
+	var n [historyNeed + 1]int64
 	if err := mvccwire.Decode(b, n[:], nil); err != nil {
 		return history{}, err
 	}
 	h := history{Batch: watch.Batch{From: from, Through: n[historyThrough], Compacted: n[historyCompacted]}, revision: n[historyRevision]}
+	h.skip, h.rest, h.need = n[historySkip], n[historyRest], int(n[historyNeed])
+	last := h.Through
+	if h.rest > 0 {
+		last = from
+	}
 	for f := (mvccwire.Fields{Rest: b}); f.Next(); {
 		switch f.Number {
 		case historyPut, historyDelete:
 			kv, err := mvccwire.ReadKeyValue(f.Bytes)
-			if err != nil || kv.ModRevision < from || kv.ModRevision > h.Through {
+			if err != nil || kv.ModRevision < from || kv.ModRevision > last {
 				return history{}, mvccwire.ErrMalformed
 			}
 			from = kv.ModRevision

@@ -21,7 +21,7 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	if _, err := decodeHistory(5, []byte(storedHistory)); err == nil {
 		t.Error("an event before the batch is accepted")
 	}
-	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01\x20\x01")); err != nil || got != (historyRequest{7, 4, true, true}) {
+	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01\x20\x01")); err != nil || !reflect.DeepEqual(got, historyRequest{group: 7, from: 4, wait: true, noPrev: true}) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
@@ -30,7 +30,7 @@ func FuzzHistory(f *testing.F) {
 	f.Add([]byte(storedHistory))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := decodeHistoryRequest(b); err == nil {
-			if again, err := decodeHistoryRequest(q.encode()); err != nil || again != q {
+			if again, err := decodeHistoryRequest(q.encode()); err != nil || !reflect.DeepEqual(again, q) {
 				t.Errorf("%+v became %+v, %v", q, again, err)
 			}
 		}

@@ -38,15 +38,27 @@ func (s *source) position(ctx context.Context) (watch.Position, error) {
 		return positionOf(m.Summary()), nil
 	}
 	h, err := s.askMembers(ctx, historyRequest{group: s.group, from: math.MaxInt64})
+	if m := s.node.stalled(s.group); err != nil && m != nil {
+		return positionOf(m.Summary()), nil
+	}
 	return watch.Position{Revision: h.revision, Compacted: h.Compacted}, err
 }
 
-// read returns the history that begins at from. It returns an empty batch only after a wait.
-func (s *source) read(ctx context.Context, from int64, noPrev bool) (history, error) {
-	q := historyRequest{group: s.group, from: from, wait: true, noPrev: noPrev}
+// read returns the history that q asks for. It returns an empty batch only after a wait.
+func (s *source) read(ctx context.Context, q historyRequest) (history, error) {
+	q.group, q.wait = s.group, true
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil {
 		return h, err
 	}
+	h, err := s.poll(ctx, q)
+	if m := s.node.stalled(s.group); err != nil && m != nil && m.Summary().Revision >= q.from {
+		return s.node.readMachine(ctx, m, q)
+	}
+	return h, err
+}
+
+// poll is read at the other members.
+func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
 	if q.wait = s.node.polls.Add(1) <= maxPolls; q.wait {
 		defer s.node.polls.Add(-1)
 		return s.askMembers(ctx, q)
@@ -92,5 +104,9 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 		return history{}, &flotilla.Error{Code: flotilla.CodeUnreachable, Group: s.group, Cause: err}
 	}
 	s.doublings.Store(0)
-	return decodeHistory(q.from, reply)
+	h, err := decodeHistory(q.from, reply)
+	if h.NoPrev = q.noPrev; err == nil && h.skip != q.skip { // version 0.2 cannot go on within a revision
+		return history{}, notServing(s.group)
+	}
+	return h, err
 }

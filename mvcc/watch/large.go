@@ -1,0 +1,117 @@
+package watch
+
+import "flotilla/mvcc/mvccwire"
+
+// Skip passes over a revision that is too large for a batch. The live watches fall behind, so that each stream reads its own part.
+// It does nothing unless the revision comes right after Revision.
+func (h *Hub) Skip(revision int64) {
+	if revision != h.revision+1 {
+		return
+	}
+	for _, w := range h.live.all() {
+		if w.next <= revision {
+			w.next, w.wasLive = revision, true
+			w.moveTo(&w.stream.behind)
+			w.stream.wake()
+		}
+	}
+	h.Publish(Batch{From: revision, Through: revision})
+}
+
+// Selection is a copy of the watches of a stream that need one revision next. It may be read while the hub is in use.
+type Selection struct {
+	revision int64
+	copies   index
+	matches  []*watch // scratch
+}
+
+// Select returns the watches that are behind and need revision next.
+func (s *Stream) Select(revision int64) *Selection {
+	x := &Selection{revision: revision}
+	for _, w := range s.behind.all() {
+		if w.next == revision {
+			x.copies.add(new(*w))
+		}
+	}
+	return x
+}
+
+// Each returns a selection for each of the watches.
+func (x *Selection) Each() (each []*Selection) {
+	for _, w := range x.copies.all() {
+		one := &Selection{revision: x.revision}
+		one.copies.add(w)
+		each = append(each, one)
+	}
+	return each
+}
+
+// Revision is the revision that the watches need.
+func (x *Selection) Revision() int64 { return x.revision }
+
+// Wants reports whether a watch gets a change of key, and whether one gets the previous record too.
+func (x *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
+	x.matches = x.copies.root.appendMatches(x.matches[:0], key)
+	for _, w := range x.matches {
+		if w.wants(&Event{Revision: x.revision, Deleted: deleted}) {
+			event, prev = true, prev || w.PrevKV
+		}
+	}
+	return event, prev
+}
+
+// Fragment reports whether the only watch of x allows fragments.
+func (x *Selection) Fragment() bool { return x.copies.root.Fragment }
+
+// AppendHead appends what precedes the events in a response to the only watch of x. With more, the response is a fragment.
+func (x *Selection) AppendHead(header []byte, more bool) []byte {
+	return mvccwire.AppendBool(mvccwire.AppendInt(header, fieldID, x.copies.root.id), fieldFragment, more)
+}
+
+// EncodedSize is the size of e in a response.
+func (e *Event) EncodedSize() int { return fieldSize(e.messageSize()) }
+
+// AppendEncoded appends e to a response.
+func (e *Event) AppendEncoded(b []byte) []byte {
+	b = mvccwire.AppendBool(mvccwire.AppendLength(b, fieldEvents, e.messageSize()), fieldDeleted, e.Deleted)
+	if b = mvccwire.AppendBytes(b, fieldKV, e.KV); len(e.Prev) > 0 {
+		b = mvccwire.AppendBytes(b, fieldPrev, e.Prev)
+	}
+	return b
+}
+
+// selected returns the watches of x that still need its revision.
+func (s *Stream) selected(x *Selection) (watches []*watch) {
+	for _, c := range x.copies.all() {
+		if w := s.watches[c.id]; w != nil && w.serial == c.serial && w.in == &s.behind && w.next == x.revision {
+			watches = append(watches, w)
+		}
+	}
+	return watches
+}
+
+// Pass moves the watches of x past its revision. It queues events for them: all that x wants, or none if the caller has sent them.
+func (s *Stream) Pass(x *Selection, events []Event) {
+	for _, e := range events {
+		shared := e.clone()
+		for _, c := range x.copies.root.appendMatches(nil, e.Key) {
+			if w := s.watches[c.id]; w != nil && w.serial == c.serial && w.in == &s.behind && w.wants(shared) {
+				s.deliver(w, shared)
+			}
+		}
+	}
+	for _, w := range s.selected(x) {
+		w.busy = w.busy || events == nil
+		if w.next++; w.next > s.hub.revision {
+			w.moveTo(&s.hub.live)
+		}
+	}
+}
+
+// Drop cancels the watches of x, because a compaction has taken their revision or for another reason.
+func (s *Stream) Drop(x *Selection, compacted int64, reason string) {
+	for _, w := range s.selected(x) {
+		w.moveTo(nil)
+		s.push(Response{ID: w.id, Canceled: true, Compacted: compacted, Reason: reason})
+	}
+}

@@ -152,8 +152,6 @@ func (g *Group) local() bool {
 	return here
 }
 
-func (g *Group) serves() bool { return g.inService() }
-
 // inService reports whether a replica of the group lives here and is not out of service.
 func (g *Group) inService() bool {
 	c := g.host.engine.Condition(g.id)

@@ -34,6 +34,9 @@ func inService(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: "replicas"}
 	var out, left []wire.GroupID
 	for _, g := range replicas {
+		if errors.Is(g.Err, multiraft.ErrGroupClosed) { // it is being deleted
+			continue
+		}
 		if g.Err != nil {
 			out = append(out, g.ID)
 		}

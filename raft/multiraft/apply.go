@@ -49,6 +49,9 @@ func (w *worker) applyGroup(job *applyJob) {
 		for i := range entries {
 			e := &entries[i]
 			assert.That(e.Index == g.handed+1, "group %d: entry %d follows %d", g.id, e.Index, g.handed)
+			if w.closeAt(g, e) {
+				return
+			}
 			g.handed = e.Index
 			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
 				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})

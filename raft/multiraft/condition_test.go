@@ -1,0 +1,154 @@
+package multiraft
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// A sick leader hands over, releases those who wait for it, and does not take the leadership back.
+func TestSickLeaderHandsOver(t *testing.T) {
+	for want, sicken := range map[Condition]func(*node, <-chan struct{}){
+		Stuck: func(n *node, healed <-chan struct{}) {
+			n.machines[1].onApply = func([]Command) error { <-healed; return nil }
+		},
+		Stalled: func(n *node, healed <-chan struct{}) {
+			n.log.hook(func([]wire.LogUpdate) error { <-healed; return nil })
+		},
+		Slow: func(n *node, healed <-chan struct{}) {
+			n.log.hook(func([]wire.LogUpdate) error {
+				select {
+				case <-healed:
+				case <-time.After(700 * time.Millisecond):
+				}
+				return nil
+			})
+		},
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1)
+				c.startAll()
+				defer c.killAll()
+				sick, healed := c.leader(1), make(chan struct{})
+				defer close(healed)
+				sicken(sick, healed)
+				var callers sync.WaitGroup
+				for i := range 40 {
+					callers.Go(func() {
+						ctx := within(6 * time.Second)
+						if _, err := c.nodes[wire.NodeID(1+i%3)].engine.Propose(ctx, 1, nil); ctx.Err() != nil {
+							t.Errorf("proposal %d waited for its deadline: %v", i, err)
+						}
+					})
+					time.Sleep(200 * time.Millisecond)
+				}
+				callers.Wait()
+				healthy := c.other(sick).engine
+				_ = healthy.TransferLeader(within(time.Minute), 1, sick.id)
+				if s, _ := healthy.GroupStatus(1); s.Leader == sick.id || sick.engine.Condition(1) != want {
+					t.Errorf("node %d is %v, and node %d leads", sick.id, sick.engine.Condition(1), s.Leader)
+				}
+			})
+		})
+	}
+}
+
+func TestHandOverFailsNoCaller(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.net.delay = time.Millisecond
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		var callers sync.WaitGroup
+		var done atomic.Bool
+		for _, n := range c.nodes {
+			callers.Go(func() {
+				for ; !done.Load(); time.Sleep(300 * time.Microsecond) {
+					callers.Go(func() {
+						if _, err := n.engine.Propose(within(time.Minute), 1, nil); err != nil && !done.Swap(true) {
+							t.Errorf("at node %d: %v", n.id, err)
+						}
+					})
+				}
+			})
+		}
+		for range 6 {
+			next := c.other(leader)
+			if err := leader.engine.TransferLeader(within(time.Minute), 1, next.id); err != nil {
+				t.Error(err)
+			}
+			leader = next
+			time.Sleep(20 * time.Millisecond)
+		}
+		done.Store(true)
+		callers.Wait()
+	})
+}
+
+// The stored commit index lags, so a replica that starts alone cannot apply all that it had shown.
+func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		mustPropose(t, c.leader(1).engine, 1, "old")
+		mustPropose(t, c.leader(1).engine, 1, "new")
+		time.Sleep(time.Second)
+		c.killAll()
+		for _, step := range []struct {
+			start wire.NodeID
+			want  Condition
+		}{{1, Replaying}, {2, Fit}} {
+			c.start(step.start)
+			time.Sleep(10 * time.Second)
+			if got := c.nodes[1].engine.Condition(1); got != step.want {
+				t.Errorf("with %d nodes the replica is %v, want %v", step.start, got, step.want)
+			}
+		}
+	})
+}
+
+// toiling is a machine whose calls take five seconds. Apply shows progress.
+type toiling struct {
+	sink
+	steps atomic.Uint64
+}
+
+func (m *toiling) Progress() *atomic.Uint64 { return &m.steps }
+
+func (m *toiling) Apply([]Command) ([][]byte, error) {
+	for range 5 {
+		time.Sleep(time.Second)
+		m.steps.Add(1)
+	}
+	return nil, nil
+}
+
+func (m *toiling) QueryConcurrent([]byte) ([]byte, error) {
+	time.Sleep(5 * time.Second)
+	return nil, nil
+}
+
+func TestLongWorkIsNotStuck(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &toiling{} }
+		e := c.running()
+		defer c.killAll()
+		go func() {
+			_, _ = e.Propose(within(time.Minute), 1, nil)
+			_, _ = e.Query(within(time.Minute), 1, nil)
+		}()
+		for range 11 {
+			time.Sleep(time.Second)
+			if s, _ := e.GroupStatus(1); s.Stuck != nil || s.Condition != Fit {
+				t.Errorf("the replica is %v: %v", s.Condition, s.Stuck)
+			}
+		}
+	})
+}

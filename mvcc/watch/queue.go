@@ -6,6 +6,9 @@ const (
 	// maxReserved bounds the responses for which an empty queue makes room at once.
 	maxReserved = 1024
 
+	// payBytes is the size from which a queue is paid for. A shorter one costs less than its stream.
+	payBytes = 16 << 10
+
 	// What a queue counts for its own structures, in bytes.
 	eventCost    = 104
 	responseCost = 128
@@ -16,6 +19,8 @@ const (
 type queue struct {
 	maxBytes  int
 	wake      func()
+	pay       func(bytes int) bool // nil, or see Stream.Meter
+	paid      int                  // how many of bytes pay knows
 	responses []Response
 	events    []*Event
 	firstRuns []run // room for the first run of responses to come
@@ -28,10 +33,20 @@ type queue struct {
 
 // admit reports whether Publish may queue an event of a revision. It admits all of a revision or nothing.
 func (q *queue) admit(revision int64) bool {
-	if q.bytes < q.maxBytes {
+	if q.admitted != revision && q.bytes < q.maxBytes && q.settle() {
 		q.admitted = revision
 	}
 	return q.admitted == revision
+}
+
+// settle tells pay what the queue has grown by, and reports whether it may grow further. A short queue always may.
+func (q *queue) settle() bool {
+	if q.pay == nil || q.bytes < payBytes {
+		return true
+	}
+	owed := q.bytes - q.paid
+	q.paid = q.bytes
+	return q.pay(owed)
 }
 
 // push queues r and returns its number.
@@ -97,6 +112,8 @@ func (q *queue) take() []Response {
 	for i := range responses {
 		responses[i].events = q.events
 	}
+	q.settle()
+	q.paid = 0
 	q.taken += int64(len(responses))
 	q.usual = min(len(responses), maxReserved)
 	q.responses, q.events, q.firstRuns, q.bytes, q.sealed = nil, nil, nil, 0, q.taken

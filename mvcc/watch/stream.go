@@ -33,6 +33,10 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	return &Stream{hub: h, watches: map[int64]*watch{}, queue: queue{maxBytes: maxBytes, wake: wake}}
 }
 
+// Meter has the stream tell pay of the bytes that it has queued, before it queues another revision and in Take. If pay returns
+// false, the queue counts as full. pay must not call the hub.
+func (s *Stream) Meter(pay func(bytes int) (room bool)) { s.pay = pay }
+
 // Close ends all watches without a response.
 func (s *Stream) Close() {
 	for _, w := range s.watches {
@@ -133,7 +137,7 @@ func (s *Stream) CatchUp(b Batch) {
 	}
 	through, before := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
-		if s.bytes-before >= s.maxBytes {
+		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.settle() {
 			through = rest[0].Revision - 1
 			break
 		}

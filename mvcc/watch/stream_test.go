@@ -134,3 +134,15 @@ func TestCompactionSparesAWatchThatABurstPutBehind(t *testing.T) {
 	s.CatchUp(b)
 	expect(t, s, "0@3 3(k)")
 }
+
+func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
+	s, paid := NewHub(1).Open(1<<20, func() {}), 0
+	s.Meter(func(bytes int) bool { paid += bytes; return false })
+	s.Create(Request{Key: key}, Position{})
+	s.hub.Publish(put(2, 20<<10))
+	s.hub.Publish(put(3, 20<<10))
+	expect(t, s, "0@1 created", "0@2 2()")
+	if from, _ := s.Behind(); from != 3 || paid < 20<<10 || paid > 21<<10 {
+		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, paid)
+	}
+}

@@ -46,6 +46,9 @@ type watchCall struct {
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
+	// queued pays for the queue and for the responses that are being sent. owed is the queue's part, under the feed's lock.
+	queued *budget.Hold
+	owed   int64
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
 	asked   watch.Position
 	askedAt time.Time
@@ -59,7 +62,12 @@ func (c *call) watch() error {
 	defer feed.Release()
 	w := &watchCall{call: c, feed: feed, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	feed.Do(func(h *watch.Hub) { w.stream = h.Open(watchQueueBytes, w.wake) })
+	w.queued = c.server.node.Tenant(c.keyspace.id).Memory.Hold()
+	defer w.queued.Close()
+	feed.Do(func(h *watch.Hub) {
+		w.stream = h.Open(watchQueueBytes, w.wake)
+		w.stream.Meter(w.pay)
+	})
 	defer w.change(w.stream.Close)
 	c.server.running.Go(func() {
 		if err := w.receive(); !errors.Is(err, io.EOF) { // watches outlive the client's last request
@@ -70,6 +78,15 @@ func (c *call) watch() error {
 }
 
 func (w *watchCall) wake() { bell.Ring(w.woken) }
+
+// pay counts bytes of the queue. If the budget has no room, the watches fall behind, where they hold no events.
+func (w *watchCall) pay(bytes int) (room bool) {
+	w.owed += int64(bytes)
+	if room = w.queued.TryTake(int64(bytes)) == nil; !room {
+		w.queued.Count(int64(bytes))
+	}
+	return room
+}
 
 // change runs do on the stream, and counts the watches that it has added or removed.
 func (w *watchCall) change(do func()) {
@@ -167,12 +184,18 @@ func (w *watchCall) flush() error {
 		responses []watch.Response
 		from      int64
 		behind    bool
+		taken     int64
 	)
 	w.feed.Do(func(*watch.Hub) {
 		responses = w.stream.Take()
 		from, behind = w.stream.Behind()
+		taken, w.owed = w.owed, 0
 	})
-	if err := w.encoder.Encode(responses); err != nil || !behind {
+	err := w.encoder.Encode(responses)
+	if taken > 0 {
+		w.queued.Split(taken).Close()
+	}
+	if err != nil || !behind {
 		return err
 	}
 	w.wake()

@@ -257,7 +257,7 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		return true
 	case !slices.Contains(g.Voters, self):
 		return false
-	case replica.Err != nil && !damaged(replica.Err):
+	case replica.Err != nil && !damaged(replica.Err) && !multiraft.Passing(replica.Err):
 		return false // its machine failed, and waiting does not mend that
 	case !votes:
 		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.

@@ -58,7 +58,8 @@ func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
 	named, err := os.ReadFile(r.path())
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(r.dir, "2.tree"), named, 0o600))
-	if own, other := r.make(1).index, r.make(2).index; own == 0 || other != 0 {
+	own := r.make(1).index
+	if other := r.make(2).index; own == 0 || other != 0 {
 		t.Fatalf("its own group begins at %d, another at %d", own, other)
 	}
 	r.store.Identify(wire.ClusterID{2})

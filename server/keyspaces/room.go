@@ -44,23 +44,24 @@ type room struct {
 func (r *room) admit(ctx context.Context, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for surveys := 0; ; surveys++ {
-		fits := r.shares != nil
+	for waited := false; ; waited = true {
+		fits, short := r.shares != nil, false
 		for _, id := range nodes {
-			if share, known := r.shares[id]; known && r.spent+size > share {
-				fits = false
-			}
+			share, known := r.shares[id]
+			// The first command after a survey may exceed a share, so that large and small ones are refused from the same point on.
+			short = short || known && (share <= 0 || size > share+MaxCommand)
+			fits = fits && !short && (!known || r.spent == 0 || r.spent+size <= share)
 		}
 		if r.running == nil && r.node.life.Err() == nil && (time.Since(r.at) > roomAge || !fits && r.spent > 0) {
 			r.running = make(chan struct{})
-			go r.survey(r.spent) // it ends within roomPatience
+			go r.survey(r.shares, r.spent) // it ends within twice roomPatience
 		}
 		if fits {
 			r.spent += size
 			return true
 		}
 		running := r.running
-		if running == nil || surveys == 3 {
+		if running == nil || short && waited {
 			return r.shares == nil
 		}
 		r.mu.Unlock()
@@ -84,26 +85,30 @@ func (r *room) nodes() (ids []flotilla.NodeID) {
 }
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
-func (r *room) survey(spent int64) {
+func (r *room) survey(before map[flotilla.NodeID]int64, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
 	defer cancel()
 	nodes, shares := r.nodes(), map[flotilla.NodeID]int64{}
 	answers := make(chan map[flotilla.NodeID]int64, len(nodes))
 	for _, id := range nodes {
 		go func() {
-			reply, _ := r.node.host.Call(ctx, id, roomService, nil)
+			reply, err := r.node.host.Call(ctx, id, roomService, nil)
 			if bytes, n := binary.Varint(reply); n > 0 {
 				answers <- map[flotilla.NodeID]int64{id: bytes / copies / int64(len(nodes))}
+			} else if share, known := before[id]; known && share <= 0 && flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
+				answers <- map[flotilla.NodeID]int64{id: share} // it is slow, and no less short than it was
 			} else {
 				answers <- nil
 			}
 		}()
 	}
+	late, stop := context.WithTimeout(context.Background(), 2*roomPatience) // this node's own disk may hang
+	defer stop()
 	for range nodes {
 		select {
 		case a := <-answers:
 			maps.Copy(shares, a)
-		case <-ctx.Done():
+		case <-late.Done():
 		}
 	}
 	r.mu.Lock()

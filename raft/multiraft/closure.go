@@ -17,7 +17,9 @@ var ErrGroupClosed = wire.NewVerdict("the group is closed")
 // entry cannot unpack it and takes its replica out of service, which is just as final.
 var closingData = wire.AppendUint(wire.AppendArray(nil, 1), 0)
 
-func isClosing(e *wire.Entry) bool { return e.Kind == wire.EntryData && bytes.Equal(e.Data, closingData) }
+func isClosing(e *wire.Entry) bool {
+	return e.Kind == wire.EntryData && bytes.Equal(e.Data, closingData)
+}
 
 // CloseGroup ends a group that this node leads through the group's own log. Once it has returned nil, no replica acknowledges a
 // later command or answers a later linearizable read, whatever it knows of the rest of the cluster. It does not wait for the

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/internal/abspath"
+	"flotilla/internal/budget"
 	"flotilla/internal/guard"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
@@ -86,6 +87,7 @@ type Config struct {
 
 	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
 	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
+	// After an error that may pass (see ErrReopen), the constructor is called again.
 	NewMachine  func(GroupID) StateMachine
 	OpenMachine func(GroupID) (StateMachine, error)
 	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
@@ -107,6 +109,8 @@ type Config struct {
 	Keyspaces bool
 	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
 	EtcdFiles EtcdFiles
+	// KeyspaceMemory returns the account in which a keyspace's replies to other nodes count. Package server/keyspaces sets it.
+	KeyspaceMemory func(GroupID) *budget.Account
 	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
 	ClientConn func(*quic.Conn)
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a

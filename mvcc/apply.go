@@ -2,8 +2,6 @@ package mvcc
 
 import (
 	"cmp"
-	"encoding/binary"
-	"slices"
 
 	"flotilla"
 	"flotilla/mvcc/internal/tree"
@@ -23,7 +21,11 @@ const (
 )
 
 // Apply implements flotilla.StateMachine. It fails only for the disk's sake, and has then changed nothing.
-func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) { return m.ApplyMetered(batch, nil) }
+
+// ApplyMetered is Apply within what meter allows. A command whose answer finds no memory takes effect all the same, and is
+// answered with ErrAnswerDropped. A nil meter allows everything.
+func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -32,15 +34,15 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 			return nil, err
 		}
 	}
-	results, err := m.applyBatch(batch, false)
+	results, err := m.applyBatch(batch, meter, false)
 	if err == errOverflow {
-		return m.applyLarge(batch)
+		return m.applyLarge(batch, meter)
 	}
 	return results, err
 }
 
 // applyBatch publishes the view after batch. Only applyLarge may set large.
-func (m *Machine) applyBatch(batch []flotilla.Command, large bool) ([][]byte, error) {
+func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	d, err := m.begin()
@@ -49,6 +51,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, large bool) ([][]byte, er
 	}
 	defer d.end()
 	before := d.Revision
+	d.meter = meter
 	d.data.Recent = d.data.Recent.Fork()
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	if large {
@@ -69,7 +72,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, large bool) ([][]byte, er
 }
 
 func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
-	results, total := make([][]byte, len(batch)), 0
+	results := make([][]byte, len(batch))
 	d.out = make([]byte, 0, 24*len(batch))
 	for i, c := range batch {
 		d.beginAnswer(maxCommandAnswer)
@@ -77,12 +80,12 @@ func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 		if d.data.Err != nil {
 			return nil
 		}
-		if len(d.out) > smallAnswer && total+len(d.out) > maxAnswers && err == nil {
+		if err == nil && (d.skipped > 0 || len(d.out) > smallAnswer && d.kept+int64(len(d.out)) > int64(maxAnswers)) {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endAnswer(err)
-		total += len(results[i])
-		d.applied = int64(c.Index)
+		d.kept += int64(len(results[i]))
+		d.applied, d.term = int64(c.Index), int64(c.Term)
 	}
 	return results
 }
@@ -168,20 +171,4 @@ func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 		return err
 	}
 	return d.txn(&t)
-}
-
-func (d *draft) beginAnswer(limit int) {
-	d.out, d.outLimit = append(d.out, make([]byte, mvccwire.AnswerHead)...), limit
-}
-
-// endAnswer returns the answer, and leaves the rest of its buffer to the next.
-func (d *draft) endAnswer(err error) []byte {
-	answer := slices.Clip(d.out)
-	if refusal, refused := err.(mvccwire.Refusal); refused {
-		answer, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
-		answer[0] = byte(refusal)
-	}
-	binary.BigEndian.PutUint64(answer[1:], uint64(d.Revision))
-	d.out = d.out[len(d.out):]
-	return answer
 }

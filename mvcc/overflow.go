@@ -21,7 +21,7 @@ type overflow struct {
 }
 
 // applyLarge applies a batch straight to the file, as one commit.
-func (m *Machine) applyLarge(batch []flotilla.Command) ([][]byte, error) {
+func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	m.filing.Lock()
 	defer m.filing.Unlock()
 	if err := m.catchUp(); err != nil {
@@ -35,7 +35,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command) ([][]byte, error) {
 			return nil, err
 		}
 	}
-	return m.applyBatch(batch, true)
+	return m.applyBatch(batch, meter, true)
 }
 
 // commitLarge makes d durable, or sets d.data.Err.

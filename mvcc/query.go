@@ -13,10 +13,19 @@ func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurre
 
 // QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its answer, and no error.
 func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
+	return m.QueryMetered(request, nil)
+}
+
+// QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it returns ErrNoMemory and those of
+// meter. A nil meter allows everything.
+func (m *Machine) QueryMetered(request []byte, meter Meter) (answer []byte, err error) {
 	err = m.read(func(d *draft) error {
-		d.beginAnswer(answerLimit(split(request)))
-		err := d.query(split(request))
-		if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
+		d.meter, d.isQuery = meter, true
+		err := d.answerQuery(split(request))
+		if d.stopped != nil {
+			d.data.Err = nil // the file is not at fault
+			return d.stopped
+		} else if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
 			return err
 		}
 		answer = d.endAnswer(err)
@@ -26,6 +35,24 @@ func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
 		return nil, err
 	}
 	return answer, nil
+}
+
+// answerQuery runs a query. If that has only measured its answer, it runs it again with a buffer of that length.
+func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
+	limit := answerLimit(op, message)
+	d.beginAnswer(limit)
+	if err := d.query(op, message); err != nil || d.skipped == 0 || d.data.Err != nil {
+		return err
+	}
+	length := d.length()
+	if d.out = nil; !d.grow(length + answerTail) {
+		return ErrNoMemory
+	}
+	d.beginAnswer(limit)
+	if err := d.query(op, message); err != nil || d.skipped == 0 {
+		return err
+	}
+	return ErrNoMemory // for a sort
 }
 
 // answerLimit returns the size that a query's answer may have. A Range or Txn can lower it by mvccwire.Within.

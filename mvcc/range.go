@@ -1,18 +1,19 @@
 package mvcc
 
 import (
-	"bytes"
-	"cmp"
+	"iter"
+	"math"
 	"slices"
 
 	"flotilla/mvcc/mvccwire"
 )
 
-// pairFraming bounds the tag and length before a pair in an answer.
-const pairFraming = 5
-
-// maxSortBytes bounds the values that a sort keeps in memory.
-const maxSortBytes = 256 << 20
+const (
+	// maxSurveyed is how many hits a survey keeps. A range with more passes over its keys a second time.
+	maxSurveyed = 1024
+	// hitBytes is the size of a hit in memory.
+	hitBytes = 72
+)
 
 // hit is a key that a request has found.
 type hit struct {
@@ -50,33 +51,119 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// rangeKeys answers a Range. The count ignores limit and filters. With a sort target but neither order nor filter, only the first
-// limit+1 keys are sorted, as in etcd.
+// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the answer, not the range.
 func (d *draft) rangeKeys(r *rangeRequest) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
 		return err
 	}
+	s := d.survey(r, revision)
+	defer d.keepHits(s.hits)
+	switch {
+	case int64(len(s.hits)) == s.candidates:
+		err = d.answerHits(r, d.best(r, s.hits))
+	case r.sorts():
+		err = d.sortedRange(r, &s)
+	default:
+		err = d.longRange(r, &s)
+	}
+	d.endRange(s.more(r), s.count)
+	return err
+}
+
+func (d *draft) endRange(more bool, count int64) {
+	d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 3, more), 4, count)
+}
+
+// survey is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those that
+// pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target with
+// neither order nor filter.
+type survey struct {
+	revision          int64
+	count, candidates int64
+	hits              []hit  // the first candidates
+	extent            extent // of the candidates up to the limit, as an answer
+	smallest          int64  // the least that any candidate takes in an answer
+	keyBytes          int64  // of all candidates
+}
+
+func (s *survey) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
+
+// survey also counts all the work of the range, which must not depend on the memory that there is.
+func (d *draft) survey(r *rangeRequest, revision int64) survey {
+	s := survey{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
+	if !r.keysOnly {
+		s.extent = noPairs
+	}
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
-	hits, count := d.hits[:0], int64(0)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		enough := r.countOnly || !needsAll && int64(len(hits)) > r.limit
+		enough := r.countOnly || !needsAll && s.more(r)
 		if enough && len(r.end) > 0 {
-			count += d.countKeys(span{key, r.end}, revision)
+			s.count += d.countKeys(span{key, r.end}, revision)
 			return false
 		}
-		if count++; !enough && r.admits(v) {
-			hits = appendHit(hits, hit{key, v})
+		if s.count++; !enough && r.admits(v) {
+			d.note(r, &s, hit{key, v})
 		}
 		return true
 	})
-	defer d.keepHits(hits)
-	d.sort(r, hits)
-	more := r.limit > 0 && int64(len(hits)) > r.limit
-	if more {
-		hits = hits[:r.limit]
+	return s
+}
+
+// note adds a candidate to s.
+func (d *draft) note(r *rangeRequest, s *survey, h hit) {
+	if s.candidates++; len(s.hits) < maxSurveyed {
+		s.hits = appendHit(s.hits, h)
 	}
-	return d.answerRange(r, hits, more, count)
+	if r.target != byKey {
+		d.work += lookupSteps + flag(r.target == byValue)*h.valueSteps()
+	}
+	size := h.size
+	if r.keysOnly {
+		size = int64(len(d.keyPair(r, h)))
+	}
+	s.smallest, s.keyBytes = min(s.smallest, size), s.keyBytes+int64(len(h.key))
+	switch {
+	case s.more(r):
+	case r.keysOnly:
+		s.extent.addField(int(size))
+	default:
+		s.extent.addPair(size)
+	}
+}
+
+// candidatesAgain yields the candidates of a survey in the order of their keys.
+func (d *draft) candidatesAgain(r *rangeRequest, s *survey) iter.Seq[hit] {
+	return func(yield func(hit) bool) {
+		defer func(work int64) { d.work = work }(d.work)
+		left := s.candidates
+		d.eachKey(r.span, s.revision, func(key []byte, v version) bool {
+			if !r.admits(v) {
+				return true
+			}
+			left--
+			return yield(hit{key, v}) && left > 0
+		})
+	}
+}
+
+// longRange answers a range in the order of its keys, without gathering them.
+func (d *draft) longRange(r *rangeRequest, s *survey) error {
+	build, err := d.room(s.extent)
+	if !build {
+		return err
+	}
+	answered := *s
+	answered.candidates -= flag(s.more(r))
+	hits := d.candidatesAgain(r, &answered)
+	if !r.keysOnly {
+		d.appendManyPairs(2, int(answered.candidates), hits)
+		return nil
+	}
+	for h := range hits {
+		d.out = mvccwire.AppendBytes(d.out, 2, d.keyPair(r, h))
+	}
+	return nil
 }
 
 // appendHit doubles a full slice. For a long range, append would allocate five times its final size.
@@ -93,102 +180,23 @@ func (d *draft) keepHits(hits []hit) {
 	d.hits = hits
 }
 
-// sort is unstable in the way of package sort, so that ties come out as in etcd.
-func (d *draft) sort(r *rangeRequest, hits []hit) {
-	if r.target == byKey {
-		if r.order == orderDescend {
-			slices.Reverse(hits)
-		}
-		return
+// answerHits appends the pairs of a range.
+func (d *draft) answerHits(r *rangeRequest, hits []hit) error {
+	if !r.keysOnly {
+		return d.answerPairs(2, hits)
 	}
-	for i := range hits {
-		d.work += lookupSteps + flag(r.target == byValue)*hits[i].valueSteps()
-	}
-	// The values that do not fit in maxSortBytes are read again for each comparison.
-	values, room := map[position][]byte{}, maxSortBytes
-	valueOf := func(p position) []byte {
-		value, known := values[p]
-		if !known {
-			if value = bytes.Clone(d.borrowRecord(p).decode().Value); len(value) <= room {
-				values[p], room = value, room-len(value)
-			}
+	return d.answerList(2, func(yield func([]byte) bool) {
+		for i := 0; i < len(hits) && yield(d.keyPair(r, hits[i])); i++ {
 		}
-		return value
-	}
-	slices.SortFunc(hits, func(a, b hit) int {
-		if r.order == orderDescend {
-			a, b = b, a
-		}
-		switch r.target {
-		case byVersion:
-			return cmp.Compare(a.count, b.count)
-		case byCreate:
-			return cmp.Compare(a.created, b.created)
-		case byMod:
-			return cmp.Compare(a.revision, b.revision)
-		}
-		return bytes.Compare(valueOf(a.position), valueOf(b.position))
 	})
 }
 
-func (d *draft) answerRange(r *rangeRequest, hits []hit, more bool, count int64) (err error) {
-	if r.keysOnly {
-		err = d.answerKeys(hits, r.target == byValue) // only then does etcd read the records, which have the lease
-	} else {
-		err = d.answerPairs(2, hits)
+// keyPair returns a pair without its value. It is valid until the next use of d.pair.
+func (d *draft) keyPair(r *rangeRequest, h hit) []byte {
+	kv := mvccwire.KeyValue{Key: h.key, CreateRevision: h.created, ModRevision: h.revision, Version: h.count}
+	if r.target == byValue { // only then does etcd read the records, which have the lease
+		kv.Lease = h.lease
 	}
-	d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 3, more), 4, count)
-	return err
-}
-
-func (d *draft) answerKeys(hits []hit, withLease bool) error {
-	for _, h := range hits {
-		kv := mvccwire.KeyValue{Key: h.key, CreateRevision: h.created, ModRevision: h.revision, Version: h.count}
-		if withLease {
-			kv.Lease = h.lease
-		}
-		d.pair = kv.Append(d.pair[:0])
-		if d.out = mvccwire.AppendBytes(d.out, 2, d.pair); len(d.out) > d.outLimit {
-			return mvccwire.ErrAnswerTooLarge
-		}
-	}
-	return nil
-}
-
-// answerPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
-func (d *draft) answerPairs(field int, hits []hit) error {
-	size := int64(32) // for the fields that follow
-	for i := range hits {
-		size += hits[i].size + pairFraming
-	}
-	if size > int64(d.outLimit-len(d.out)) {
-		return mvccwire.ErrAnswerTooLarge
-	}
-	d.out = slices.Grow(d.out, int(size))
-	if size > chunkBytes/2 {
-		d.answerManyPairs(field, hits)
-		return nil
-	}
-	for i := range hits {
-		d.out = mvccwire.AppendBytes(d.out, field, d.record(hits[i].position).pair)
-	}
-	return nil
-}
-
-// answerManyPairs leaves a gap for each pair, and fills the gaps in the order of the file. So it reads no part of that twice.
-func (d *draft) answerManyPairs(field int, hits []hit) {
-	type gap struct {
-		position
-		at int
-	}
-	gaps := make([]gap, len(hits))
-	for i := range hits {
-		d.out = mvccwire.AppendLength(d.out, field, int(hits[i].size))
-		gaps[i] = gap{hits[i].position, len(d.out)}
-		d.out = d.out[:len(d.out)+int(hits[i].size)]
-	}
-	slices.SortFunc(gaps, func(a, b gap) int { return cmp.Compare(a.revision, b.revision) })
-	for _, g := range gaps {
-		copy(d.out[g.at:], d.borrowRecord(g.position).pair)
-	}
+	d.pair = kv.Append(d.pair[:0])
+	return d.pair
 }

@@ -28,7 +28,9 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 		return !more
 	})
 	defer d.keepHits(hits)
-	return d.answerRange(r, hits, more, int64(len(hits)))
+	err = d.answerHits(r, hits)
+	d.endRange(more, int64(len(hits)))
+	return err
 }
 
 // StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each chunk, so it works on any node,

@@ -18,8 +18,8 @@ type draft struct {
 	changes  int64       // made by the current command
 	undo     []tree.Undo // of the current command
 	notices  []notice
-	out      []byte // answers
-	outLimit int    // the length of out at which the current answer is too large
+	answers
+	metering
 
 	work     int64 // of the current request, in steps
 	overflow overflow
@@ -83,6 +83,7 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 func (d *draft) countKeys(s span, revision int64) (count int64) {
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
 		if existsSince(value, revision) {
+			d.step()
 			d.work++
 			count++
 		} else if d.pass(key[1:], readVersion(value), revision).exists() {
@@ -102,6 +103,7 @@ func (s span) tableEnd() []byte {
 
 // pass is versionAt for a key that a scan passes, and counts the work. A compacted deletion is free: not all replicas have it.
 func (d *draft) pass(key []byte, latest version, revision int64) version {
+	d.step()
 	d.work += flag(latest.exists() || latest.revision > d.Compacted)
 	if latest.revision <= revision {
 		return latest
@@ -124,6 +126,7 @@ func (d *draft) expectRecord(p position, value []byte) record {
 	if value == nil && d.data.Err == nil {
 		d.data.Err = fmt.Errorf("%w: record %d.%d is missing", tree.ErrDamaged, p.revision, p.sub)
 	}
+	d.stepOver(len(value))
 	return readRecord(d.key, value)
 }
 
@@ -141,6 +144,7 @@ func (d *draft) eachRecord(from position, through int64, yield func(record) bool
 		source = &d.data
 	}
 	source.Scan(first, end, func(key, value []byte) bool {
+		d.stepOver(len(value))
 		return yield(readRecord(key, value))
 	})
 }
@@ -217,6 +221,7 @@ func (d *draft) setLease(l Lease) {
 
 func (d *draft) eachLease(yield func(Lease) bool) {
 	d.data.Scan([]byte{tableLeases}, []byte{tableLeases + 1}, func(key, value []byte) bool {
+		d.step()
 		return yield(readLease(readOrdered(key[1:]), value))
 	})
 }
@@ -232,4 +237,16 @@ func (d *draft) attached(id int64) (keys [][]byte) {
 		return true
 	})
 	return keys
+}
+
+// eachAttached yields the keys of a lease in order, from first on. The draft must not change meanwhile.
+func (d *draft) eachAttached(id int64, first []byte, yield func(key []byte) bool) {
+	from, to := attachedKey(nil, id, first), []byte{tableAttached + 1}
+	if id < math.MaxInt64 {
+		to = attachedKey(nil, id+1, nil)
+	}
+	d.data.Scan(from, to, func(key, _ []byte) bool {
+		d.step()
+		return yield(key[len(from)-len(first):])
+	})
 }

@@ -101,7 +101,7 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if d.exhausted() {
 			return mvccwire.ErrTooMuchWork
 		}
-		start, field := len(d.out), 0
+		start, before, field := len(d.out), d.length(), 0
 		switch op := op.(type) {
 		case *rangeRequest:
 			field, err = fieldRange, d.rangeKeys(op)
@@ -115,20 +115,19 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if err != nil {
 			return err
 		}
-		d.wrap(start, field)
+		d.wrap(start, d.length()-before, field)
 	}
 	return nil
 }
 
-// wrap makes the response at d.out[start:] one of a transaction's. As in etcd, its header has only the revision, and that of a
-// nested transaction is empty.
-func (d *draft) wrap(start, field int) {
+// wrap makes the response of size bytes at d.out[start:] one of a transaction's. As in etcd, its header has only the revision,
+// and that of a nested transaction is empty.
+func (d *draft) wrap(start, size, field int) {
 	var buffers [4][32]byte
 	var revision []byte
 	if field != fieldTxn {
 		revision = mvccwire.AppendInt(buffers[0][:0], 3, d.now())
 	}
-	size := len(d.out) - start
 	header := mvccwire.AppendBytes(buffers[1][:0], 1, revision)
 	response := append(mvccwire.AppendLength(buffers[2][:0], field, len(header)+size), header...)
 	op := append(mvccwire.AppendLength(buffers[3][:0], 3, len(response)+size), response...)

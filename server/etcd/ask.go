@@ -50,7 +50,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 		if c.takesTurns {
 			return c.proposeInTurn(ctx, command, began.Add(timeout))
 		}
-		result, err := c.keyspace.group.Propose(ctx, command)
+		result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
 		return result.Value, err
 	})
 	if wrote := c.server.cfg.Wrote; wrote != nil {
@@ -68,7 +68,7 @@ func (c *call) proposeInTurn(ctx context.Context, command []byte, deadline time.
 	defer c.keyspace.writes.Release(1)
 	ctx, cancel := context.WithDeadline(c.conn.life, deadline)
 	defer cancel()
-	result, err := c.keyspace.group.Propose(ctx, command)
+	result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
 	return result.Value, err
 }
 

@@ -1,0 +1,176 @@
+package mvcc
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/bits"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// pairFraming bounds the tag and length before a pair in an answer, and answerTail the fields that follow the pairs.
+	// Both count towards the limit of a command's answer, so they are part of the format.
+	pairFraming = 5
+	answerTail  = 32
+	// maxRegrown is the size up to which the answer to a query is copied to make it longer. A larger one is measured first.
+	maxRegrown = 1 << 20
+	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf in memory.
+	maxLeaf = 2 << 20
+	// minGaps is how many gaps are filled at a time if there is no memory for more.
+	minGaps = 4096
+)
+
+// answers is the part of a draft that builds answers.
+//
+// The length of an answer decides whether a command is refused, so it must be known on every replica, however little memory that
+// has. Its content is optional. So an operation first measures what it would append, and calls room. If there is none, it leaves
+// its pairs out and only their length is counted. A command then takes effect without an answer. A query runs a second time, with
+// a buffer of the length that the first has found.
+type answers struct {
+	out      []byte // the current answer, at the start of a buffer that later answers go on using
+	outLimit int    // the length at which it is too large
+	skipped  int    // bytes that belong to it, but were left out
+}
+
+// length returns the length of the current answer, had nothing been left out.
+func (d *draft) length() int { return len(d.out) + d.skipped }
+
+func (d *draft) beginAnswer(limit int) {
+	d.out, d.outLimit, d.skipped = append(d.out, make([]byte, mvccwire.AnswerHead)...), limit, 0
+}
+
+// endAnswer returns the answer, and leaves the rest of its buffer to the next.
+func (d *draft) endAnswer(err error) []byte {
+	answer := slices.Clip(d.out)
+	if refusal, refused := err.(mvccwire.Refusal); refused {
+		answer, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
+		answer[0] = byte(refusal)
+	}
+	binary.BigEndian.PutUint64(answer[1:], uint64(d.Revision))
+	d.out = d.out[len(d.out):]
+	return answer
+}
+
+// extent is the size of the items of a repeated field.
+type extent struct {
+	bytes   int64 // as they are encoded
+	counted int64 // as they count towards the limit
+}
+
+// fieldBytes returns the length of a field of size bytes, whose number is below 16.
+func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+6)/7 + size }
+
+// addPair adds a stored pair, and addField anything else.
+func (e *extent) addPair(size int64) {
+	e.bytes, e.counted = e.bytes+fieldBytes(size), e.counted+size+pairFraming
+}
+
+func (e *extent) addField(size int) {
+	e.bytes += fieldBytes(int64(size))
+	e.counted = e.bytes
+}
+
+// noPairs is the extent of an empty list of stored pairs.
+var noPairs = extent{counted: answerTail}
+
+func (d *draft) checkLimit(e extent) error {
+	if e.counted > 0 && e.counted > int64(d.outLimit-d.length()) {
+		return mvccwire.ErrAnswerTooLarge
+	}
+	return nil
+}
+
+// room reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
+func (d *draft) room(e extent) (build bool, err error) {
+	if err := d.checkLimit(e); err != nil {
+		return false, err
+	}
+	needed := len(d.out) + int(e.bytes) + answerTail
+	switch {
+	case d.skipped > 0:
+	case e.bytes == 0 || needed <= cap(d.out):
+		return true, nil
+	case d.isQuery && len(d.out) > maxRegrown:
+	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))): // a transaction puts a few bytes around each response
+		return true, nil
+	}
+	d.skipped += int(e.bytes)
+	return false, nil
+}
+
+// grow moves the answer to a buffer of that size, if the meter allows it.
+func (d *draft) grow(size int) bool {
+	if !d.reserve(int64(size + min(size, maxLeaf))) {
+		return false
+	}
+	d.out = append(make([]byte, 0, size), d.out...)
+	return true
+}
+
+// answerList appends items as a repeated field. It walks over them twice.
+func (d *draft) answerList(field int, items func(yield func([]byte) bool)) error {
+	var e extent
+	for item := range items {
+		e.addField(len(item))
+	}
+	build, err := d.room(e)
+	if build {
+		for item := range items {
+			d.out = mvccwire.AppendBytes(d.out, field, item)
+		}
+	}
+	return err
+}
+
+// answerPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
+func (d *draft) answerPairs(field int, hits []hit) error {
+	e := noPairs
+	for i := range hits {
+		e.addPair(hits[i].size)
+	}
+	build, err := d.room(e)
+	switch {
+	case !build:
+	case e.counted > chunkBytes/2:
+		d.appendManyPairs(field, len(hits), slices.Values(hits))
+	default:
+		for i := range hits {
+			d.out = mvccwire.AppendBytes(d.out, field, d.record(hits[i].position).pair)
+		}
+	}
+	return err
+}
+
+// gap is the place in an answer where a stored pair belongs.
+type gap struct {
+	position
+	at int
+}
+
+const gapBytes = 24
+
+// appendManyPairs appends count pairs for which there is room. It leaves a gap for each, and fills the gaps in the order of the
+// file. So it reads no part of that twice, if there is memory to note all gaps.
+func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool)) {
+	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
+		count /= 4
+	}
+	gaps := make([]gap, 0, count)
+	fill := func() {
+		slices.SortFunc(gaps, func(a, b gap) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
+		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
+			copy(d.out[gaps[i].at:], d.borrowRecord(gaps[i].position).pair)
+		}
+		gaps = gaps[:0]
+	}
+	for h := range hits {
+		d.out = mvccwire.AppendLength(d.out, field, int(h.size))
+		gaps = append(gaps, gap{h.position, len(d.out)})
+		if d.out = d.out[:len(d.out)+int(h.size)]; len(gaps) == cap(gaps) {
+			fill()
+		}
+	}
+	fill()
+}

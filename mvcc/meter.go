@@ -1,0 +1,76 @@
+package mvcc
+
+import "errors"
+
+// Meter bounds the memory and the processor time of one query, or of one batch of commands. The machine calls it from the
+// goroutine of that call. Sizes are totals, in bytes: all that the call will then hold.
+type Meter interface {
+	// Reserve is called before an allocation, and reports whether it is allowed.
+	Reserve(total int64) bool
+	// Insist is called before an allocation that a command cannot do without.
+	Insist(total int64)
+	// Yield is called between the slices of a long query, and may block. An error ends the query, which returns it.
+	Yield() error
+}
+
+// ErrNoMemory ends a query that cannot do without what its Meter has refused last. It can be repeated with that much.
+var ErrNoMemory = errors.New("the query needs more memory")
+
+// yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That takes 0.1 to 2 ms.
+const yieldSteps = 1024
+
+// metering is a draft's part of a metered call. The zero value bounds nothing.
+type metering struct {
+	meter   Meter
+	isQuery bool
+	kept    int64 // bytes of the answers to earlier commands of the batch
+	scratch int64 // bytes that the current operation has gathered
+	steps   int
+	stopped error // from Meter.Yield; data.Err has it too
+}
+
+// total returns what the draft holds once it has allocated more bytes.
+func (d *draft) total(more int64) int64 { return d.kept + int64(cap(d.out)) + d.scratch + more }
+
+func (d *draft) reserve(more int64) bool { return d.meter == nil || d.meter.Reserve(d.total(more)) }
+
+// gather is reserve for scratch memory. It counts until the operation sets d.scratch to 0.
+func (d *draft) gather(bytes int64) bool {
+	if !d.reserve(bytes) {
+		return false
+	}
+	d.scratch += bytes
+	return true
+}
+
+// require is gather for memory that decides the outcome. A command always gets it, because all replicas must come to the same.
+func (d *draft) require(bytes int64) error {
+	if d.gather(bytes) {
+		return nil
+	} else if d.isQuery {
+		return ErrNoMemory
+	}
+	d.meter.Insist(d.total(bytes))
+	d.scratch += bytes
+	return nil
+}
+
+// step counts one key or record. If the meter ends the query, the draft finds nothing more, as after a failed read.
+func (d *draft) step() {
+	if d.steps++; d.steps >= yieldSteps {
+		d.yield()
+	}
+}
+
+func (d *draft) yield() {
+	if d.steps = 0; d.isQuery && d.meter != nil && d.data.Err == nil {
+		d.stopped = d.meter.Yield()
+		d.data.Err = d.stopped
+	}
+}
+
+// stepOver is step for a record, which counts once more for each KiB.
+func (d *draft) stepOver(bytes int) {
+	d.steps += bytes >> 10
+	d.step()
+}

@@ -1,0 +1,120 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+)
+
+const (
+	// maxSortBytes bounds the values that a sort keeps in memory. It asks the meter for sortStep of them at a time.
+	maxSortBytes = 256 << 20
+	sortStep     = 1 << 20
+	// valueOverhead is the memory of a kept value besides its bytes.
+	valueOverhead = 96
+
+	// A sort with a limit keeps only the best keys once it has seen this many. Up to there, ties come out as in etcd.
+	// Beyond maxSortedByCommand a transaction has used up its steps, so no later operation depends on the order of ties.
+	maxSortedByQuery   = 1 << 16
+	maxSortedByCommand = 1 << 20
+)
+
+// sorts reports whether the answer to r has another order than that of the keys.
+func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
+
+// sortedRange answers a range that sorts, and that has more candidates than the survey has kept.
+func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
+	defer func() { d.scratch = 0 }()
+	each, places := int64(hitBytes), s.candidates
+	if r.keysOnly {
+		each += s.keyBytes/s.candidates + recordOverhead // a key keeps its node of the tree in memory
+	}
+	if !s.more(r) { // all are answered, so the length of the answer needs no sort
+		if err := d.checkLimit(s.extent); err != nil {
+			return err
+		} else if d.skipped > 0 || !d.gather(places*each) {
+			d.skipped += int(s.extent.bytes)
+			return nil
+		}
+	} else {
+		if err := d.checkLimit(extent{counted: r.limit * s.smallest}); err != nil {
+			return err
+		}
+		whole := int64(maxSortedByCommand)
+		if d.isQuery {
+			whole = maxSortedByQuery
+		}
+		places = min(places, max(whole, r.limit+r.limit/4))
+		if err := d.require(places * each); err != nil {
+			return err
+		}
+	}
+	hits := make([]hit, 0, places)
+	for h := range d.candidatesAgain(r, s) {
+		if len(hits) == cap(hits) {
+			if hits = d.best(r, hits); r.target == byKey {
+				slices.Reverse(hits) // back into the order of keys
+			}
+		}
+		if !r.keysOnly {
+			h.key = nil
+		}
+		hits = append(hits, h)
+	}
+	return d.answerHits(r, d.best(r, hits))
+}
+
+// best sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in the order of their keys.
+func (d *draft) best(r *rangeRequest, hits []hit) []hit {
+	switch {
+	case r.target != byKey:
+		d.sort(r, hits)
+	case r.order == orderDescend:
+		slices.Reverse(hits)
+	}
+	if r.limit > 0 && int64(len(hits)) > r.limit {
+		return hits[:r.limit]
+	}
+	return hits
+}
+
+// sort is unstable in the way of package sort, so that ties come out as in etcd.
+func (d *draft) sort(r *rangeRequest, hits []hit) {
+	defer func(scratch int64) { d.scratch = scratch }(d.scratch)
+	valueOf := d.valueCache()
+	slices.SortFunc(hits, func(a, b hit) int {
+		if d.step(); r.order == orderDescend {
+			a, b = b, a
+		}
+		switch r.target {
+		case byVersion:
+			return cmp.Compare(a.count, b.count)
+		case byCreate:
+			return cmp.Compare(a.created, b.created)
+		case byMod:
+			return cmp.Compare(a.revision, b.revision)
+		}
+		return bytes.Compare(valueOf(a.position), valueOf(b.position))
+	})
+}
+
+// valueCache returns a function that reads values. Those that it has no memory to keep are read again each time.
+func (d *draft) valueCache() func(position) []byte {
+	values, used, allowed, full := map[position][]byte{}, 0, 0, false
+	return func(p position) []byte {
+		value, known := values[p]
+		if known || d.data.Err != nil {
+			return value
+		}
+		value = bytes.Clone(d.borrowRecord(p).decode().Value)
+		for !full && used+len(value)+valueOverhead > allowed {
+			if full = allowed >= maxSortBytes || !d.gather(sortStep); !full {
+				allowed += sortStep
+			}
+		}
+		if !full {
+			values[p], used = value, used+len(value)+valueOverhead
+		}
+		return value
+	}
+}

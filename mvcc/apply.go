@@ -51,7 +51,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	}
 	defer d.end()
 	before := d.Revision
-	d.meter = meter
+	d.meter, d.progress = meter, &m.progress
 	d.data.Recent = d.data.Recent.Fork()
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	if large {
@@ -76,6 +76,7 @@ func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 	d.out = make([]byte, 0, 24*len(batch))
 	for i, c := range batch {
 		d.beginAnswer(maxCommandAnswer)
+		d.advance()
 		err := d.apply(c)
 		if d.data.Err != nil {
 			return nil

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"fmt"
 	"math"
+	"sync/atomic"
 
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
@@ -23,6 +24,7 @@ type draft struct {
 
 	work     int64 // of the current request, in steps
 	overflow overflow
+	progress *atomic.Uint64 // the machine's while the draft applies commands, else nil
 
 	// Scratch.
 	key, value, pair []byte
@@ -44,7 +46,15 @@ func (d *draft) borrow(key []byte) []byte {
 	return d.data.Borrow(key)
 }
 
+// advance shows that Apply is still at work.
+func (d *draft) advance() {
+	if d.progress != nil {
+		d.progress.Add(1)
+	}
+}
+
 func (d *draft) set(key, value []byte) {
+	d.advance()
 	d.key = key
 	d.undo = append(d.undo, d.data.Recent.Set(key, value))
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -72,7 +71,7 @@ func (c *call) proposeInTurn(ctx context.Context, command []byte, deadline time.
 	return result.Value, err
 }
 
-// read runs a query, with extra time beyond that of a request. If stale is set, a replica here answers however far behind it is.
+// read runs a query, with extra time beyond that of a request. If stale is set, the state may be old.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	if stale && c.needsLeader {
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
@@ -80,19 +79,11 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 		}
 	}
 	return persist(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
-		if stale && c.hasReplica() {
-			return c.keyspace.group.QueryStale(ctx, query)
+		if stale {
+			return c.keyspace.group.QuerySerializable(ctx, query)
 		}
 		return c.keyspace.group.Query(ctx, query)
 	})
-}
-
-// hasReplica reports whether this node votes in the keyspace and has its keys. A replica that is being filled would show them as missing.
-func (c *call) hasReplica() bool {
-	host := c.server.host
-	replica, _ := host.Replica(c.keyspace.id)
-	placed, _ := host.View().FindGroup(c.keyspace.id)
-	return slices.Contains(replica.Voters, host.NodeID()) && replica.Applied >= max(placed.SinceOf(host.NodeID()), 1)
 }
 
 // persist calls ask within timeout. It repeats the call for a while after failures that rule out an effect.

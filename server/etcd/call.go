@@ -130,5 +130,8 @@ func (c *call) serveLasting(m *method) error {
 		}
 	case <-ctx.Done():
 	}
+	if m.unary != nil { // Lock or Campaign
+		return claimOutcome(context.Cause(ctx))
+	}
 	return context.Cause(ctx)
 }

@@ -72,6 +72,7 @@ func (s *Server) report() *protocol.Status {
 	if s.cfg.Keyspaces != nil {
 		st.Keyspaces = s.cfg.Keyspaces()
 		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
+		st.Findings = append(st.Findings, quotaFindings(st)...)
 	}
 	for _, x := range s.metrics.written.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{

@@ -1,0 +1,30 @@
+package server
+
+import (
+	"fmt"
+
+	"flotilla/client/protocol"
+)
+
+// quotaFindings warns if the keyspaces with a replica on the reporting node may together grow beyond its disk. That is no fault:
+// an operator may count on tenants that stay small, and growth is refused before the disk is full.
+func quotaFindings(report *protocol.Status) []protocol.Finding {
+	var quotas float64 // a library may set quotas whose sum overflows an integer
+	for _, k := range report.Keyspaces {
+		quotas += float64(k.QuotaBytes) // it is 0 without a replica here
+	}
+	for _, n := range report.Nodes {
+		if n.ID != report.Node || n.Report == nil || n.Report.DiskFreeBytes < 0 {
+			continue
+		}
+		// What other programs have on the disk is of no use to the node.
+		if disk := float64(n.Report.DiskUsedBytes + n.Report.DiskFreeBytes); quotas > disk {
+			return []protocol.Finding{{
+				Level: protocol.LevelWarning, Code: "quotas_exceed_disk", Node: n.ID,
+				Text: fmt.Sprintf("the quotas of the keyspaces on node %d add up to %.1f GiB, but its disk has room for %.1f GiB", n.ID, quotas/(1<<30), disk/(1<<30)),
+				Next: "lower quotas, enlarge the disk or add nodes; a keyspace takes at least three times its size",
+			}}
+		}
+	}
+	return nil
+}

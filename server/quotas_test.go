@@ -1,0 +1,50 @@
+package server
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+)
+
+// diskOwner is a landlord that also reports its disk.
+type diskOwner struct {
+	landlord
+	disk protocol.NodeReport
+}
+
+func (d diskOwner) report() *protocol.Status {
+	st := d.landlord.report()
+	st.Nodes[0].Report = &d.disk
+	return st
+}
+
+func TestStatusSaysWhenQuotasExceedTheDisk(t *testing.T) {
+	keyspaces := []protocol.KeyspaceStatus{
+		{Name: "a", Group: 1, Measured: true, QuotaBytes: 2 << 30},
+		{Name: "b", Group: 2, Measured: true, QuotaBytes: 8 << 30},
+		{Name: "elsewhere", Group: 3},
+	}
+	for name, c := range map[string]struct {
+		used, free int64
+		want       string
+	}{
+		"too small":               {1 << 30, 8 << 30, "node 1 add up to 10.0 GiB, but its disk has room for 9.0 GiB"},
+		"what is used counts too": {2 << 30, 8 << 30, ""},
+		"of unknown size":         {1 << 30, -1, ""},
+	} {
+		host := diskOwner{landlord{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
+		s := Over(host, Config{Keyspaces: func() []protocol.KeyspaceStatus { return keyspaces }})
+		st, said := s.survey(), ""
+		for _, f := range st.Findings {
+			if f.Code == "quotas_exceed_disk" && f.Node == 1 {
+				said = f.Text
+			}
+		}
+		if st.Verdict != protocol.Healthy || (said == "") != (c.want == "") || !strings.Contains(said, c.want) {
+			t.Errorf("a disk %s: %s, %v; want healthy and %q", name, st.Verdict, st.Findings, c.want)
+		}
+		orFatal(t, s.Close(context.Background()))
+	}
+}

@@ -21,7 +21,9 @@ const (
 )
 
 // Apply implements flotilla.StateMachine. It fails only for the disk's sake, and has then changed nothing.
-func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) { return m.ApplyMetered(batch, nil) }
+func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
+	return m.ApplyMetered(batch, nil)
+}
 
 // ApplyMetered is Apply within what meter allows. A command whose answer finds no memory takes effect all the same, and is
 // answered with ErrAnswerDropped. A nil meter allows everything.

@@ -69,8 +69,21 @@ func (d *draft) revoke(id int64) error {
 	if !found {
 		return mvccwire.ErrLeaseNotFound
 	}
-	for _, key := range d.attached(id) {
-		d.change(d.latest(key), mvccwire.KeyValue{Key: key})
+	var keys [][]byte
+	for next := []byte{}; next != nil && d.data.Err == nil; {
+		first := next
+		keys, next = keys[:0], nil
+		d.eachAttached(id, first, func(key []byte) bool {
+			if len(keys) == deleteSlice {
+				next = key
+			} else {
+				keys = append(keys, key)
+			}
+			return next == nil
+		})
+		for _, key := range keys {
+			d.change(d.latest(key), mvccwire.KeyValue{Key: key})
+		}
 	}
 	d.set(leaseKey(d.key[:0], id), nil)
 	d.leases--
@@ -86,19 +99,17 @@ func (d *draft) leaseInfo(id int64, withKeys bool) error {
 		return nil
 	}
 	d.out = mvccwire.AppendInt(mvccwire.AppendInt(d.out, 3, l.TTL), 4, l.TTL)
-	if withKeys {
-		for _, key := range d.attached(id) {
-			if d.out = mvccwire.AppendBytes(d.out, 5, key); len(d.out) > d.outLimit {
-				return mvccwire.ErrAnswerTooLarge
-			}
-		}
+	if !withKeys {
+		return nil
 	}
-	return nil
+	return d.answerList(5, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
 }
 
-func (d *draft) listLeases() {
-	for l := range d.eachLease {
-		d.value = mvccwire.AppendInt(d.value[:0], 1, l.ID)
-		d.out = mvccwire.AppendBytes(d.out, 2, d.value)
-	}
+func (d *draft) listLeases() error {
+	return d.answerList(2, func(yield func([]byte) bool) {
+		d.eachLease(func(l Lease) bool {
+			d.value = mvccwire.AppendInt(d.value[:0], 1, l.ID)
+			return yield(d.value)
+		})
+	})
 }

@@ -90,7 +90,7 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 	case op == mvccwire.OpLeaseInfo:
 		return d.leaseInfo(n[1], n[2] != 0)
 	case op == mvccwire.OpLeases:
-		d.listLeases()
+		return d.listLeases()
 	case op == mvccwire.OpAlarm && n[1] == alarmGet:
 		return d.alarm(alarmGet, state.Alarm{Type: int32(n[3])})
 	case op == mvccwire.OpHash:

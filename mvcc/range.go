@@ -83,7 +83,7 @@ type survey struct {
 	count, candidates int64
 	hits              []hit  // the first candidates
 	extent            extent // of the candidates up to the limit, as an answer
-	smallest          int64  // the least that any candidate takes in an answer
+	smallest, largest int64  // the sizes of the candidates' pairs
 	keyBytes          int64  // of all candidates
 }
 
@@ -122,7 +122,7 @@ func (d *draft) note(r *rangeRequest, s *survey, h hit) {
 	if r.keysOnly {
 		size = int64(len(d.keyPair(r, h)))
 	}
-	s.smallest, s.keyBytes = min(s.smallest, size), s.keyBytes+int64(len(h.key))
+	s.smallest, s.largest, s.keyBytes = min(s.smallest, size), max(s.largest, size), s.keyBytes+int64(len(h.key))
 	switch {
 	case s.more(r):
 	case r.keysOnly:

@@ -40,11 +40,7 @@ func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
 		if err := d.checkLimit(extent{counted: r.limit * s.smallest}); err != nil {
 			return err
 		}
-		whole := int64(maxSortedByCommand)
-		if d.isQuery {
-			whole = maxSortedByQuery
-		}
-		places = min(places, max(whole, r.limit+r.limit/4))
+		places = min(places, max(d.sortedAtOnce(r, s), r.limit+r.limit/4))
 		if err := d.require(places * each); err != nil {
 			return err
 		}
@@ -62,6 +58,17 @@ func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
 		hits = append(hits, h)
 	}
 	return d.answerHits(r, d.best(r, hits))
+}
+
+// sortedAtOnce returns how many candidates a sort with a limit may gather before it drops the worst.
+func (d *draft) sortedAtOnce(r *rangeRequest, s *survey) int64 {
+	switch longest := (extent{counted: answerTail + r.limit*(s.largest+pairFraming)}); {
+	case d.isQuery || r.target == byKey:
+		return maxSortedByQuery
+	case s.smallest != s.largest && d.checkLimit(longest) != nil:
+		return s.candidates // the order of ties may decide whether the command is refused, so it must be that of every version
+	}
+	return maxSortedByCommand
 }
 
 // best sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in the order of their keys.

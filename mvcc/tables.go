@@ -16,9 +16,9 @@ type draft struct {
 	data  tree.Reader
 	sweep sweep
 
-	changes  int64       // made by the current command
-	undo     []tree.Undo // of the current command
-	notices  []notice
+	changes int64       // made by the current command
+	undo    []tree.Undo // of the current command
+	notices []notice
 	answers
 	metering
 
@@ -234,19 +234,6 @@ func (d *draft) eachLease(yield func(Lease) bool) {
 		d.step()
 		return yield(readLease(readOrdered(key[1:]), value))
 	})
-}
-
-// attached returns the keys of a lease in order.
-func (d *draft) attached(id int64) (keys [][]byte) {
-	from, to := attachedKey(nil, id, nil), []byte{tableAttached + 1}
-	if id < math.MaxInt64 {
-		to = attachedKey(nil, id+1, nil)
-	}
-	d.data.Scan(from, to, func(key, _ []byte) bool {
-		keys = append(keys, key[len(from):])
-		return true
-	})
-	return keys
 }
 
 // eachAttached yields the keys of a lease in order, from first on. The draft must not change meanwhile.

@@ -1,0 +1,89 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+)
+
+const mib = 1 << 20
+
+// fill takes all that a can get in holds of that size.
+func fill(a *Account, size int64) (holds []*Hold) {
+	for h := a.Hold(); h.TryTake(size) == nil; h = a.Hold() {
+		holds = append(holds, h)
+	}
+	return holds
+}
+
+func TestSomethingIsAlwaysLeft(t *testing.T) {
+	b := New(512 * mib)
+	first, second := b.Account(), b.Account()
+	if large, half := len(fill(first, mib)), len(fill(second, mib)); large != 224 || half != 112 {
+		t.Errorf("two accounts get %d and %d MiB, want half of 448 and half of the rest", large, half)
+	}
+	b = New(512 * mib)
+	lister := b.Account()
+	if fill(lister, mib); lister.Hold().TryTake(Small) != nil {
+		t.Error("an account that is full of large holds gets no small one")
+	}
+	for range 20 {
+		fill(b.Account(), Small)
+	}
+	if err := b.Account().Hold().TryTake(Small); err != nil || b.Used() > b.Limit() {
+		t.Errorf("beside 20 greedy accounts, a modest one gets %v; %d bytes are used", err, b.Used())
+	}
+}
+
+func TestLargeHoldsWaitInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(512 * mib)
+		a := b.Account()
+		holds, got := fill(a, 100*mib), make(chan int64, 2)
+		for _, size := range []int64{200 * mib, 20 * mib} {
+			go func() {
+				if a.Hold().Take(t.Context(), size) == nil {
+					got <- size
+				}
+			}()
+			synctest.Wait()
+		}
+		holds[0].Close()
+		if synctest.Wait(); len(got) != 0 {
+			t.Fatalf("a hold of %d bytes has jumped the queue", <-got)
+		}
+		holds[1].Close()
+		if synctest.Wait(); len(got) != 2 || b.Used() != 220*mib {
+			t.Fatalf("%d holds were granted, and %d bytes are used", len(got), b.Used())
+		}
+	})
+}
+
+func TestRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(512 * mib)
+		a, other := b.Account(), b.Account()
+		if e, _ := errors.AsType[*Error](a.Hold().Take(t.Context(), a.Most()+1)); e == nil || !e.Final() {
+			t.Fatalf("more than can ever be: %v", e)
+		}
+		fill(a, a.Most())
+		ctx, leave := context.WithCancel(t.Context())
+		closing, refused := other.Hold(), make(chan error)
+		go func() { refused <- other.Hold().Take(ctx, a.Most()) }()
+		go func() { refused <- closing.Take(t.Context(), a.Most()) }()
+		if synctest.Wait(); !a.Crowds() || other.Crowds() {
+			t.Error("the wrong account is said to crowd the other")
+		}
+		leave()
+		closing.Close()
+		for range 2 {
+			if e, _ := errors.AsType[*Error](<-refused); e == nil || e.Final() {
+				t.Errorf("a wait that was ended: %v", e)
+			}
+		}
+		if closing.TryTake(1) == nil || other.Used() != 0 || other.Hold().TryTake(mib) != nil {
+			t.Errorf("the waits have left something behind: %+v", other)
+		}
+	})
+}

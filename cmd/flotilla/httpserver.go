@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/internal/httplimit"
+	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
 )
 
@@ -39,7 +40,7 @@ func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.H
 		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 	}
-	httplimit.Apply(server, maxHTTPConns)
+	httplimit.Apply(server, min(maxHTTPConns, resources.OpenFiles()/8))
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(l) }()
 	return func(ctx context.Context) error {

@@ -2,13 +2,49 @@ package main
 
 import (
 	"context"
+	"log/slog"
+	"math"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/pause"
+	"flotilla/internal/resources"
 )
+
+const (
+	// minMemory leaves a keyspace room for one request of the largest size.
+	minMemory = 128 << 20
+	// heapPercent of a node's memory is for Go. The rest is for the program's code, the kernel's buffers, and the time that the
+	// collector needs to catch up.
+	heapPercent = 80
+)
+
+// nodeMemory is the memory that a node may use, and where that figure comes from.
+type nodeMemory struct {
+	bytes  int64
+	origin string
+}
+
+func (s *settings) memory() (m nodeMemory) {
+	if s.text("memory") == "auto" {
+		m.bytes, m.origin = resources.Memory()
+		return m
+	}
+	return nodeMemory{s.bytes("memory", minMemory, min(1<<50, math.MaxInt)), "--memory"}
+}
+
+// limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
+func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
+	log.Info("memory", "limit", units.FormatSize(m.bytes>>20<<20), "from", m.origin)
+	before := debug.SetMemoryLimit(-1)
+	if before == math.MaxInt64 {
+		debug.SetMemoryLimit(m.bytes / 100 * heapPercent)
+	}
+	return func() { debug.SetMemoryLimit(before) }
+}
 
 // The process is at rest after restLooks looks in a row that each found less than restBytes newly allocated.
 const (

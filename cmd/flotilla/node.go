@@ -91,7 +91,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
 	}
-	if n.keyspaces, err = keyspaces.Open(&c, mvcc.Options{Logger: log}); err != nil {
+	if n.keyspaces, err = keyspaces.Open(&c, mvcc.Options{Logger: log, Memory: o.memory.bytes}); err != nil {
 		return err
 	}
 	if n.host, err = flotilla.Open(ctx, c); err != nil {

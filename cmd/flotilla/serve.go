@@ -51,6 +51,7 @@ func (sh *shell) serve(ctx context.Context, s *settings) (err error) {
 	defer signal.Stop(signals)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer o.memory.limitHeap(log)()
 	go returnMemory(ctx)
 
 	manager := systemd{log: log}

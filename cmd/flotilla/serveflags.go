@@ -40,6 +40,7 @@ func serveFlags() []cli.Flag {
 		text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 		text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
 		text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
+		text("memory", "auto", "`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
 		text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
 		text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
 		text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
@@ -57,6 +58,7 @@ type serveOptions struct {
 	node      flotilla.Config
 	http      httpOptions
 	etcd      etcdOptions
+	memory    nodeMemory
 	drain     time.Duration
 	logLevel  slog.Level
 	logFormat string
@@ -83,6 +85,7 @@ func readServe(s *settings) serveOptions {
 	o.http = httpOptions{
 		addr: o.node.HTTPAddr, tls: s.on("http-tls"), debug: s.on("debug"), tokenFile: s.text("http-token-file"),
 	}
+	o.memory = s.memory()
 	o.node.SnapshotThreshold = s.bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.bytes("snapshot-chunk", 4<<10, 4<<20)
 	o.node.SnapshotRate = s.bytes("snapshot-rate", 64<<10, 1<<40)

@@ -3,6 +3,7 @@ package flotilla
 import (
 	"context"
 
+	"flotilla/internal/budget"
 	"flotilla/internal/calls"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
@@ -55,6 +56,8 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 	if calls.IsCall(request) {
 		return in.host.calls.Serve(ctx, from, request)
 	}
+	ctx, built := budget.WithKeeper(ctx)
+	defer built.Close() // by then a parked reply counts by itself
 	reply, err := in.Engine.HandleForward(ctx, from, request)
 	return in.parkLarge(from, multiraft.ForwardedTo(request), reply, err)
 }
@@ -70,10 +73,15 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 // parkLarge replaces a keyspace's large reply by a ticket.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
-	if len(reply) > calls.MaxWhole && in.host.placed(id).Name != "" {
+	if len(reply) <= calls.MaxWhole || in.host.placed(id).Name == "" {
+		return reply, err
+	}
+	if in.host.cfg.KeyspaceMemory == nil {
 		return in.host.calls.Park(from, reply)
 	}
-	return reply, err
+	hold := in.host.cfg.KeyspaceMemory(id).Hold()
+	hold.Count(int64(len(reply)))
+	return in.host.calls.ParkCounted(from, reply, hold.Close), nil
 }
 
 // outbound is the transport as the engine sees it. It fetches parked answers.

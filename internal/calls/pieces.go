@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	memory "flotilla/internal/budget"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
@@ -19,7 +20,7 @@ const (
 	// pieceBytes times piecesPerPeer is how much of large replies may be ahead of a small one on the lane.
 	pieceBytes    = 256 << 10
 	piecesPerPeer = 4
-	// maxParked bounds the sum of the parked replies, unless there is only one.
+	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is only one.
 	maxParked = 512 << 20
 	// parkedFor is how long a reply waits for the next fetch.
 	parkedFor = 10 * time.Second
@@ -44,6 +45,7 @@ type parkedReply struct {
 	caller wire.NodeID
 	data   []byte
 	expiry *time.Timer
+	gone   func() // called under parking.mu
 }
 
 // Park keeps reply for caller, and returns the ticket to send in its place.
@@ -54,21 +56,35 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 	if p.bytes > 0 && len(reply) > maxParked-p.bytes {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
 	}
-	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
 	p.bytes += len(reply)
+	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
+}
+
+// ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply is refused for its sake.
+// gone is called when the reply is dropped, and must not block.
+func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, gone func()) []byte {
+	p := &x.parked
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.add(caller, reply, gone)
+}
+
+// add returns the ticket of a new reply; mu is held.
+func (p *parking) add(caller wire.NodeID, reply []byte, gone func()) []byte {
+	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
 	p.replies[number] = &parkedReply{caller, reply, time.AfterFunc(parkedFor, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.drop(number)
-	})}
-	return appendPair([]byte{ticketMark}, number, len(reply)), nil
+	}), gone}
+	return appendPair([]byte{ticketMark}, number, len(reply))
 }
 
 // drop forgets a reply; mu is held.
 func (p *parking) drop(number uint64) {
 	if r := p.replies[number]; r != nil {
 		r.expiry.Stop()
-		p.bytes -= len(r.data)
+		r.gone()
 		delete(p.replies, number)
 	}
 }
@@ -95,12 +111,22 @@ func (p *parking) piece(from wire.NodeID, request []byte) ([]byte, error) {
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketMark }
 
 // Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome.
+// If ctx carries a hold on a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
 func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
 	if !IsTicket(ticket) {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
 	}
 	number, size, err := readPair(ticket[1:])
-	var reply []byte // grows with what arrives, not with what the ticket declares
+	var reply []byte // without a budget it grows with what arrives, not with what the ticket declares
+	if hold := memory.From(ctx); hold != nil && err == nil {
+		waiting, cancel := context.WithTimeout(ctx, parkedFor/2)
+		defer cancel()
+		if err := hold.Take(waiting, int64(size)); err != nil {
+			_, _ = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
+			return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no memory for the reply", Cause: err}
+		}
+		reply = make([]byte, 0, size)
+	}
 	for err == nil && len(reply) < size {
 		var piece []byte
 		piece, err = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, len(reply))))

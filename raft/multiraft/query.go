@@ -68,6 +68,23 @@ func (g *group) queryError(method string, err error) error {
 	return err
 }
 
+// ContextQuerier is a ConcurrentQuerier whose queries may wait, or build large answers.
+type ContextQuerier interface {
+	ConcurrentQuerier
+	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the caller's, or that of a forwarded request.
+	// The answer is not copied, so the machine must keep no part of it.
+	QueryContext(ctx context.Context, request []byte) ([]byte, error)
+}
+
+// askBeside returns an answer that is the caller's.
+func askBeside(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
+	if q, ok := m.(ContextQuerier); ok {
+		return q.QueryContext(ctx, request)
+	}
+	answer, err := m.(ConcurrentQuerier).QueryConcurrent(request)
+	return bytes.Clone(answer), err
+}
+
 // queryBeside has a ConcurrentQuerier answer r, whose index is applied, without an applier. The results are those of caller.wait.
 func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wire.Error) {
 	if err := g.take(r.cost); err != nil {
@@ -89,14 +106,14 @@ func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wi
 		}
 		var value []byte
 		g.e.inline(new(foreignCall), g.id, "QueryConcurrent", func() (err error) {
-			value, err = g.machine.(ConcurrentQuerier).QueryConcurrent(r.request)
+			value, err = askBeside(ctx, g.machine, r.request)
 			return err
 		}, func(err error) {
 			err = g.queryError("QueryConcurrent", err)
 			if fault := g.fault.Load(); fault != nil { // the query may have seen what a failed Apply left behind
 				err = fault
 			}
-			r.answer(outcome{result: Result{Value: bytes.Clone(value)}, err: err})
+			r.answer(outcome{result: Result{Value: value}, err: err})
 		})
 	})
 	if !started {

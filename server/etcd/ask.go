@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
+	"flotilla/internal/fair"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 )
@@ -49,8 +50,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 		if c.takesTurns {
 			return c.proposeInTurn(ctx, command, began.Add(timeout))
 		}
-		result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
-		return result.Value, err
+		return c.proposeNow(ctx, command)
 	})
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
@@ -58,32 +58,69 @@ func (c *call) write(command []byte) ([]byte, error) {
 	return answer, err
 }
 
-// proposeInTurn proposes command within Limits.KeyspaceWrites. ctx bounds only the wait for its turn. A proposal goes on after its
-// client has given up, so it keeps the turn until its outcome, its deadline or the end of the connection.
-func (c *call) proposeInTurn(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
-	if c.keyspace.writes.Acquire(ctx, 1) != nil {
-		return nil, cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
-	}
-	defer c.keyspace.writes.Release(1)
-	ctx, cancel := context.WithDeadline(c.conn.life, deadline)
-	defer cancel()
-	result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
-	return result.Value, err
+func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
+	return c.holdingAnswer(ctx, func(ctx context.Context) ([]byte, error) {
+		result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
+		return result.Value, err
+	})
 }
 
-// read runs a query, with extra time beyond that of a request. If stale is set, the state may be old.
+// proposeInTurn proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its turn.
+// A proposal goes on after its client has given up, so under that limit it keeps the turn until its outcome, its deadline or the
+// end of the connection.
+func (c *call) proposeInTurn(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
+	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
+	if lane.Enter(ctx, weight) != nil {
+		return nil, c.waitedTooLong()
+	}
+	defer lane.Leave(weight)
+	if writes := c.keyspace.writes; writes != nil {
+		if writes.Acquire(ctx, 1) != nil {
+			return nil, c.waitedTooLong()
+		}
+		defer writes.Release(1)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(c.conn.life, deadline)
+		defer cancel()
+	}
+	return c.proposeNow(ctx, command)
+}
+
+// waitedTooLong is the error of a request whose turn has not come.
+func (c *call) waitedTooLong() error {
+	return cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
+}
+
+// read runs a short query, with extra time beyond that of a request. If stale is set, the state may be old.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
+	lane := &c.keyspace.tenant.Share.Reads
+	if stale { // these need no leader, so they must not wait behind reads that do
+		lane = &c.keyspace.tenant.Share.StaleReads
+	}
+	return c.query(lane, query, stale, extra)
+}
+
+// query is read in a given lane.
+func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Duration) ([]byte, error) {
+	group := c.keyspace.group
+	ask := func(ctx context.Context) ([]byte, error) { return group.Query(ctx, query) }
+	if stale {
+		ask = func(ctx context.Context) ([]byte, error) { return group.QuerySerializable(ctx, query) }
+	}
 	if stale && c.needsLeader {
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
 			return nil, err
 		}
 	}
-	return persist(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
-		if stale {
-			return c.keyspace.group.QuerySerializable(ctx, query)
+	answer, err := persist(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
+		weight := fair.Weight(len(query))
+		if lane.Enter(ctx, weight) != nil {
+			return nil, c.waitedTooLong()
 		}
-		return c.keyspace.group.Query(ctx, query)
+		defer lane.Leave(weight)
+		return c.holdingAnswer(ctx, ask)
 	})
+	return answer, readError(err)
 }
 
 // persist calls ask within timeout. It repeats the call for a while after failures that rule out an effect.

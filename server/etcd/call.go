@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/budget"
 )
 
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
 type transport interface {
-	recv() ([]byte, error)
-	// send counts the message in unread, unless that is zero, until it is written.
-	send(message encoded, unread account) error
+	// recv reads a message once admit has agreed.
+	recv(admit admitFunc) ([]byte, error)
+	// send calls gone, unless that is nil, when the message is written or lost. It may do so more than once.
+	send(message encoded, gone func()) error
 }
 
 // call is one request or stream of a client, over gRPC or JSON.
@@ -32,32 +36,35 @@ type call struct {
 
 	keyspace *keyspace
 	readOnly bool
-	// takesTurns says that Limits.KeyspaceWrites is set and applies to the method.
+	// takesTurns says that the method's writes line up in the keyspace's lane.
 	takesTurns bool
 	// received is the size of the request that recvRequest has counted.
 	received int
+	// memory has the call itself and the client's current message. answer has what the latest read or write has returned.
+	memory *budget.Hold
+	answer atomic.Pointer[budget.Hold]
+	// lists says that the call has read many keys.
+	lists atomic.Bool
 }
 
 // recv returns the client's next message, or io.EOF if it sends no more.
-func (c *call) recv() ([]byte, error) { return c.transport.recv() }
+// The message counts until the next call.
+func (c *call) recv() ([]byte, error) {
+	c.memory.Shrink(streamMemory)
+	return c.transport.recv(func(_ int, memory int64) error { return c.take(memory) })
+}
 
 // recvRequest returns the only message of a client. The message counts until the method returns.
 func (c *call) recvRequest() ([]byte, error) {
-	request, err := holding(c.ctx, c.conn.usage.arriving, func() ([]byte, error) { return holding(c.ctx, c.keyspace.arriving, c.recv) })
-	switch {
-	case errors.Is(err, io.EOF):
+	request, err := c.transport.recv(c.admitRequest)
+	if errors.Is(err, io.EOF) {
 		return nil, malformed(io.ErrUnexpectedEOF)
-	case err != nil:
-		return nil, err
-	case !c.requestBytes().take(len(request)):
-		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	c.received = len(request)
-	return request, nil
+	return request, err
 }
 
 // send blocks while the client is behind. Only one goroutine may send at a time.
-func (c *call) send(message encoded) error { return c.transport.send(message, account{}) }
+func (c *call) send(message encoded) error { return c.transport.send(message, nil) }
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
@@ -69,7 +76,7 @@ func (c *call) serve(m *method) (err error) {
 	} else if c.keyspace, err = c.choose(); err != nil {
 		return statusOf(err)
 	}
-	c.takesTurns = m.takesTurns && c.keyspace.writes != nil
+	c.takesTurns = m.takesTurns
 	if m.lasts() {
 		return statusOf(c.serveLasting(m))
 	}
@@ -82,7 +89,19 @@ func (c *call) serve(m *method) (err error) {
 
 // run calls the handler of m.
 func (c *call) run(m *method) error {
-	defer func() { c.requestBytes().add(-c.received) }()
+	c.memory = c.keyspace.tenant.Memory.Hold()
+	defer func() {
+		c.requestBytes().add(-c.received)
+		c.memory.Close()
+		c.answer.Swap(nil).Close()
+	}()
+	memory := int64(requestMemory)
+	if m.lasts() {
+		memory = streamMemory
+	}
+	if err := c.memory.TryTake(memory); err != nil { // waiting would take as much
+		return err
+	}
 	if m.stream != nil {
 		return m.stream(c)
 	}
@@ -90,14 +109,17 @@ func (c *call) run(m *method) error {
 	if err != nil {
 		return err
 	}
-	if err := c.awaitReaders(); err != nil {
+	if err := c.awaitReaders(c.unread()); err != nil {
 		return err
 	}
 	response, err := m.unary(c, request)
 	if err != nil {
 		return err
 	}
-	return c.transport.send(response, c.unread())
+	if c.lists.Load() {
+		return c.deliver(response, c.unreadLists())
+	}
+	return c.deliver(response, c.unread())
 }
 
 // serveLasting runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.

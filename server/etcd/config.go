@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"flotilla/internal/resources"
 	"flotilla/server/keyspaces"
 )
 
@@ -42,7 +43,8 @@ type Limits struct {
 	RequestBytes int
 	// TxnOps is the number of comparisons of a transaction, and of operations in each branch.
 	TxnOps int
-	// Connections is the number of all connections.
+	// Connections is the number of all connections. It is lowered to three eighths of the limit on open files, and
+	// KeyspaceConnections then to half of that.
 	Connections int
 	// Calls is the number of all requests under way, and again of all streams.
 	Calls int
@@ -60,8 +62,8 @@ type Limits struct {
 	KeyspaceBytes int
 	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that this node proposes at a time.
 	// Further ones wait in order.
-	// A small number keeps a busy keyspace from slowing the others, and caps its rate at this many for each commit time.
-	// By default only KeyspaceRequests bounds them.
+	// It caps the rate of every keyspace at this many for each commit time. By default a keyspace is held back only while
+	// it competes with others for the processors.
 	KeyspaceWrites int
 }
 
@@ -91,12 +93,21 @@ func (c *Config) complete() error {
 	if most := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > most {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, most)
 	}
+	l.fitFiles(resources.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
 	}
 	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, DefaultProgressInterval), 100*time.Millisecond)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return nil
+}
+
+// fitFiles lowers the limits on connections for a process that may open that many files. Connections get three eighths of them,
+// and handshakes one. The rest is for the keyspaces' files, the log, snapshots and health checks.
+func (l *Limits) fitFiles(files int) {
+	if most := max(files/8*3, 2); l.Connections > most {
+		l.Connections, l.KeyspaceConnections = most, min(l.KeyspaceConnections, most/2)
+	}
 }
 
 // messageBytes is the largest message that is read. As in etcd, a request somewhat above RequestBytes is read and then refused.

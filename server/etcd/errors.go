@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/budget"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -23,6 +24,9 @@ func statusOf(err error) error {
 	if e, ok := errors.AsType[*flotilla.Error](err); ok {
 		return statusOfHost(e)
 	}
+	if refusal, ok := errors.AsType[*budget.Error](err); ok {
+		return exhausted(refusal.Error())
+	}
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
@@ -31,6 +35,19 @@ func statusOf(err error) error {
 	}
 	return status.Error(codes.Internal, "flotilla: "+err.Error())
 }
+
+// readError brings out a refusal of memory, here or at the replica's node. A read has no outcome that could be unknown.
+func readError(err error) error {
+	if refusal, ok := errors.AsType[*budget.Error](err); ok {
+		return refusal
+	}
+	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeTooLarge && e.Detail != "" {
+		return exhausted(e.Detail)
+	}
+	return err
+}
+
+func exhausted(why string) error { return status.Error(codes.ResourceExhausted, "flotilla: "+why) }
 
 func statusOfHost(e *flotilla.Error) error {
 	code := codes.Internal

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/budget"
 )
 
 const (
@@ -28,6 +30,11 @@ const (
 	writeTimeout = time.Minute
 	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
 	lastWriteTimeout = time.Second
+	// jsonCopies is how many times the length of its text a request takes in memory, on its way to a command.
+	jsonCopies = 4
+	// jsonPiece is the text that is written at a time, and maxJSONChunk bounds the buffer for a stream's message.
+	jsonPiece    = 64 << 10
+	maxJSONChunk = 32 << 20
 )
 
 // serveJSON serves m as etcd's JSON gateway does.
@@ -36,7 +43,8 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
-	t := &jsonTransport{method: m, w: w, control: http.NewResponseController(w), body: io.LimitedReader{R: r.Body}, limit: s.cfg.messageBytes()}
+	t := &jsonTransport{method: m, w: w, control: http.NewResponseController(w), limit: s.cfg.messageBytes()}
+	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // HTTP/1 has it
 		_ = t.control.SetReadDeadline(time.Time{})
@@ -46,7 +54,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close") // ending a blocked read spoils the connection
 	}
 	c := s.httpCall(r)
-	c.transport = t
+	c.transport, t.call, t.declared = t, c, r.ContentLength
 	t.finish(c.serve(m))
 }
 
@@ -60,6 +68,7 @@ func (s *Server) httpCall(r *http.Request) *call {
 
 // jsonTransport is the transport of one HTTP request.
 type jsonTransport struct {
+	call    *call
 	method  *method
 	w       http.ResponseWriter
 	control *http.ResponseController
@@ -68,8 +77,11 @@ type jsonTransport struct {
 	// finished keeps goroutines that outlive the handler away from the request.
 	finished atomic.Bool
 
-	reading sync.Mutex
-	body    io.LimitedReader
+	reading  sync.Mutex
+	body     io.LimitedReader
+	arriving admittedReader // below body
+	// declared is the length of the body, or -1.
+	declared int64
 	// decoder splits the body of a stream into messages.
 	decoder  *json.Decoder
 	received bool
@@ -78,10 +90,18 @@ type jsonTransport struct {
 	sent    bool
 }
 
-func (t *jsonTransport) recv() ([]byte, error) {
+func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
+	size := 2 * int64(t.limit)
+	if t.declared >= 0 {
+		size = min(size, t.declared)
+	}
+	t.arriving.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
 	text, err := t.read()
+	if t.arriving.refusal != nil {
+		return nil, t.arriving.refusal
+	}
 	first := !t.received
 	t.received = true
 	switch {
@@ -92,6 +112,9 @@ func (t *jsonTransport) recv() ([]byte, error) {
 	case errors.Is(err, io.EOF):
 		return nil, io.EOF
 	}
+	if err := admit(0, int64(bytes.Count(text, []byte("{")))*partMemory); err != nil {
+		return nil, err
+	}
 	m := t.method.request.ProtoReflect().New().Interface()
 	if err := cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m)); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -100,6 +123,29 @@ func (t *jsonTransport) recv() ([]byte, error) {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	return proto.Marshal(m)
+}
+
+// admittedReader asks for memory once a message turns out not to be small.
+type admittedReader struct {
+	from    io.Reader
+	free    int          // bytes that may still be read without asking
+	admit   func() error // nil once it was asked
+	refusal error
+}
+
+// begin is called before each message.
+func (r *admittedReader) begin(admit func() error) { r.free, r.admit = minCounted, admit }
+
+func (r *admittedReader) Read(p []byte) (int, error) {
+	if r.admit != nil && r.free <= 0 {
+		r.refusal, r.admit = r.admit(), nil
+	}
+	if r.refusal != nil {
+		return 0, r.refusal
+	}
+	n, err := r.from.Read(p)
+	r.free -= n
+	return n, err
 }
 
 // read returns the JSON of the next message.
@@ -118,27 +164,53 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 	return text, err
 }
 
-func (t *jsonTransport) send(message encoded, unread account) error {
-	if size := message.size(); unread != (account{}) {
-		unread.add(size)
-		defer unread.add(-size)
+func (t *jsonTransport) send(message encoded, gone func()) error {
+	if gone != nil {
+		defer gone()
 	}
-	m := t.method.response.ProtoReflect().New().Interface()
-	if err := proto.Unmarshal(slices.Concat(message...), m); err != nil {
-		return err
+	out := jsonOutput{t: t}
+	defer func() { out.hold.Close() }()
+	if t.method.stream != nil {
+		out.text = []byte(`{"result":`)
 	}
-	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
-	if err != nil {
+	if err := writeJSONOf(&out, t.method.response.ProtoReflect(), message); err != nil {
 		return err
 	}
 	if t.method.stream != nil {
-		text = slices.Concat([]byte(`{"result":`), text, []byte("}"))
+		out.text = append(out.text, "}\n"...)
 	}
-	var compact bytes.Buffer // protojson adds spaces that differ from build to build
-	if err := json.Compact(&compact, text); err != nil {
-		return err
+	return t.write(out.text)
+}
+
+// jsonOutput gathers the text of one message, and passes it on in pieces of about jsonPiece. Some clients of streams parse chunk
+// by chunk, so a stream's message stays in one piece as long as there is memory for it.
+type jsonOutput struct {
+	t    *jsonTransport
+	text []byte
+	hold *budget.Hold
+}
+
+func (o *jsonOutput) Write(p []byte) (n int, err error) {
+	if needed := len(o.text) + len(p); needed > max(cap(o.text), jsonPiece) && len(o.text) > 0 && !o.grow(2*needed) {
+		err, o.text = o.t.write(o.text), o.text[:0]
 	}
-	return t.write(compact.Bytes())
+	o.text = append(o.text, p...)
+	return len(p), err
+}
+
+func (o *jsonOutput) grow(size int) bool {
+	if o.t.method.stream == nil || size > maxJSONChunk {
+		return false
+	}
+	if o.hold == nil {
+		o.hold = o.t.call.keyspace.tenant.Memory.Hold()
+	}
+	if o.hold.TryTake(int64(size)) != nil {
+		return false
+	}
+	o.text = slices.Grow(o.text, size-len(o.text))
+	o.hold.Shrink(int64(size))
+	return true
 }
 
 func (t *jsonTransport) write(text []byte) error {
@@ -149,11 +221,7 @@ func (t *jsonTransport) write(text []byte) error {
 	}
 	t.sent = true
 	_ = t.control.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if t.method.stream == nil {
-		_, err := t.w.Write(text)
-		return err
-	}
-	if _, err := t.w.Write(append(text, '\n')); err != nil { // one chunk, because some clients parse chunk by chunk
+	if _, err := t.w.Write(text); err != nil || t.method.stream == nil {
 		return err
 	}
 	return t.control.Flush()

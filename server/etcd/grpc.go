@@ -2,8 +2,10 @@ package etcd
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
+	"io"
 	"runtime"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -29,8 +31,8 @@ const (
 	pingAfter    = time.Minute
 	pingTimeout  = 20 * time.Second
 	minPingPause = time.Second
-	// minTrackedBytes is the size from which a part of an answer counts until it is written. Smaller ones cost less than their stream.
-	minTrackedBytes = 4 << 10
+	// minPooled is a capacity from which gRPC tells a buffer's pool that it has been freed.
+	minPooled = 2 << 10
 )
 
 func (s *Server) newGRPC() *grpc.Server {
@@ -54,7 +56,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
 	}
 	from, _ := peer.FromContext(ctx)
-	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn}
+	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes()}
 	c := &call{
 		ctx: ctx, server: s, conn: t.conn, transport: t, authority: incoming(ctx, ":authority"),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
@@ -73,33 +75,78 @@ func incoming(ctx context.Context, key string) string {
 type grpcTransport struct {
 	stream grpc.ServerStream
 	conn   *conn
+	limit  int     // of a message's size
+	header [5]byte // of the current message: whether it is compressed, and its size
 }
 
-func (t *grpcTransport) recv() (message []byte, err error) {
-	err = t.stream.RecvMsg(&message)
-	return message, err
+// messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
+// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead watches over them.
+type messageReader interface {
+	ReadMessageHeader(header []byte) error
+	Read(n int) (mem.BufferSlice, error)
 }
 
-func (t *grpcTransport) send(message encoded, unread account) error {
-	parts := make(mem.BufferSlice, len(message))
-	for i, part := range message {
-		if unread == (account{}) || len(part) < minTrackedBytes {
-			parts[i] = mem.SliceBuffer(part)
-		} else {
-			parts[i] = t.track(part, unread)
+func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
+	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
+	if !ok {
+		if err = t.stream.RecvMsg(&message); err != nil {
+			return nil, err
+		}
+		return message, admit(len(message), requestCopies*int64(len(message)))
+	}
+	if err := r.ReadMessageHeader(t.header[:]); err != nil {
+		return nil, readFailure(err)
+	}
+	size := int64(binary.BigEndian.Uint32(t.header[1:]))
+	switch {
+	case size > int64(t.limit):
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, t.limit)
+	case t.header[0] != 0:
+		return nil, status.Error(codes.Unimplemented, "flotilla: compressed messages are not supported")
+	}
+	if err := admit(int(size), requestCopies*size); err != nil {
+		return nil, err
+	}
+	data, err := r.Read(int(size))
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	defer data.Free()
+	return data.Materialize(), readFailure(err)
+}
+
+func readFailure(err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return malformed(err)
+	}
+	return err
+}
+
+func (t *grpcTransport) send(message encoded, gone func()) error {
+	parts := make(mem.BufferSlice, 0, len(message))
+	for _, part := range message {
+		if len(part) > 0 {
+			parts = append(parts, mem.SliceBuffer(part))
 		}
 	}
-	return t.stream.SendMsg(parts)
+	if last := len(parts) - 1; gone != nil && last >= 0 { // the parts are written in order
+		parts[last] = t.track(parts[last].ReadOnlyData(), gone)
+	}
+	err := t.stream.SendMsg(parts)
+	if gone != nil && (err != nil || len(parts) == 0) {
+		gone()
+	}
+	return err
 }
 
-// track counts part in unread for as long as gRPC holds it: SendMsg only queues it.
+// track calls gone when gRPC lets go of part: SendMsg only queues it.
 // If a connection or stream breaks, gRPC may drop a buffer without freeing it.
-func (t *grpcTransport) track(part []byte, unread account) mem.Buffer {
-	size := len(part)
-	unread.add(size)
-	release := sync.OnceFunc(func() { unread.add(-size) })
-	stop := context.AfterFunc(t.conn.life, release)
-	pool := &onFree{freed: func() { stop(); release() }}
+func (t *grpcTransport) track(part []byte, gone func()) mem.Buffer {
+	if cap(part) < minPooled {
+		part = append(make([]byte, 0, minPooled), part...)
+	}
+	stop := context.AfterFunc(t.conn.life, gone)
+	pool := &onFree{freed: func() { stop(); gone() }}
 	runtime.AddCleanup(pool, func(freed func()) { freed() }, pool.freed)
 	return mem.NewBuffer(&part, pool)
 }

@@ -11,6 +11,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/quictransport/pki"
+	"flotilla/server/keyspaces"
 )
 
 // keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that is another keyspace.
@@ -20,9 +21,10 @@ type keyspace struct {
 	group     *flotilla.Group
 	clusterID uint64
 	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
-	life context.Context
-	end  context.CancelCauseFunc
-	led  leaderCheck
+	life   context.Context
+	end    context.CancelCauseFunc
+	led    leaderCheck
+	tenant *keyspaces.Tenant
 	usage
 }
 
@@ -39,6 +41,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		cluster := view.Identity.ClusterID
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 		k = &keyspace{name: name, id: id, group: s.host.Group(id), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
+		k.tenant = s.node.Tenant(id)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
 	}
@@ -50,7 +53,7 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roles[role] == nil {
-		s.roles[role] = &keyspace{life: s.life, usage: s.keyspaceUsage()}
+		s.roles[role] = &keyspace{life: s.life, tenant: s.node.Tenant(0), usage: s.keyspaceUsage()}
 	}
 	return s.roles[role]
 }

@@ -8,6 +8,11 @@ import (
 // checked returns the handler that checks a request and passes it to the machine, as a query if it changes nothing.
 func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
+		if op == mvccwire.OpTxn && len(message) > minCounted {
+			if err := c.take(countParts(message, 0) * partMemory); err != nil {
+				return nil, err
+			}
+		}
 		request := mvccwire.Request(op, message)
 		traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
 		switch {
@@ -16,9 +21,7 @@ func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 		case !traits.ReadOnly:
 			return c.reply(answerOf(c.write(request)))
 		case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
-			return c.reply(answerOf(c.readKeys(request, traits.Serializable)))
-		case op == mvccwire.OpRange:
-			return c.reply(answerOf(c.readKey(request, traits.Serializable)))
+			return c.reply(answerOf(c.scan(request, traits.Serializable)))
 		}
 		return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
 	}
@@ -47,6 +50,6 @@ func (c *call) rangeStream() error {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
 		head := append(mvccwire.AppendLength(nil, 1, len(header)+len(chunk.Message)), header...)
-		return c.transport.send(encoded{head, chunk.Message}, c.unread())
+		return c.deliver(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

@@ -15,7 +15,9 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"flotilla/internal/budget"
 	"flotilla/internal/pause"
+	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
 )
 
@@ -30,12 +32,15 @@ const (
 
 // listener authenticates and counts the connections of a socket. It queues HTTP/2 for gRPC, and the rest for the HTTP server.
 type listener struct {
-	life       context.Context
-	socket     net.Listener
-	cfg        *Config
-	tls        *tls.Config
-	grpc, http *connQueue
-	warnings   rate.Sometimes
+	life         context.Context
+	socket       net.Listener
+	cfg          *Config
+	tls          *tls.Config
+	grpc, http   *connQueue
+	warnings     rate.Sometimes
+	maxGreetings int
+	// memory returns the account in which a connection with these rights counts.
+	memory func(pki.Rights) *budget.Account
 
 	mu sync.Mutex
 	// greeting are the connections that are not yet admitted, oldest first.
@@ -50,6 +55,7 @@ func newListener(life context.Context, socket net.Listener, cfg *Config, source 
 		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(socket.Addr()), http: newConnQueue(socket.Addr()),
 		tls:      source.EtcdConfig("http/1.1", "h2"), // gRPC offers only h2; curl offers both and wants the gateway
 		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]struct{}{}, restricted: map[string]int{},
+		maxGreetings: min(maxGreetings, max(resources.OpenFiles()/8, 1)),
 	}
 }
 
@@ -68,7 +74,7 @@ func (l *listener) run() {
 			continue
 		}
 		l.mu.Lock()
-		if l.greeting = append(l.greeting, raw); len(l.greeting) > maxGreetings {
+		if l.greeting = append(l.greeting, raw); len(l.greeting) > l.maxGreetings {
 			_ = l.greeting[0].Close()
 			l.greeting = slices.Delete(l.greeting, 0, 1)
 		}
@@ -148,7 +154,14 @@ func (l *listener) admit(c *conn) error {
 	case c.rights.All():
 	case l.restricted[c.rights.Keyspace] >= limits.KeyspaceConnections:
 		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
-	default:
+	}
+	if l.memory != nil {
+		c.memory = l.memory(c.rights).Hold()
+		if err := c.memory.TryTake(connMemory); err != nil {
+			return err
+		}
+	}
+	if !c.rights.All() {
 		l.restricted[c.rights.Keyspace]++
 	}
 	l.admitted[c] = struct{}{}
@@ -171,6 +184,7 @@ func (l *listener) drop(c *conn) {
 		}
 	}
 	l.mu.Unlock()
+	c.memory.Close()
 	_ = c.raw.Close()
 }
 
@@ -198,6 +212,7 @@ type conn struct {
 	// chosen is the keyspace of the latest request.
 	chosen atomic.Pointer[choice]
 	usage  usage
+	memory *budget.Hold
 }
 
 func (c *conn) Read(p []byte) (int, error) {

@@ -30,7 +30,7 @@ type method struct {
 
 	// writes refuses the method to read-only certificates.
 	writes bool
-	// takesTurns subjects its writes to Limits.KeyspaceWrites. Leases, locks and compactions must not wait behind a flood of puts.
+	// takesTurns subjects its writes to fair shares and Limits.KeyspaceWrites. Leases, locks and compactions must not wait behind a flood of puts.
 	takesTurns bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool

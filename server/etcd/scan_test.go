@@ -1,8 +1,6 @@
 package etcd_test
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -32,33 +30,4 @@ func TestSerializableReadsSkipAFillingReplica(t *testing.T) {
 		}
 	}
 	t.Fatal("the new replica never answered as a voter")
-}
-
-func TestOnlyLargeAnswersTakeTurns(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	conn, server := c.Dial(1, "default"), c.Node(1).Server
-	fillMiB(t, conn, 1)
-	kv, one := pb.NewKVClient(conn), &pb.RangeRequest{Key: []byte("0")}
-	nine := &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: one}}}, 9)}
-	release := sure(server.TakeLargeScans(ctx))
-	brief, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if errOf(kv.Txn(brief, nine)) == nil {
-		t.Error("9 MiB were answered without a slot")
-	}
-	for _, r := range []*pb.RangeRequest{one, everyKey()} {
-		if size := len(sure(kv.Range(ctx, r)).Kvs[0].Value); size != 1<<20 {
-			t.Errorf("%v: %d bytes", r, size)
-		}
-	}
-	release()
-	wantError(t, errOf(kv.Txn(ctx, nine)), nil)
-	sure(sure(kv.RangeStream(ctx, one)).Recv())
-	comesTo(t, nil, func() error {
-		if held := server.Held(); held != 0 {
-			return fmt.Errorf("%d are still counted", held)
-		}
-		return nil
-	})
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
+	"flotilla/internal/budget"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -60,6 +61,10 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
+	s.listener.memory = func(rights pki.Rights) *budget.Account {
+		id, _ := s.host.View().Keyspace(rights.Keyspace) // group 0 if the certificate is not for one keyspace
+		return node.Tenant(id).Memory
+	}
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })

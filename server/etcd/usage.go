@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
@@ -21,14 +20,12 @@ const (
 // usage is what one connection, the clients of one keyspace, or all clients hold at this node.
 type usage struct {
 	requests, streams, requestBytes gauge
-	// unread are the bytes of answers that wait for their clients.
-	unread gauge
+	// unreadLists are the bytes of answers to scans that wait for their clients, and unread those of other answers.
+	unread, unreadLists gauge
 	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
 	watches, stalled gauge
-	// arriving bounds the requests that are being read. Each may turn out to have the largest size.
-	arriving *semaphore.Weighted
-	// scans bounds the reads of many keys, and largeScans those whose answer exceeds scanAnswer.
-	scans, largeScans *semaphore.Weighted
+	// scans bounds the reads of many keys.
+	scans *semaphore.Weighted
 	// writes bounds the changes of keys that are being proposed. It is nil without Limits.KeyspaceWrites.
 	writes *semaphore.Weighted
 }
@@ -37,7 +34,7 @@ func nodeUsage(l Limits) usage {
 	return usage{
 		requests: gauge{limit: l.Calls}, streams: gauge{limit: l.Calls}, watches: gauge{limit: watchesPerCall * l.Calls},
 		requestBytes: gauge{limit: l.Bytes}, unread: gauge{limit: l.Bytes}, stalled: gauge{limit: l.Bytes},
-		largeScans: semaphore.NewWeighted(maxLargeScans),
+		unreadLists: gauge{limit: l.Bytes},
 	}
 }
 
@@ -50,8 +47,7 @@ func (s *Server) keyspaceUsage() usage {
 	return usage{
 		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
 		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
-		arriving: semaphore.NewWeighted(s.cfg.maxArriving()), scans: semaphore.NewWeighted(maxScans), largeScans: semaphore.NewWeighted(1),
-		writes: writes,
+		unreadLists: all.unreadLists.part(l.KeyspaceBytes), scans: semaphore.NewWeighted(maxScans), writes: writes,
 	}
 }
 
@@ -61,11 +57,9 @@ func connUsage(cfg *Config) usage {
 	return usage{
 		requests: gauge{limit: half(l.KeyspaceRequests)}, streams: gauge{limit: half(l.KeyspaceStreams)},
 		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())}, unread: gauge{limit: half(l.KeyspaceBytes)},
-		arriving: semaphore.NewWeighted(cfg.maxArriving() / 2),
+		unreadLists: gauge{limit: half(l.KeyspaceBytes)},
 	}
 }
-
-func (c *Config) maxArriving() int64 { return int64(max(c.Limits.KeyspaceBytes/c.messageBytes(), 8)) }
 
 // gauge is an amount with a limit.
 type gauge struct {
@@ -125,6 +119,10 @@ func (c *call) requestBytes() account {
 }
 func (c *call) unread() account { return account{&c.conn.usage.unread, &c.keyspace.unread} }
 
+func (c *call) unreadLists() account {
+	return account{&c.conn.usage.unreadLists, &c.keyspace.unreadLists}
+}
+
 func (a account) add(n int) {
 	a.conn.add(n)
 	a.keyspace.add(n)
@@ -141,19 +139,10 @@ func (a account) take(n int) bool {
 	return true
 }
 
-// holding calls do while it holds one of slots.
-func holding(ctx context.Context, slots *semaphore.Weighted, do func() ([]byte, error)) ([]byte, error) {
-	if err := slots.Acquire(ctx, 1); err != nil {
-		return nil, err
-	}
-	defer slots.Release(1)
-	return do()
-}
-
 // awaitReaders waits a while for clients to read their answers, if too many bytes are unread.
-func (c *call) awaitReaders() error {
+func (c *call) awaitReaders(unread account) error {
 	const step = 20 * time.Millisecond
-	for unread, left := c.unread(), c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
+	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
 		if left <= 0 {
 			return rpctypes.ErrGRPCRequestTooManyRequests
 		}

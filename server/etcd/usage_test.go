@@ -47,7 +47,7 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 	comesTo(t, nil, func() error { return errOf(idleStream(ctx, second)) })
 }
 
-func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
+func TestUnreadListsStopOnlyFurtherListsOfTheirKeyspace(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
 		c.Limits.KeyspaceBytes, c.ElectionTimeout = 2<<20, 100*time.Millisecond
@@ -58,22 +58,41 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 	for _, relief := range []string{"read", "cancel", "close"} {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		slow := c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
-		request := sure(slow.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
-		wantError(t, request.SendMsg(everyKey()), nil)
-		sure(request.Header())
+		list := func(conn *grpc.ClientConn) error { return errOf(pb.NewKVClient(conn).Range(t.Context(), everyKey())) }
+		var requests []grpc.ClientStream
+		var slow []*grpc.ClientConn
+		for i := range 5 { // each counts as a quarter of the keyspace's limit at most
+			if i == 1 {
+				wantError(t, list(slow[0]), nil)
+			}
+			slow = append(slow, c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10)))
+			requests = append(requests, unreadList(ctx, slow[i]))
+		}
 		switch relief {
 		case "read":
-			wantError(t, tryPut(ctx, conn, "k", "v"), rpctypes.ErrGRPCRequestTooManyRequests)
-			wantError(t, tryPut(ctx, c.Dial(1, "other"), "k", "v"), nil)
-			wantError(t, request.RecvMsg(&pb.RangeResponse{}), nil)
+			wantError(t, list(conn), rpctypes.ErrGRPCRequestTooManyRequests)
+			wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), tryPut(ctx, slow[0], "k", "v"), list(c.Dial(1, "other"))), nil)
+			for _, request := range requests {
+				wantError(t, request.RecvMsg(&pb.RangeResponse{}), nil)
+			}
 		case "cancel":
 			cancel()
 		case "close":
-			wantError(t, slow.Close(), nil)
+			for _, conn := range slow {
+				wantError(t, conn.Close(), nil)
+			}
 		}
-		comesTo(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
+		comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+		wantError(t, list(conn), nil)
 	}
+}
+
+// unreadList asks for all keys, and returns once the server has begun to answer.
+func unreadList(ctx context.Context, conn *grpc.ClientConn) grpc.ClientStream {
+	request := sure(conn.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
+	sure(0, request.SendMsg(everyKey()))
+	sure(request.Header())
+	return request
 }
 
 func TestAHangingClientLeavesRoomInItsKeyspace(t *testing.T) {

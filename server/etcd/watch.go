@@ -14,7 +14,6 @@ import (
 
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
-	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )
@@ -205,14 +204,17 @@ func (w *watchCall) flush() error {
 // sendEvents sends events of a large revision. The transport may only queue them, so it keeps hold until they are written.
 func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Hold) error {
 	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
-	defer hold.Close()
 	return w.timed(func() error {
-		unwritten := account{new(gauge), new(gauge)}
-		err := w.transport.send(encoded{head, events}, unwritten)
-		for delay := time.Millisecond; err == nil && unwritten.conn.amount.Load() > 0; delay = min(delay+delay/4, maxRetryPause) {
-			err = pause.For(w.ctx, delay)
+		gone := make(chan struct{})
+		if err := w.sendHeld(encoded{head, events}, hold, func() { close(gone) }); err != nil {
+			return err
 		}
-		return err
+		select {
+		case <-gone:
+			return nil
+		case <-w.ctx.Done():
+			return w.ctx.Err()
+		}
 	})
 }
 

@@ -39,9 +39,10 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 		fault      error
 	)
 	from, to := io.Pipe()
+	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	converting.Go(func() {
 		buffered := bufio.NewWriterSize(to, handOverBytes)
-		if summary, fault = etcdfile.ToState(ctx, buffered, r, n.files.dir, quota); fault == nil {
+		if summary, fault = etcdfile.ToState(ctx, buffered, share.Reader(ctx, r), n.files.dir, quota); fault == nil {
 			fault = buffered.Flush()
 		}
 		to.CloseWithError(fault)
@@ -50,7 +51,7 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 			cancel()
 		}
 	})
-	id, err := n.Host().Admin().ImportKeyspaceState(ctx, name, bufio.NewReaderSize(from, handOverBytes))
+	id, err := n.Host().Admin().ImportKeyspaceState(ctx, name, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
 	cancel()
 	from.CloseWithError(context.Canceled)
 	converting.Wait()

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/budget"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -63,6 +64,9 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
 	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
+	if o.Memory == 0 {
+		o.Memory, _ = resources.Memory()
+	}
 	n := &Node{log: o.Logger, used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
@@ -76,8 +80,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	n.life, n.end = context.WithCancel(context.Background())
 	n.leases = newLeases(n)
-	memory, _ := resources.Memory()
-	n.tenants = newTenants(memory)
+	n.tenants = newTenants(o.Memory)
+	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
 	n.meters = newMeters()
 	n.meters.observe(n.store)
@@ -98,7 +102,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 		switch {
 		case kind == mvccwire.Kind:
 			use()
-			return n.store.Machine(id)
+			return n.openMachine(id)
 		case others != nil:
 			return others(kind, id)
 		}

@@ -36,15 +36,10 @@ func newTenants(memory int64) *tenants {
 	}
 }
 
-// fresh returns a tenant that belongs to no group.
-func (ts *tenants) fresh() *Tenant {
-	return &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share()}
-}
-
 func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	t, found := ts.byGroup.Load(id)
 	if !found {
-		t, _ = ts.byGroup.LoadOrStore(id, ts.fresh())
+		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share()})
 	}
 	return t.(*Tenant)
 }

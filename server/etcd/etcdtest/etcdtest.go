@@ -50,6 +50,8 @@ type Options struct {
 	// Host and Server, if set, edit a node's configuration before it starts.
 	Host   func(*flotilla.Config)
 	Server func(*etcd.Config)
+	// Memory is that of each node, as in mvcc.Options.
+	Memory int64
 }
 
 // Node is one running node.
@@ -139,7 +141,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	if c.options.Host != nil {
 		c.options.Host(&cfg)
 	}
-	n.Keyspaces, err = keyspaces.Open(&cfg, mvcc.Options{})
+	n.Keyspaces, err = keyspaces.Open(&cfg, mvcc.Options{Memory: c.options.Memory})
 	c.check(err)
 	n.Host, err = flotilla.Open(c.t.Context(), cfg)
 	c.check(err)

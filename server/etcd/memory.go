@@ -1,0 +1,123 @@
+package etcd
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/budget"
+	"flotilla/mvcc/mvccwire"
+)
+
+// What the node's memory budget counts for things whose size does not depend on a message. The figures are goroutine stacks and
+// buffers of gRPC and TLS, rounded up.
+const (
+	connMemory    = 96 << 10
+	requestMemory = 16 << 10
+	streamMemory  = 48 << 10
+	// minCounted is the size from which a message counts. Smaller ones cost less than their call.
+	minCounted = 4 << 10
+	// requestCopies is how many times a request is in memory: as it arrived, in one piece, and as a command.
+	requestCopies = 3
+	// partMemory is what a comparison or an operation takes once it is parsed. It can arrive in two bytes.
+	partMemory = 256
+	// crowdingAfter is how long a client may take to read a large answer before it must make way for other keyspaces.
+	crowdingAfter = 30 * time.Second
+)
+
+// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then with size 0. memory is what
+// that will take.
+type admitFunc = func(size int, memory int64) error
+
+// take waits a while for memory for the client's current message.
+func (c *call) take(memory int64) error {
+	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout()/2)
+	defer cancel()
+	return c.memory.Take(ctx, memory)
+}
+
+// admitRequest is the admitFunc of a client's only message.
+func (c *call) admitRequest(size int, memory int64) error {
+	if !c.requestBytes().take(size) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	c.received += size
+	return c.take(memory)
+}
+
+// countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is allowed.
+func countParts(txn []byte, depth int) (n int64) {
+	const compare, nested = 1, 4
+	for f := (mvccwire.Fields{Rest: txn}); f.Next(); n++ {
+		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != compare && depth < maxDepth && op.Next(); {
+			if op.Number == nested {
+				n += countParts(op.Bytes, depth+1)
+			}
+		}
+	}
+	return n
+}
+
+// holdingAnswer calls ask with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
+// memory until it sends the answer, gets another, or ends.
+func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
+	hold := c.keyspace.tenant.Memory.Hold()
+	answer, err := ask(budget.With(ctx, hold))
+	if len(answer) >= minCounted {
+		hold = c.answer.Swap(hold)
+	}
+	hold.Close()
+	return answer, err
+}
+
+// deliver sends an answer. It counts in the budget and in unread until it is written.
+func (c *call) deliver(message encoded, unread account) error {
+	size, hold := message.size(), c.answer.Swap(nil)
+	if size < minCounted {
+		hold.Close()
+		return c.transport.send(message, nil)
+	}
+	if hold == nil {
+		hold = c.keyspace.tenant.Memory.Hold()
+	}
+	hold.Count(max(int64(size)-hold.Size(), 0)) // the answer to a write
+	counted := min(size, unread.conn.limit/2)   // so that one long download stops nothing else
+	unread.add(counted)
+	return c.sendHeld(message, hold, func() { unread.add(-counted) })
+}
+
+// sendHeld sends a message whose memory is in hold. When it is written or lost, it closes hold and calls gone.
+func (c *call) sendHeld(message encoded, hold *budget.Hold, gone func()) error {
+	stop := func() {}
+	if message.size() > budget.Small {
+		stop = c.conn.cutIfCrowding(c.keyspace.tenant.Memory, crowdingAfter)
+	}
+	return c.transport.send(message, sync.OnceFunc(func() {
+		stop()
+		hold.Close()
+		gone()
+	}))
+}
+
+// cutIfCrowding closes the connection if, after patience and before stop is called, a smaller keyspace waits for memory.
+// Nothing else takes an answer back from gRPC, and a client that never reads would keep its memory for ever.
+func (c *conn) cutIfCrowding(memory *budget.Account, patience time.Duration) (stop func()) {
+	ctx, stop := context.WithCancel(c.life)
+	go func() {
+		for next := time.NewTimer(patience); ctx.Err() == nil; next.Reset(patience / 30) {
+			select {
+			case <-next.C:
+				if memory.Crowds() {
+					c.cut()
+				}
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return stop
+}

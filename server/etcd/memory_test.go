@@ -1,0 +1,111 @@
+package etcd_test
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// smallNode lets one keyspace hold 21 MiB.
+const smallNode = 128 << 20
+
+func lists(n int) *pb.TxnRequest {
+	return &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: everyKey()}}}, n)}
+}
+
+func wantOverBudget(t *testing.T, err error) {
+	t.Helper()
+	if s := status.Convert(err); s.Code() != codes.ResourceExhausted || !strings.Contains(s.Message(), "--memory") {
+		t.Fatalf("%v, want a refusal that names the memory budget", err)
+	}
+}
+
+func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	id := c.Create("default")
+	fillMiB(t, c.Dial(1, "default"), 2)
+	for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
+		conn := c.Dial(node, "default", grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+		wantOverBudget(t, errOf(pb.NewKVClient(conn).Txn(ctx, lists(16))))
+		if got := sure(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
+			t.Fatalf("node %d: a value is cut", node)
+		}
+	}
+	for node := flotilla.NodeID(1); node <= 2; node++ {
+		comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
+	}
+}
+
+func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
+	conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+	fillMiB(t, conn, 2)
+	others := memory.Hold()
+	comesTo(t, nil, func() error { return others.TryTake(memory.Most() - 1<<20) })
+	listed := make(chan error, 1)
+	go func() { listed <- errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) }()
+	for range 20 {
+		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
+	}
+	select {
+	case err := <-listed:
+		wantOverBudget(t, err) // only on a machine so slow that the list has given up
+	default:
+		others.Close()
+		wantError(t, <-listed, nil)
+	}
+}
+
+func TestARequestIsCountedBeforeItIsRead(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	conn := sure(grpc.NewClient("passthrough:///"+c.Node(1).Addr, stallingAfter(ctx, 48<<10)...))
+	defer conn.Close()
+	go func() { _ = tryPut(ctx, conn, "k", strings.Repeat("v", 1<<20)) }()
+	comesTo(t, nil, func() error { return equal(memory.Used() >= 1<<20, true) })
+	cancel()
+	comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+}
+
+// stallingAfter makes a connection that sends only its first bytes, and is closed when ctx ends.
+func stallingAfter(ctx context.Context, bytes int) []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
+			conn, err := net.Dial("tcp", addr)
+			return &stallingConn{conn, ctx, bytes}, err
+		}),
+	}
+}
+
+type stallingConn struct {
+	net.Conn
+	ctx  context.Context
+	left int
+}
+
+func (c *stallingConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p[:min(len(p), c.left)])
+	if c.left -= n; err == nil && n < len(p) {
+		<-c.ctx.Done()
+		_ = c.Close() // the error below tells gRPC
+		err = c.ctx.Err()
+	}
+	return n, err
+}

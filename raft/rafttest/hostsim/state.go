@@ -143,6 +143,10 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 		return err
 	}
 	s.restored(h, m.group, m.at, at, raw)
+	// Without this comparison a wrong state would show only later, to whichever checker happened to look first.
+	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
+		s.broken("machines", fmt.Errorf("node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
+	}
 	m.count, m.at = n, at
 	m.keep(1000)
 	return nil

@@ -123,6 +123,11 @@ func (w *worker) replace(old, g *group) {
 	w.e.stats.quarantined.Add(^uint64(0))
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
+	// Damage that was found while g was restored has been reported to old, which keeps its first fault. Later reports reach g.
+	if state, _ := w.e.cfg.Log.State(g.id); state.Err != nil {
+		g.quarantine(state.Err)
+		w.evict(g)
+	}
 	w.adopt(g)
 	g.changed()
 }

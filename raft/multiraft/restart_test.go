@@ -1,0 +1,98 @@
+package multiraft
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// reopen takes the replica of group 1 out of service and restarts it with an empty machine. pace may be nil.
+func (n *node) reopen(t *testing.T, pace func(int) error) {
+	t.Helper()
+	n.engine.Quarantine(1, ErrReopen)
+	err := n.engine.RestartGroup(within(time.Minute), 1, Restart{Pace: pace, Config: func(*GroupConfig) GroupConfig {
+		n.machines[1] = &recorder{}
+		return GroupConfig{ID: 1, Machine: n.machines[1]}
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4000)
+		c.net.delay = 2 * time.Millisecond
+		c.startAll()
+		defer c.killAll()
+		var (
+			writers sync.WaitGroup
+			over    atomic.Bool
+			acked   sync.Map
+		)
+		for id, n := range c.nodes {
+			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are under way at a restart
+			writers.Go(func() {
+				for i := 0; !over.Load(); i++ {
+					data := fmt.Sprintf("%d/%d", id, i)
+					if result, err := n.engine.Propose(within(time.Second), 1, []byte(data)); err == nil {
+						acked.Store(data, result.Index)
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+			})
+		}
+		for round := range 8 {
+			n := c.leader(1)
+			if time.Sleep(300 * time.Millisecond); round%2 == 1 {
+				n = c.other(n)
+			}
+			n.reopen(t, nil)
+		}
+		over.Store(true)
+		writers.Wait()
+		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)
+		c.same(1)
+		applied := map[string]wire.Index{}
+		for _, command := range c.nodes[1].machines[1].commands() {
+			if applied[string(command.Data)] != 0 {
+				t.Errorf("%s is applied twice", command.Data)
+			}
+			applied[string(command.Data)] = command.Index
+		}
+		for data, index := range acked.Range {
+			if got := applied[data.(string)]; got != index {
+				t.Errorf("%s is acknowledged at %d and applied at %d", data, index, got)
+			}
+		}
+		if len(applied) < 100 {
+			t.Errorf("only %d commands", len(applied))
+		}
+	})
+}
+
+// The report of such damage meets the earlier replica, which is out of service already.
+func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4000)
+		c.startAll()
+		defer c.killAll()
+		n, damage := c.leader(1), errors.New("a bad record")
+		fill(t, n.engine, 1, 60)
+		n.reopen(t, func(int) error {
+			n.log.mu.Lock()
+			n.log.mu.groups[1].state.Err = damage
+			n.log.mu.Unlock()
+			n.engine.Quarantine(1, damage)
+			return nil
+		})
+		if s, _ := n.engine.GroupStatus(1); !errors.Is(s.Err, damage) || Passing(s.Err) {
+			t.Errorf("the replica's error is %v", s.Err)
+		}
+	})
+}

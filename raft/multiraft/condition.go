@@ -102,6 +102,12 @@ func (w *worker) unfit(g *group) bool {
 	return w.draining || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.told < g.handed
 }
 
+// newlyStuck reports whether g is Stuck since so short a time that its followers could not have told of the same yet.
+func (g *group) newlyStuck() bool {
+	cfg := &g.e.cfg
+	return g.ailment() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
+}
+
 // heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
 func (w *worker) heedCondition(g *group) {
 	if now := g.condition(); now != g.told {
@@ -115,6 +121,10 @@ func (w *worker) heedCondition(g *group) {
 	}
 	// A new leader has yet to hear which followers are fit, and may have a moment's replay left.
 	if w.e.ticks.Load()-g.steadySince.Load() < int64(w.e.cfg.electionTicks()) {
+		return
+	}
+	// If a command is slow on every replica, the followers are stuck a moment later. A hand-over would only lose its result.
+	if g.newlyStuck() {
 		return
 	}
 	// Proposals wait during a transfer, so none is tried with a follower that does not keep up.

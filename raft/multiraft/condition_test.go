@@ -152,3 +152,47 @@ func TestLongWorkIsNotStuck(t *testing.T) {
 		}
 	})
 }
+
+// A command that is slow on every replica is no reason for a hand-over, after which its result would be lost. The followers begin
+// it a moment after the leader, and so call themselves fit for a moment longer.
+func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.net.delay = 10 * time.Millisecond
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		for _, n := range c.nodes {
+			n.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
+		}
+		mustPropose(t, leader.engine, 1, "first")
+		time.Sleep(time.Second)
+		if _, err := leader.engine.Propose(within(time.Minute), 1, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A former leader may have a long tail that was never committed. If a snapshot replaces it, nothing is left to replay.
+func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4000)
+		c.startAll()
+		defer c.killAll()
+		old := c.leader(1)
+		c.net.isolate(old.id, true)
+		for range 300 {
+			_, _ = old.engine.Propose(within(time.Millisecond), 1, nil)
+		}
+		c.kill(old.id)
+		leader := c.leader(1)
+		fill(t, leader.engine, 1, 100)
+		if _, err := leader.engine.MakeSnapshot(within(time.Minute), 1); err != nil { // no entry follows it
+			t.Fatal(err)
+		}
+		waitFor(t, "a compacted log", func() bool { return leader.first(1) > 5 })
+		c.net.isolate(old.id, false)
+		c.start(old.id)
+		waitFor(t, "a fit replica", func() bool { return old.engine.Condition(1) == Fit })
+	})
+}

@@ -177,6 +177,7 @@ func (w *worker) installed(g *group, t *taking, err error) {
 // jump advances the worker's state of g to the installed snapshot s.
 func (w *worker) jump(g *group, s *wire.Snapshot) {
 	g.handed, g.appliedTerm = s.Index, s.Term
+	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index))) // what the log had beyond s was never committed
 	g.pending.jump(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
 		g.promote = 0

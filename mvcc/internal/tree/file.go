@@ -279,4 +279,6 @@ func (d *damage) Is(target error) bool {
 	return target == ErrDamaged || target == syscall.EIO && errors.Is(d.cause, target)
 }
 
-func gone(path string) error { return fmt.Errorf("%w: %s is gone", ErrDamaged, path) }
+var errGone = errors.New("is gone")
+
+func gone(path string) error { return fmt.Errorf("%w: %s %w", ErrDamaged, path, errGone) }

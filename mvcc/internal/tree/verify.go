@@ -82,10 +82,12 @@ func (v Version) CheckHeader() error {
 }
 
 // Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact
-// now, or if earlier is about no node.
+// now, or if earlier is about what Load checks. Damage that a caller has found in intact nodes, such as a missing entry, stands.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
-	if !ok || d.at.size == 0 {
+	if !ok && errors.Is(earlier, ErrDamaged) && !errors.Is(earlier, errGone) {
+		return earlier
+	} else if !ok || d.at.size == 0 {
 		return nil
 	}
 	fd, err := os.Open(path)

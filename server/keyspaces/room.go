@@ -3,8 +3,14 @@ package keyspaces
 import (
 	"context"
 	"encoding/binary"
+	"errors"
+	"io/fs"
 	"maps"
+	"math"
+	"path/filepath"
+	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"flotilla"
@@ -18,6 +24,8 @@ const (
 	// logReserve is the free space below which the log takes no entries, and snapshotReserve that below which no snapshot is written.
 	logReserve      = 64 << 20
 	snapshotReserve = 128 << 20
+	// The folders of the log and of the snapshots in a data directory.
+	logFolder, snapshotFolder = "log", "snap"
 	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	slack = 12 << 20
 	// copies is how often a byte of a keyspace may come to be on a disk: in the log, the file, two snapshots, and a rewrite.
@@ -118,8 +126,8 @@ func (r *room) survey(before map[flotilla.NodeID]int64, spent int64) {
 }
 
 func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-	free, err := diskspace.Free(r.node.files.dir)
-	if err != nil || free < logReserve {
+	volumes, err := volumesOf(r.node.files.dir)
+	if err != nil || volumes[0].free < logReserve {
 		return nil, err
 	}
 	var sum, largest int64
@@ -129,16 +137,62 @@ func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 			sum, largest = sum+size, max(largest, size)
 		}
 	}
-	left := roomLeft(free, sum, largest, flotilla.DiskUsage{})
-	if left < free/2 { // only then is it worth measuring what is written already
-		left = roomLeft(free, sum, largest, r.node.host.DiskUsage())
+	least := int64(math.MaxInt64)
+	for _, v := range volumes {
+		left := v.roomLeft(sum, largest, flotilla.DiskUsage{})
+		if left < v.free/2 { // only then is it worth measuring what is written already
+			left = v.roomLeft(sum, largest, r.node.host.DiskUsage())
+		}
+		least = min(least, left)
 	}
-	return binary.AppendVarint(nil, left), nil
+	return binary.AppendVarint(nil, least), nil
 }
 
-// roomLeft returns the room of a node whose keyspaces have these sizes. Each will need its file and two snapshots, and the largest
-// must be able to be written once more. Once there is data worth a snapshot, the snapshots' reserve is kept too.
-func roomLeft(free, sum, largest int64, used flotilla.DiskUsage) int64 {
-	owed := max(sum-used.Keyspaces, 0) + max(2*sum-used.Snapshots, 0) + largest
-	return free - owed - slack - min(logReserve+sum, snapshotReserve)
+// volume is a file system that holds folders of a data directory. Each folder may be mounted or linked from elsewhere.
+type volume struct {
+	identity         any // its device
+	free             int64
+	files, snapshots bool // whether it holds the keyspaces' files, and their snapshots
+}
+
+// volumesOf returns the volumes of a data directory, that of the log first.
+func volumesOf(dir string) (volumes []volume, _ error) {
+	for _, folder := range []string{logFolder, flotilla.KeyspaceDir, snapshotFolder} {
+		var stat syscall.Stat_t
+		path := filepath.Join(dir, folder)
+		err := syscall.Stat(path, &stat)
+		if errors.Is(err, fs.ErrNotExist) { // it is made with its first file
+			path, err = dir, syscall.Stat(dir, &stat)
+		}
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(volumes, func(v volume) bool { return v.identity == stat.Dev })
+		if i < 0 {
+			free, err := diskspace.Free(path)
+			if err != nil {
+				return nil, err
+			}
+			i, volumes = len(volumes), append(volumes, volume{identity: stat.Dev, free: free})
+		}
+		v := &volumes[i]
+		v.files, v.snapshots = v.files || folder == flotilla.KeyspaceDir, v.snapshots || folder == snapshotFolder
+	}
+	return volumes, nil
+}
+
+// roomLeft returns the room of v on a node whose keyspaces have these sizes. Each will need its file and two snapshots, and the
+// largest must be able to be written once more. Once there is data worth a snapshot, the snapshots' reserve is kept too.
+func (v volume) roomLeft(sum, largest int64, used flotilla.DiskUsage) int64 {
+	left := v.free - slack - min(logReserve+sum, snapshotReserve)
+	if v.files {
+		left -= max(sum-used.Keyspaces, 0)
+	}
+	if v.snapshots {
+		left -= max(2*sum-used.Snapshots, 0)
+	}
+	if v.files || v.snapshots {
+		left -= largest
+	}
+	return left
 }

@@ -2,6 +2,8 @@ package keyspaces
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -20,10 +22,28 @@ func TestGrowthStopsAtTheShortestVoter(t *testing.T) {
 
 func TestRoomIsKeptForSnapshots(t *testing.T) {
 	const size = 100 << 20
-	if left := roomLeft(400<<20, size, size, flotilla.DiskUsage{Keyspaces: size}); left > 0 {
+	disk := volume{free: 400 << 20, files: true, snapshots: true}
+	if left := disk.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size}); left > 0 {
 		t.Errorf("%d bytes of room, although two snapshots and a rewrite would not fit", left)
 	}
-	if left := roomLeft(400<<20, size, size, flotilla.DiskUsage{Keyspaces: size, Snapshots: 2 * size}); left <= 0 {
+	if left := disk.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size, Snapshots: 2 * size}); left <= 0 {
 		t.Errorf("%d bytes of room, although the snapshots are written", left)
+	}
+}
+
+// A small disk for the log alone owes nothing to large keyspaces that lie elsewhere.
+func TestRoomIsJudgedForEachVolume(t *testing.T) {
+	if left := (volume{free: 1 << 30}).roomLeft(8<<30, 8<<30, flotilla.DiskUsage{}); left <= 0 {
+		t.Errorf("the log's volume has %d bytes of room", left)
+	}
+	dir := t.TempDir()
+	if all, err := volumesOf(dir); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
+		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
+	}
+	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only looked at
+		t.Fatal(err)
+	}
+	if all, err := volumesOf(dir); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
+		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/internal/pause"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -22,13 +23,18 @@ func (h *Host) serveClose(ctx context.Context, _ NodeID, request []byte) ([]byte
 	if err := r.Done(); err != nil || id == wire.MetadataGroup {
 		return nil, &Error{Code: CodeBadRequest, Group: id, Cause: err}
 	}
-	return nil, h.engine.CloseGroup(ctx, id)
+	err := h.engine.CloseGroup(ctx, id)
+	if multiraft.Passing(err) && CodeOf(err) == CodeQuarantined { // that code would say that the replica stays out of service
+		return nil, &Error{Code: CodeStorage, Group: id, Detail: "the replica is being reopened"}
+	}
+	return nil, err
 }
 
 // closeGroup is steward.Config.Close.
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
 // is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority.
+// A group is also deleted unclosed if so many voters are out of service for good that the others are no majority.
 func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 	patience := closeElections * h.cfg.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -41,7 +47,7 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 		round := h.askToClose(ctx, id)
 		doubt = doubt || round.doubt
 		switch {
-		case round.closed || h.placed(id).Deleted || h.catalog.View().Swept(id):
+		case round.closed || round.dead || h.placed(id).Deleted || h.catalog.View().Swept(id):
 			return nil
 		case round.oldLeader == wire.NoNode:
 			unledAt = time.Now()
@@ -64,6 +70,10 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
+	// dead says that the voters which are out of service leave no majority.
+	dead bool
+	// out is the member that has answered so, in the answer of a single one.
+	out NodeID
 	// doubt says that a request has an unknown outcome.
 	doubt bool
 	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
@@ -85,6 +95,8 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 			case err == nil:
 				a.closed = true
 				cancel()
+			case code == CodeQuarantined:
+				a.out = node
 			case code == CodeUnknownOutcome:
 				a.doubt = true
 			case code == CodeNotLeader && placed.Members.IsVoter(node):
@@ -95,9 +107,17 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 			answers <- a
 		}()
 	}
+	voters, out := placed.Members.Voters, 0
 	for range members {
 		a := <-answers
-		round = closeRound{round.closed || a.closed, round.doubt || a.doubt, max(round.oldLeader, a.oldLeader), max(round.able, a.able)}
+		round.closed, round.doubt = round.closed || a.closed, round.doubt || a.doubt
+		round.oldLeader, round.able = max(round.oldLeader, a.oldLeader), max(round.able, a.able)
+		if slices.Contains(voters, a.out) {
+			out++
+		}
 	}
+	// The catalog learns late of a change of the voters, so none may be under way.
+	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voters)), slices.Sorted(slices.Values(placed.Voters)))
+	round.dead = out > 0 && (out == len(members) || settled && 2*out >= len(voters))
 	return round
 }

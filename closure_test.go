@@ -43,3 +43,18 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 	})
 }
+
+// A bad command stops a group on a majority, so it can no longer close. Neither can it acknowledge anything.
+func TestGroupThatIsOutOfServiceIsDeletedWithoutForce(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		ctx, h := t.Context(), c.hosts[1]
+		id, err := h.Admin().CreateGroup(ctx, "", nil)
+		check(t, err)
+		add(t, h, id, 1)
+		_, err = h.Group(id).Propose(ctx, []byte("no number"))
+		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeUnknownOutcome})
+		pauseFor(t, 5*time.Second)
+		check(t, h.Admin().DeleteGroup(ctx, id))
+	})
+}

@@ -12,7 +12,7 @@ import (
 //
 // The group is first closed through its own log, so that it acknowledges nothing after the call. That takes a majority of its
 // voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome if the group may still close. The replicas of a closed group
-// finish the deletion by themselves.
+// finish the deletion by themselves. A group that is out of service on a majority needs no closing.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.deleteGroup(ctx, id, Gently)
 }

@@ -6,10 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -29,7 +26,6 @@ var (
 	window       = flag.Duration("window", time.Minute, "fleet, rest: length of the measurement, which should include periodic work")
 	samples      = flag.Int("samples", 50, "rest, create: requests that are timed")
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
-	noisyClients = flag.Int("noisy-clients", 100, "noisy: clients of the keyspace at full speed")
 )
 
 // tenants creates n keyspaces, and returns their clients and their steady writes.
@@ -131,82 +127,6 @@ func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) er
 	if err == nil {
 		_, err = clients[0].Do(ctx, op)
 	}
-	return err
-}
-
-// noisy measures quiet keyspaces alone, and beside a tenant that writes at full speed: to a keyspace, or to an etcd of its own.
-// The etcd shares only processors and disk with them, so it shows how well any cluster could shield them on this machine.
-func noisy(ctx context.Context, c *cluster) (err error) {
-	_, quiet, err := c.tenants(ctx, *neighbours)
-	if err != nil {
-		return err
-	}
-	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, apart.close()) }()
-	var alone []result
-	loud := [...]struct {
-		at      *cluster
-		results []result // of the quiet keyspaces
-		rates   []float64
-	}{{at: c}, {at: apart}}
-	for range *rounds {
-		r, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
-		if err != nil {
-			return err
-		}
-		alone = append(alone, r)
-		for i := range loud {
-			l := &loud[i]
-			r, err := c.measure(ctx, "noisy-"+l.at.Server.Name, quiet, func(ctx context.Context) error {
-				rate, err := l.at.noise(ctx)
-				l.rates = append(l.rates, rate)
-				return err
-			})
-			if err := errors.Join(err, l.at.calm()); err != nil {
-				return err
-			}
-			l.results = append(l.results, r)
-		}
-	}
-	a := median(alone)
-	fmt.Println("alone:", a.speed())
-	for _, l := range loud {
-		d := median(l.results)
-		fmt.Printf("beside %.0f writes/s to %s: %s; p99 grows %.1f times\n", quantile(l.rates, 0.5), l.at.Server.Name, d.speed(), d[p99]/a[p99])
-	}
-	return nil
-}
-
-// noiseAt is the variable of the environment that makes this program the loud client of the endpoints in it.
-const noiseAt = "BENCH_NOISE_AT"
-
-// noise writes at full speed from another process. In this one, the quiet clients would wait for the loud ones' goroutines.
-func (c *cluster) noise(ctx context.Context) (perSecond float64, err error) {
-	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), noiseAt+"="+strings.Join(c.Endpoints(), ","))
-	out, err := rig.Output(cmd)
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseFloat(out, 64)
-}
-
-// makeNoise is the process that noise starts. It prints its writes per second.
-func makeNoise(ctx context.Context, endpoints string) error {
-	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	ctx, abort := context.WithTimeout(ctx, *duration+rig.Patience)
-	defer abort()
-	running, stop := context.WithTimeout(ctx, *duration)
-	defer stop()
-	ms, err := pool{client}.puts(*noisyClients, *fleetKeys, 0).run(ctx, running)
-	fmt.Print(float64(len(ms)) / duration.Seconds())
 	return err
 }
 

@@ -22,10 +22,12 @@ var (
 	importKeep  = flag.String("import-keep", "", "import: `directory` that keeps the snapshot for later runs")
 )
 
+// pairOverhead is the bytes of etcd's file for a pair, beside its value.
+const pairOverhead = 150
+
 // importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what the neighbours notice of each.
 func importFile(ctx context.Context, c *cluster) error {
-	const overhead = 150 // bytes of etcd's file for a pair, beside its value
-	keys := int64(*importMiB) << 20 / int64(*importValue+overhead)
+	keys := int64(*importMiB) << 20 / int64(*importValue+pairOverhead)
 	file, copied := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue)), filepath.Join(c.Dir, "copy")
 	if _, err := os.Stat(file); err != nil {
 		if err := saveSnapshot(ctx, file, int(keys)); err != nil {

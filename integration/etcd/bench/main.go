@@ -46,7 +46,7 @@ func main() {
 			log.Fatalf("%q is none of %v; flags come first", name, names)
 		}
 	}
-	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *resting, *samples, *neighbours, *noisyClients, *importMiB, *importValue) < 1 {
+	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *resting, *samples, *neighbours, *noisyClients, *noisyMiB, *importMiB, *importValue) < 1 {
 		log.Fatal("counts and sizes must be positive")
 	}
 	if flag.NArg() > 0 {
@@ -54,8 +54,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if endpoints := os.Getenv(noiseAt); endpoints != "" {
-		if err := makeNoise(ctx, endpoints); err != nil {
+	if order := os.Getenv(noiseAt); order != "" {
+		if err := makeNoise(ctx, order); err != nil {
 			log.Fatal(err)
 		}
 		return

@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+)
+
+var (
+	noisyLoads   = flag.String("noisy-loads", "writer,lister,import", "noisy: what the busy tenant does")
+	noisyClients = flag.Int("noisy-clients", 100, "noisy: clients of the writer; the lister has a tenth as many")
+	noisyMiB     = flag.Int("noisy-mib", 128, "noisy: about the size of the import")
+)
+
+// listedKeys is the number of keys in each list of the lister.
+const listedKeys = 10_000
+
+// noisy measures quiet keyspaces alone, and beside a busy tenant: in a keyspace, or in an etcd of its own.
+// The latter shares only the machine with them.
+func noisy(ctx context.Context, c *cluster) (err error) {
+	_, quiet, err := c.tenants(ctx, *neighbours)
+	if err != nil {
+		return err
+	}
+	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, apart.close()) }()
+	alone, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
+	if err != nil {
+		return err
+	}
+	fmt.Println("alone:", alone.speed())
+	places := [2]*cluster{c, apart}
+	for kind := range strings.SplitSeq(*noisyLoads, ",") {
+		noise, err := prepareNoise(ctx, kind, places)
+		if err != nil {
+			return err
+		}
+		var results [2][]result // of the quiet keyspaces
+		var rates [2][]float64
+		for turn := range 2 * *rounds {
+			i := turn % 2
+			r, err := c.measure(ctx, "noisy-"+kind+"-"+places[i].Server.Name, quiet, func(ctx context.Context) error {
+				rate, err := noise(ctx, places[i])
+				rates[i] = append(rates[i], rate)
+				return err
+			})
+			if err := errors.Join(err, places[i].calm()); err != nil {
+				return err
+			}
+			results[i] = append(results[i], r)
+		}
+		for i, at := range places {
+			fmt.Printf("beside a %s at %s, %.0f a second: %s\n", kind, at.Server.Name, quantile(rates[i], 0.5), median(results[i]).speed())
+		}
+		fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
+			median(results[0])[p99]/median(results[1])[p99], quantile(rates[0], 0.5)/quantile(rates[1], 0.5))
+	}
+	return nil
+}
+
+// noiseFunc runs a busy tenant at a cluster, and returns its requests, or the MiB of its import, per second.
+type noiseFunc func(context.Context, *cluster) (perSecond float64, err error)
+
+func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFunc, error) {
+	switch kind {
+	case "import":
+		file := filepath.Join(places[0].Dir, "noise.db")
+		return func(ctx context.Context, c *cluster) (float64, error) { return c.importNoise(ctx, file) },
+			saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
+	case "lister":
+		for _, c := range places {
+			clients, err := c.connect(rig.Default)
+			if err == nil {
+				err = errors.Join(fill(ctx, clients[0], listedKeys, *valueBytes), c.calm())
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+	case "writer":
+	default:
+		return nil, fmt.Errorf("no load is called %q", kind)
+	}
+	return func(ctx context.Context, c *cluster) (float64, error) { return c.noise(ctx, kind) }, nil
+}
+
+// importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for each node.
+func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond float64, err error) {
+	began := time.Now()
+	name := fmt.Sprint("noise-", began.UnixMilli())
+	if c.Server == rig.Flotilla {
+		_, err = c.Admin(ctx, "keyspace", "import", name, file)
+	} else {
+		err = inParallel(c.Nodes, c.Nodes, func(i int) error {
+			_, err := rig.Etcdutl.Run(ctx, "snapshot", "restore", file, "--data-dir", filepath.Join(c.Dir, fmt.Sprint(name, "-", i)))
+			return err
+		})
+	}
+	return float64(*noisyMiB) / time.Since(began).Seconds(), err
+}
+
+// noiseAt is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
+const noiseAt = "BENCH_NOISE_AT"
+
+// noise works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
+func (c *cluster) noise(ctx context.Context, kind string) (perSecond float64, err error) {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
+	cmd.Env = append(os.Environ(), noiseAt+"="+kind+" "+strings.Join(c.Endpoints(), ","))
+	out, err := rig.Output(cmd)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseFloat(out, 64)
+}
+
+// makeNoise is the process that noise starts. It prints its requests per second.
+func makeNoise(ctx context.Context, order string) error {
+	kind, endpoints, _ := strings.Cut(order, " ")
+	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, abort := context.WithTimeout(ctx, *duration+rig.Patience)
+	defer abort()
+	running, stop := context.WithTimeout(ctx, *duration)
+	defer stop()
+	l := pool{client}.puts(*noisyClients, *fleetKeys, 0)
+	if kind == "lister" {
+		*storedKeys = listedKeys
+		l = pool{client}.ranges(max(*noisyClients/10, 1), listedKeys)
+	}
+	ms, err := l.run(ctx, running)
+	fmt.Print(float64(len(ms)) / duration.Seconds())
+	return err
+}

@@ -2,12 +2,13 @@
 # Holds keyspaces against real etcd and its clients, as processes on loopback.
 #   scripts/etcd.sh [short] [FLAG]...   every test at its small size; flags go to go test
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk
+#   scripts/etcd.sh heavy [FLAG]...     a tenant with a million keys and 1.5 GiB beside 50 quiet ones, on nodes of 1 GiB
 #   scripts/etcd.sh bench [ARG]...      measures beside etcd and at scale; -h lists the scenarios
 # FLOTILLA_BIN, ETCD_BIN, ETCDCTL_BIN and ETCDUTL_BIN name programs that need no building.
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 module=$(dirname "$0")/../integration/etcd
-usage() { sed -n '2,7s/^# //p' "$0"; }
+usage() { sed -n '2,8s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
 short) exec go test -C "$module" -count=1 . ./check "${@:2}" ;;
@@ -15,6 +16,10 @@ short) exec go test -C "$module" -count=1 . ./check "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
 	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -kill-for 10m -kill-every 10s "${@:2}"
+	;;
+heavy)
+	export TMPDIR=${TMPDIR:-/tmp}
+	exec go test -C "$module" -count=1 -v -timeout 1h . -run '^TestHeavyTenant$' -heavy-keys 1000000 -heavy-mib 1536 "${@:2}"
 	;;
 bench) exec go run -C "$module" ./bench "${@:2}" ;;
 *)

@@ -54,7 +54,8 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 		return r, false, tooOld(p, q.Admin.Group)
 	}
 	q.Timeout = attemptTimeout
-	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete {
+	onlyTry := q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete || q.Keyspace.Op == protocol.KeyspaceForceDelete
+	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || onlyTry {
 		q.Timeout = protocol.MaxTimeout // there is no other node to try
 	}
 	if deadline, ok := ctx.Deadline(); ok {

@@ -45,6 +45,7 @@ type node struct {
 	peer, http string
 	proc       *Process // nil when not running
 	bin        string   // if set, the node runs this program instead of the cluster's
+	etcd       string   // if set, the node serves etcd's API there
 }
 
 // Status is the part of /v1/status that tests look at.
@@ -167,6 +168,9 @@ func (c *Cluster) Start(id int, env ...string) error {
 		args = append(args, "--bootstrap")
 	default:
 		args = append(args, "--join", strings.Join(c.Endpoints(), ","))
+	}
+	if n.etcd != "" {
+		args = append(args, "--etcd-listen", n.etcd)
 	}
 	proc, err := StartProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
 	n.proc = proc

@@ -47,6 +47,17 @@ type call struct {
 	lists atomic.Bool
 }
 
+// under returns a call for requests that c makes under another context. The caller must call its dropAnswer.
+func (c *call) under(ctx context.Context) *call {
+	return &call{
+		ctx: ctx, server: c.server, conn: c.conn, authority: c.authority, needsLeader: c.needsLeader,
+		keyspace: c.keyspace, readOnly: c.readOnly, takesTurns: c.takesTurns, memory: c.memory,
+	}
+}
+
+// dropAnswer gives back the memory of the latest answer, unless that was sent.
+func (c *call) dropAnswer() { c.answer.Swap(nil).Close() }
+
 // recv returns the client's next message, or io.EOF if it sends no more.
 // The message counts until the next call.
 func (c *call) recv() ([]byte, error) {
@@ -93,7 +104,7 @@ func (c *call) run(m *method) error {
 	defer func() {
 		c.requestBytes().add(-c.received)
 		c.memory.Close()
-		c.answer.Swap(nil).Close()
+		c.dropAnswer()
 	}()
 	memory := int64(requestMemory)
 	if m.lasts() {

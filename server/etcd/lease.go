@@ -135,7 +135,8 @@ func (c *call) beginRenewals(renewals chan<- *renewal) error {
 // renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be
 // replaced: the client's own deadline runs meanwhile. Each try gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
-	cfg, try := &c.server.cfg, *c
+	cfg, try := &c.server.cfg, c.under(c.ctx)
+	defer try.dropAnswer()
 	for began, patience := time.Now(), cfg.ElectionTimeout; ; patience *= 2 {
 		ctx, cancel := context.WithTimeout(c.ctx, patience)
 		try.ctx = ctx

@@ -95,14 +95,14 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 // detach returns a call for the writes of a claim, which must go on when the client has left. They outlast the start of the
 // server's Close by an election timeout.
 func (c *call) detach() (_ *call, release func()) {
-	detached := *c
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.life))
-	detached.ctx, detached.needsLeader, detached.takesTurns = ctx, false, false
+	detached := c.under(ctx)
+	detached.needsLeader, detached.takesTurns = false, false
 	stop := context.AfterFunc(c.keyspace.life, func() {
 		_ = pause.For(ctx, c.server.cfg.ElectionTimeout)
 		cancel()
 	})
-	return &detached, func() { stop(); cancel() }
+	return detached, func() { stop(); cancel(); detached.dropAnswer() }
 }
 
 // claimOutcome returns the error for a request whose claim may have been made. "No leader" would promise that there is none, but

@@ -1,0 +1,29 @@
+package etcd_test
+
+import (
+	"bytes"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// At a node that does not lead, the answer to the claim's write is fetched with memory from the budget.
+func TestALargeClaimGivesItsMemoryBack(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	id := c.Create("default")
+	for node := flotilla.NodeID(1); node <= 2; node++ {
+		conn := c.Dial(node, "default")
+		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 600})).ID
+		request := new(emptypb.Empty) // a CampaignRequest: name, lease and value
+		head := mvccwire.AppendInt(mvccwire.AppendBytes(nil, 1, []byte{byte(node)}), 2, lease)
+		request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(head, 3, bytes.Repeat([]byte("v"), 100<<10)))
+		wantError(t, conn.Invoke(t.Context(), "/v3electionpb.Election/Campaign", request, new(emptypb.Empty)), nil)
+		comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
+	}
+}

@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
 # Upgrades three real nodes from an older commit to the working tree by rolling restart, under load. After each step every node is
 # killed once and catches up by a snapshot. Every acknowledged write must be there at the end. Also restores a backup that the
-# older commit has saved, and runs that commit's examples against the working tree.
+# older commit has saved, uses and deletes keyspaces in a half-upgraded cluster, and runs that commit's examples against the working tree.
 #   scripts/upgrade.sh [REF]
-#     REF  the commit to upgrade from (default 9afe1c3, the last release)
+#     REF  the commit to upgrade from (default: the release 9afe1c3, then 36900b6 without the long run under load)
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-ref=${1:-9afe1c3}
+if [ $# -eq 0 ]; then
+	scripts/upgrade.sh 9afe1c3
+	UPGRADE_SKIP=TestRollingUpgrade exec scripts/upgrade.sh 36900b6
+fi
+ref=$1
 usage() { sed -n '2,7p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 case "$ref" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 [ $# -le 1 ] || { usage >&2; exit 2; }
@@ -30,4 +34,5 @@ go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$
 go test -C "$program" -count=1 -v -run '^Example' ./...
 
 go build -C "$old" -buildvcs=false -o flotilla-old ./cmd/flotilla
-go test ./integration -count=1 -v -timeout 30m -run '^(TestRollingUpgrade|TestFirstKeyspaceWaitsForTheUpgrade|TestOlderBackupRestores)$' -old "$old/flotilla-old"
+go test ./integration -count=1 -v -timeout 30m -run '^(TestRollingUpgrade|TestFirstKeyspaceWaitsForTheUpgrade|TestKeyspacesDuringUpgrade|TestOlderBackupRestores)$' \
+	-skip "${UPGRADE_SKIP:-}" -old "$old/flotilla-old"

@@ -82,13 +82,14 @@ type grpcTransport struct {
 // messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
 // gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead watches over them.
 type messageReader interface {
+	RecvCompress() string
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 }
 
 func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
-	if !ok {
+	if !ok || r.RecvCompress() != "" { // a program that embeds the server may have registered compressors
 		if err = t.stream.RecvMsg(&message); err != nil {
 			return nil, err
 		}
@@ -102,7 +103,7 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	case size > int64(t.limit):
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, t.limit)
 	case t.header[0] != 0:
-		return nil, status.Error(codes.Unimplemented, "flotilla: compressed messages are not supported")
+		return nil, malformed(errors.New("it is compressed, but the call names no encoding"))
 	}
 	if err := admit(int(size), requestCopies*size); err != nil {
 		return nil, err

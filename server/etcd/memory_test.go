@@ -69,6 +69,29 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 	}
 }
 
+func TestWatchesCountInTheBudget(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
+	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stream := sure(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
+	create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
+	for n := 0; ; n++ {
+		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
+		if r, err := stream.Recv(); n > 21 {
+			t.Fatalf("%d watches of 1 MiB were created", n)
+		} else if err != nil {
+			wantOverBudget(t, err)
+			break
+		} else if strings.Contains(r.CancelReason, "--memory") {
+			break
+		}
+	}
+	cancel()
+	comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+}
+
 func TestARequestIsCountedBeforeItIsRead(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})

@@ -48,6 +48,8 @@ type watchCall struct {
 	// queued pays for the queue and for the responses that are being sent. owed is the queue's part, under the feed's lock.
 	queued *budget.Hold
 	owed   int64
+	// watches pays for the watches themselves.
+	watches *budget.Hold
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
 	asked   watch.Position
 	askedAt time.Time
@@ -61,7 +63,8 @@ func (c *call) watch() error {
 	defer feed.Release()
 	w := &watchCall{call: c, feed: feed, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.queued = c.server.node.Tenant(c.keyspace.id).Memory.Hold()
+	w.queued, w.watches = c.keyspace.tenant.Memory.Hold(), c.keyspace.tenant.Memory.Hold()
+	defer w.watches.Close()
 	defer w.queued.Close()
 	feed.Do(func(h *watch.Hub) {
 		w.stream = h.Open(watchQueueBytes, w.wake)
@@ -93,6 +96,7 @@ func (w *watchCall) change(do func()) {
 		before := w.stream.Weight()
 		do()
 		w.keyspace.watches.add(w.stream.Weight() - before)
+		w.watches.Shrink(int64(w.stream.Weight()) * watchMemory)
 	})
 }
 
@@ -152,6 +156,10 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 func (w *watchCall) create(r watch.Request, now watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit), now)
+		return
+	}
+	if err := w.watches.TryTake(int64(r.Weight()) * watchMemory); err != nil {
+		w.stream.Refuse("flotilla: too many watches: "+err.Error(), now)
 		return
 	}
 	w.stream.Create(r, now)

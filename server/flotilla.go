@@ -160,5 +160,9 @@ func routesVersion(v *catalog.View) uint64 {
 
 // Health implements Cluster.
 func (n node) Health() Health {
-	return healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry())
+	isKeyspace := func(id flotilla.GroupID) bool {
+		g, _ := n.host.View().FindGroup(id)
+		return g.Name != ""
+	}
+	return healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 }

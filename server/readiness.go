@@ -13,7 +13,7 @@ import (
 )
 
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
-func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry) Health {
+func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry, isKeyspace func(wire.GroupID) bool) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
 	if leaders.Err == nil && len(h.Leaderless) > 0 {
 		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
@@ -25,7 +25,7 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 	if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}
-	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
+	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led, isKeyspace), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
 }
 
 // inService checks that no group goes on without its replica here, because stopping another node could cost it the majority.
@@ -90,12 +90,15 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 }
 
 // ledProgress checks that every group led here accepts commands and applies its log. Contact with the majority needs no check,
-// because a leader without it steps down.
-func ledProgress(replicas []flotilla.GroupStatus, led int) Check {
+// because a leader without it steps down. A keyspace that is stuck is only named: its tenant can bring that about, and all
+// others are still served.
+func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
-	var stuck []wire.GroupID
+	var stuck, keyspaces []wire.GroupID
 	for _, g := range replicas {
-		if g.Stuck != nil {
+		if g.Stuck != nil && isKeyspace(g.ID) {
+			keyspaces = append(keyspaces, g.ID)
+		} else if g.Stuck != nil {
 			if len(stuck) == 0 {
 				c.Err = g.Stuck
 			}
@@ -107,6 +110,9 @@ func ledProgress(replicas []flotilla.GroupStatus, led int) Check {
 	}
 	if c.Note = fmt.Sprintf("%d groups led here", led); led == 1 {
 		c.Note = "1 group led here"
+	}
+	if len(keyspaces) > 0 {
+		c.Note += "; keyspaces without progress: " + groupNames(keyspaces)
 	}
 	return c
 }

@@ -31,6 +31,7 @@ func TestReadiness(t *testing.T) {
 		}
 		return all
 	}
+	const keyspace = 40
 	const sixteen = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
 	for name, c := range map[string]struct {
 		replicas          []flotilla.GroupStatus
@@ -38,15 +39,16 @@ func TestReadiness(t *testing.T) {
 		asleep            int
 		note              string
 	}{
-		"nothing here":       {},
-		"all led elsewhere":  {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 3)}},
-		"an election":        {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 0)}, note: "none known of group 1"},
-		"the rest sleeps":    {replicas: []flotilla.GroupStatus{led(0, 0)}, asleep: 1, note: "none known of group 0"},
-		"no leader":          {replicas: []flotilla.GroupStatus{led(0, 0), led(1, 0)}, leaders: "none known of groups 0, 1"},
-		"no leader but lost": {replicas: []flotilla.GroupStatus{led(0, 0), broken}, leaders: "none known of group 0"},
-		"many":               {replicas: many(nil), leaders: "none known of groups " + sixteen + " and 14 more"},
-		"led here":           {replicas: []flotilla.GroupStatus{here(0, nil), led(1, 2)}},
-		"stuck":              {replicas: []flotilla.GroupStatus{here(0, nil), here(1, errors.New("no space"))}, progress: "no space"},
+		"nothing here":        {},
+		"all led elsewhere":   {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 3)}},
+		"an election":         {replicas: []flotilla.GroupStatus{led(0, 2), led(1, 0)}, note: "none known of group 1"},
+		"the rest sleeps":     {replicas: []flotilla.GroupStatus{led(0, 0)}, asleep: 1, note: "none known of group 0"},
+		"no leader":           {replicas: []flotilla.GroupStatus{led(0, 0), led(1, 0)}, leaders: "none known of groups 0, 1"},
+		"no leader but lost":  {replicas: []flotilla.GroupStatus{led(0, 0), broken}, leaders: "none known of group 0"},
+		"many":                {replicas: many(nil), leaders: "none known of groups " + sixteen + " and 14 more"},
+		"led here":            {replicas: []flotilla.GroupStatus{here(0, nil), led(1, 2)}},
+		"stuck":               {replicas: []flotilla.GroupStatus{here(0, nil), here(1, errors.New("no space"))}, progress: "no space"},
+		"a keyspace is stuck": {replicas: []flotilla.GroupStatus{here(0, nil), here(keyspace, errors.New("hangs"))}},
 		"stuck, two": {
 			replicas: []flotilla.GroupStatus{here(0, errors.New("no space")), here(1, errors.New("hangs"))}, progress: "no space; so group 1",
 		},
@@ -57,7 +59,7 @@ func TestReadiness(t *testing.T) {
 			}
 			return c.Err.Error()
 		}
-		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0)
+		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0, func(id wire.GroupID) bool { return id == keyspace })
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
 		}
@@ -77,7 +79,7 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
 	} {
 		var got []string
-		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}).Checks {
+		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}, nil).Checks {
 			if check.Err != nil {
 				got = append(got, "-"+check.Name+": "+check.Err.Error())
 			} else if check.Note != "" && check.Name != "progress" {

@@ -47,7 +47,7 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 	comesTo(t, nil, func() error { return errOf(idleStream(ctx, second)) })
 }
 
-func TestUnreadListsStopOnlyFurtherListsOfTheirKeyspace(t *testing.T) {
+func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
 		c.Limits.KeyspaceBytes, c.ElectionTimeout = 2<<20, 100*time.Millisecond

@@ -63,6 +63,7 @@ func (d *draft) step() {
 }
 
 func (d *draft) yield() {
+	d.advance() // a command that reads much is at work too
 	if d.steps = 0; d.isQuery && d.meter != nil && d.data.Err == nil {
 		d.stopped = d.meter.Yield()
 		d.data.Err = d.stopped

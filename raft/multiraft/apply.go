@@ -1,11 +1,11 @@
 package multiraft
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 
 	"flotilla/internal/assert"
+	"flotilla/internal/bulk"
 	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -255,7 +255,7 @@ func (a *applier) settle(g *group, results [][]byte) {
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
-				value = bytes.Clone(results[at+n]) // it may be part of the state, or of the log
+				value = bulk.Clone(results[at+n]) // it may be part of the state, or of the log
 			}
 			p.settle(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}

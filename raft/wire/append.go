@@ -3,6 +3,8 @@ package wire
 import (
 	"encoding/binary"
 	"math"
+
+	"flotilla/internal/bulk"
 )
 
 // The msgpack codes this project writes and reads (https://github.com/msgpack/msgpack/blob/master/spec.md).
@@ -75,7 +77,7 @@ func AppendBytes(dst, b []byte) []byte {
 	default:
 		dst = binary.BigEndian.AppendUint32(append(dst, codeBin32), uint32(n))
 	}
-	return append(dst, b...)
+	return bulk.Append(dst, b)
 }
 
 // AppendString appends s, of less than 2^32 bytes, as a string.

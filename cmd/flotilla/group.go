@@ -112,7 +112,7 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 }
 
 // forcedDeletion describes --unsafe-force of the commands that delete.
-const forcedDeletion = "also without a majority: replicas that run but are cut off may go on taking writes, which are lost"
+const forcedDeletion = "also if the group has no majority: replicas that run but are cut off may go on taking writes, which are lost"
 
 func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
 	group, remove := s.groupID(0), (*client.Client).DeleteGroup

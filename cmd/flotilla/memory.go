@@ -33,12 +33,20 @@ func (s *settings) memory() (m nodeMemory) {
 		m.bytes, m.origin = resources.Memory()
 		return m
 	}
-	return nodeMemory{s.bytes("memory", minMemory, min(1<<50, math.MaxInt)), "--memory"}
+	x := s.find("memory")
+	bytes, ok := units.Size(x.value)
+	if !ok || bytes < minMemory {
+		s.fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.value, units.FormatSize(minMemory))
+	}
+	return nodeMemory{bytes, "--memory"}
 }
 
 // limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	log.Info("memory", "limit", units.FormatSize(m.bytes>>20<<20), "from", m.origin)
+	if m.bytes < minMemory {
+		log.Warn("this is too little memory for the largest requests of a keyspace", "least", units.FormatSize(minMemory))
+	}
 	before := debug.SetMemoryLimit(-1)
 	if before == math.MaxInt64 {
 		debug.SetMemoryLimit(m.bytes / 100 * heapPercent)

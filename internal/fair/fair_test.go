@@ -63,7 +63,7 @@ func TestOnlyContentionHoldsBack(t *testing.T) {
 }
 
 func TestLongWorkRestsUnderContention(t *testing.T) {
-	for short, want := range map[bool]int64{false: 4000, true: 500} {
+	for short, want := range map[bool]int64{false: 4000, true: 1000 / (1 + turnRest)} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(2, func() bool { return short })
 			busy, quiet := s.Share(), s.Share()

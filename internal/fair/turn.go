@@ -11,12 +11,17 @@ import (
 const (
 	// slice is how long a computation runs before Yield lets others.
 	slice = time.Millisecond
+	// turnRest is how many times as long as its slice a Turn rests. Sending and reading what a scan has built costs more than the scan.
+	turnRest = 5
+	// calmFactor is how far the window must have widened before Turns stop resting. Their rests free the processors at once, so
+	// without that delay they would run at full speed after every other look.
+	calmFactor = 32
 	// maxRest bounds the rest after one slice. A slice that took longer has waited for something else than a processor.
 	maxRest = 20 * time.Millisecond
 )
 
 // Turn is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
-// turn at a time, and rests after each slice for as long as that took. A Turn belongs to one goroutine, which must not wait for
+// turn at a time, and rests after each slice for a multiple of its time. A Turn belongs to one goroutine, which must not wait for
 // a client, a peer or another Turn while it has it.
 type Turn struct {
 	share *Share
@@ -48,18 +53,18 @@ func (t *Turn) End(ctx context.Context) {
 	if t.began.IsZero() {
 		return
 	}
-	t.share.rest(ctx, time.Since(t.began))
+	if s := t.share.scheduler; s.currentWindow() < calmFactor*s.floor {
+		rest(ctx, turnRest*time.Since(t.began))
+	}
 	t.share.long.Leave(t.share.scheduler.floor)
 	t.began = time.Time{}
 }
 
-func (share *Share) rest(ctx context.Context, worked time.Duration) {
-	if share.scheduler.Contended() {
-		_ = pause.For(ctx, min(worked, maxRest)) // the caller looks at ctx itself
-	}
+func rest(ctx context.Context, d time.Duration) {
+	_ = pause.For(ctx, min(d, maxRest)) // the caller looks at ctx itself
 }
 
-// Reader returns a reader whose user rests under contention, as after a Turn, for as long as it has worked between its reads.
+// Reader returns a reader whose user rests under contention, for as long as it has worked between its reads.
 // It takes no turn, because its user may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
 	return &restingReader{ctx: ctx, share: share, from: r}
@@ -78,8 +83,9 @@ func (r *restingReader) Read(p []byte) (int, error) {
 		r.worked += time.Since(r.returned)
 	}
 	if r.worked >= slice {
-		r.share.Touch()
-		r.share.rest(r.ctx, r.worked)
+		if r.share.Touch(); r.share.scheduler.Contended() {
+			rest(r.ctx, r.worked)
+		}
 		r.worked = 0
 	}
 	n, err := r.from.Read(p)

@@ -71,9 +71,9 @@ func TestLongRangesAreRightInLittleMemory(t *testing.T) {
 		order  pb.RangeRequest_SortOrder
 		want   []*mvccpb.KeyValue
 	}{{want: all}, {pb.RangeRequest_KEY, pb.RangeRequest_DESCEND, backwards}, {pb.RangeRequest_MOD, pb.RangeRequest_ASCEND, byMod}} {
-		for _, n := range []int{1, 3000, keys} {
+		for _, n := range []int{1, 6000, keys} {
 			q, meter := everything(0), &limit{bytes: 16 << 20}
-			q.SortTarget, q.SortOrder, q.Limit, q.KeysOnly = c.target, c.order, int64(n), n == 3000
+			q.SortTarget, q.SortOrder, q.Limit, q.KeysOnly = c.target, c.order, int64(n), n == 6000
 			answer, err := r.QueryMetered(request(mvccwire.OpRange, q), meter)
 			must(t, err)
 			got := readRange(t, answer)

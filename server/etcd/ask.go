@@ -60,7 +60,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	return c.holdingAnswer(ctx, func(ctx context.Context) ([]byte, error) {
-		result, err := c.server.node.Propose(ctx, c.keyspace.group, command)
+		result, err := c.server.propose(ctx, c.keyspace.group, command)
 		return result.Value, err
 	})
 }

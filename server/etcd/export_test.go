@@ -1,5 +1,17 @@
 package etcd
 
+import (
+	"context"
+
+	"flotilla"
+)
+
+// Proposer is the way of a command into a keyspace's log.
+type Proposer = func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
+
+// ProposeThrough replaces that way. Call it before the first request.
+func (s *Server) ProposeThrough(p Proposer) { s.propose = p }
+
 // Held adds up the requests, streams and bytes that clients hold.
 func (s *Server) Held() int64 {
 	u := &s.usage

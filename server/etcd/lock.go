@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 
@@ -26,6 +27,8 @@ type claim struct {
 	name, key []byte
 	created   int64
 	lease     int64
+	// request tells the request that makes the claim from others with the same lease.
+	request uint64
 }
 
 // stands returns the condition that cl has not ended.
@@ -68,16 +71,22 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 	return lease, err
 }
 
-// acquire makes a claim and returns a revision at which it holds. If the client leaves or the wait fails, the claim is withdrawn.
+// acquire makes a claim and returns a revision at which it holds. If the request fails in any way, the claim is withdrawn.
 // A repeated request keeps its place but writes the key again, which withdraw relies on.
 func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) {
 	if cl.lease, err = c.leaseOrNew(r.lease); err != nil {
 		return cl, 0, err
 	}
-	cl.name, cl.key = r.name, fmt.Appendf(nil, "%s/%x", r.name, cl.lease)
+	cl.name, cl.key, cl.request = r.name, fmt.Appendf(nil, "%s/%x", r.name, cl.lease), rand.Uint64()
 	detached, release := c.detach()
 	defer release()
-	made, err := detached.transact(nil, putOp(cl.key, r.value, cl.lease), rangeOp(&pb.RangeRequest{Key: cl.key}), rangeOp(oldestClaim(r.name)))
+	made, err := detached.transactMarked(mvccwire.ClaimMark{Request: cl.request, Key: cl.key}.Append(nil), &pb.TxnRequest{
+		Success: []*pb.RequestOp{putOp(cl.key, r.value, cl.lease), rangeOp(&pb.RangeRequest{Key: cl.key}), rangeOp(oldestClaim(r.name))},
+	})
+	if mayHaveLanded(err) {
+		c.abort(err) // the client need not wait for the withdrawal
+		detached.withdrawUnknown(cl)
+	}
 	if err != nil {
 		return cl, 0, err
 	}
@@ -112,27 +121,6 @@ func claimOutcome(err error) error {
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
 	}
 	return err
-}
-
-// withdraw deletes the claim that a failed request has written, unless another request with its lease may have won the lock.
-// Requests reach the log in any order. A later one has changed the key. An earlier one may have won if the claim is the oldest.
-// It tries until the keyspace has answered or c.ctx ends. A claim that stays ends with its lease.
-func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
-	op := deleteOp(cl.key)
-	if written.Version > 1 {
-		all := oldestClaim(cl.name)
-		oldest := &pb.Compare{
-			Key: all.Key, RangeEnd: all.RangeEnd, Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
-			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created - 1},
-		}
-		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
-	}
-	unchanged := &pb.Compare{Key: cl.key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: written.ModRevision}}
-	for {
-		if _, err := c.transact([]*pb.Compare{unchanged}, op); !mayPass(err) || pause.For(c.ctx, maxRetryPause) != nil {
-			return
-		}
-	}
 }
 
 // awaitTurn returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.

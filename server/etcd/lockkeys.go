@@ -40,7 +40,12 @@ type txnOutcome struct {
 
 // transact runs ops if the conditions hold, with the checks and limits of a client's transaction.
 func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnOutcome, error) {
-	request, err := proto.Marshal(&pb.TxnRequest{Compare: conditions, Success: ops})
+	return c.transactMarked(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
+}
+
+// transactMarked is transact for a whole transaction, which follows an encoded mvccwire.ClaimMark unless mark is nil.
+func (c *call) transactMarked(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
+	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(mark), t)
 	if err != nil {
 		return txnOutcome{}, err
 	}

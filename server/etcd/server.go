@@ -21,6 +21,8 @@ type Server struct {
 	cfg  Config
 	host *flotilla.Host
 	node *keyspaces.Node
+	// propose is node.Propose. Tests wrap it to lose outcomes and to delay commands.
+	propose func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
 
 	listener *listener
 	grpc     *grpc.Server
@@ -56,7 +58,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: node.Host(), node: node, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
+		cfg: cfg, host: node.Host(), node: node, propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
 		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{},
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())

@@ -27,6 +27,7 @@ const (
 type machine struct {
 	*mvcc.Machine
 	node   *Node
+	group  flotilla.GroupID
 	tenant *Tenant
 }
 
@@ -37,14 +38,16 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine{m.(*mvcc.Machine), n, n.Tenant(id)}, nil
+	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id)}, nil
 }
 
-// Apply never waits for memory. Whoever sends an answer on counts it from then.
+// Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	meter := &allowance{account: m.tenant.Memory, assured: assuredAnswers, copies: 2} // the engine copies results
 	defer func() { meter.hold.Close() }()
-	return m.ApplyMetered(batch, meter)
+	results, err := m.ApplyMetered(batch, meter)
+	m.node.claims.note(m, batch, results)
+	return results, err
 }
 
 // Restore rests under contention, because an import ends in one at every replica.

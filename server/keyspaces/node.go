@@ -39,6 +39,7 @@ type Node struct {
 	leases  *leases
 	meters  *meters
 	tenants *tenants
+	claims  claims
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
@@ -83,6 +84,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.tenants = newTenants(o.Memory)
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
+	n.claims.barred = map[uint64]bool{}
+	n.store.Observe(mvcc.Observer{Ended: n.claims.forget})
 	n.meters = newMeters()
 	n.meters.observe(n.store)
 	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
@@ -93,7 +96,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: mvcc.Vet}}
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: n.claims.vet}}
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds
@@ -117,6 +120,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)
+	host.Handle(claimService, n.claims.serve)
 	host.Handle(makeService, n.serveMake)
 	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)

@@ -1,0 +1,38 @@
+package mvccwire
+
+import (
+	"bytes"
+	"encoding/binary"
+)
+
+// A mark is a field of flotilla's own at the start of a command's message. etcd's requests have no field of these numbers, and
+// version 0.2 skips them.
+const claimField = 1000
+
+// ClaimMark names the request for a lock or a leadership that a transaction belongs to. It does not change what the transaction does.
+type ClaimMark struct {
+	// Request is drawn at random by the node that serves the request.
+	Request uint64
+	// Key is the key that the transaction writes for the request. Without one, the transaction says that the request is given up.
+	Key []byte
+}
+
+// claimTag begins a message that has a ClaimMark.
+var claimTag = binary.AppendUvarint(nil, claimField<<3|typeBytes)
+
+// Append appends m as a field. It must be the first of a TxnRequest.
+func (m ClaimMark) Append(b []byte) []byte {
+	return AppendBytes(b, claimField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
+}
+
+// ReadClaimMark returns the mark of a command, if it has one. Key is part of command.
+func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
+	if len(command) == 0 || Op(command[0]) != OpTxn || !bytes.HasPrefix(command[1:], claimTag) {
+		return ClaimMark{}, false
+	}
+	f := Fields{Rest: command[1:]}
+	if !f.Next() || len(f.Bytes) < 8 {
+		return ClaimMark{}, false
+	}
+	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true
+}

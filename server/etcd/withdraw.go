@@ -1,0 +1,92 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+// This file takes back the claim of a Lock or Campaign that has failed. Requests with one lease share a key and reach the log in
+// any order, so the key must stay if another of them may have won the lock. A claim that stays ends with its lease.
+
+// mayHaveLanded reports whether a write that has failed with err may take effect all the same.
+func mayHaveLanded(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, statusOf(mvccwire.ErrAnswerDropped))
+}
+
+// unchangedSince returns the condition that key was last written at revision.
+func unchangedSince(key []byte, revision int64) []*pb.Compare {
+	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
+}
+
+// withdraw deletes the claim that a failed request is known to have written. A later request has changed the key. An earlier one
+// may have won if the claim is the oldest. In these cases the key goes only if the other requests were given up as well.
+func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
+	op := deleteOp(cl.key)
+	if written.Version > 1 {
+		all := oldestClaim(cl.name)
+		oldest := &pb.Compare{
+			Key: all.Key, RangeEnd: all.RangeEnd, Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created - 1},
+		}
+		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
+	}
+	_ = c.giveUp(cl, written.ModRevision, op) // nobody is left to tell
+}
+
+// withdrawUnknown deletes the claim of a request whose write had an unknown outcome, if that write lands.
+//
+// Once the log says that the request is given up, no leader admits its write. One that was admitted just before may still follow
+// in the log, so the key is looked at again for as long as a request may take.
+func (c *call) withdrawUnknown(cl claim) {
+	const never = -1 // no key has this revision; the delete only makes the transaction go through the log
+	for delay, waited := maxRetryPause, time.Duration(0); ; delay *= 2 {
+		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || pause.For(c.keyspace.life, delay) != nil {
+			return
+		}
+		waited += delay
+	}
+}
+
+// giveUp says in the log that cl's request is given up, and runs op if the key was last written at revision. If the key is left
+// and none of the requests that wrote it still stands by it, giveUp deletes it.
+func (c *call) giveUp(cl claim, revision int64, op *pb.RequestOp) error {
+	look := rangeOp(&pb.RangeRequest{Key: cl.key, KeysOnly: true})
+	left, err := c.insist(mvccwire.ClaimMark{Request: cl.request}.Append(nil), &pb.TxnRequest{
+		Compare: unchangedSince(cl.key, revision), Success: []*pb.RequestOp{op, look}, Failure: []*pb.RequestOp{look},
+	})
+	if err != nil || len(left.found) == 0 {
+		return err
+	}
+	kv := left.found[0]
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
+	defer cancel()
+	seen := mvccwire.KeyValue{Key: kv.Key, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version}
+	if c.server.node.ClaimAbandoned(ctx, c.keyspace.id, seen) {
+		_, err = c.insist(nil, &pb.TxnRequest{Compare: unchangedSince(cl.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(cl.key)}})
+	}
+	return err
+}
+
+// insist repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is no answer: it may be disarmed.
+func (c *call) insist(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
+	for {
+		out, err := c.transactMarked(mark, t)
+		delay := maxRetryPause
+		if errors.Is(err, statusOf(mvccwire.ErrCorrupt)) {
+			delay = c.server.cfg.ElectionTimeout
+		} else if !mayPass(err) {
+			return out, err
+		}
+		if pause.For(c.ctx, delay) != nil {
+			return out, err
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package etcd_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+const timedOut = "etcdserver: request timed out"
+
+// lossyClaims is a cluster in which the test decides the fate of the claims that are made at one node. That node has no replica.
+// The embedded client uses the other node.
+type lossyClaims struct {
+	leaseClient
+	lossy   leaseClient
+	replica *etcdtest.Node
+	group   *flotilla.Group
+	// writes has the claims that the lossy node has not proposed, but reported with an unknown outcome.
+	writes chan []byte
+	// leaderless makes the lossy node refuse other commands. tries counts them, whether they are refused or not.
+	leaderless atomic.Bool
+	tries      atomic.Int64
+}
+
+func startLossyClaims(t *testing.T) *lossyClaims {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	leader := cluster.Leader("default")
+	c := &lossyClaims{
+		leaseClient: newLeaseClient(t, cluster, leader), lossy: newLeaseClient(t, cluster, 3-leader),
+		replica: cluster.Node(leader), writes: make(chan []byte, 2),
+	}
+	c.group = c.replica.Host.Group(cluster.Create("default"))
+	lossy := cluster.Node(3 - leader)
+	lossy.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 {
+			c.writes <- bytes.Clone(command)
+			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
+		}
+		if c.tries.Add(1); c.leaderless.Load() {
+			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
+		}
+		return lossy.Keyspaces.Propose(ctx, g, command)
+	})
+	c.grant(1, 3600)
+	c.leaderless.Store(true)
+	return c
+}
+
+// failedLock returns the write of a Lock with lease 1 whose client was told a timeout.
+func (c *lossyClaims) failedLock() []byte {
+	c.t.Helper()
+	c.expect(timedOut, c.lossy.begin(c.t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
+	return <-c.writes
+}
+
+// recover lets the lossy node reach the leader, and waits for its second command, which shows that the first is dealt with.
+func (c *lossyClaims) recover() {
+	c.t.Helper()
+	c.leaderless.Store(false)
+	before := c.tries.Load()
+	c.until("the withdrawal", func() (bool, error) { return c.tries.Load() >= before+2, nil })
+}
+
+func TestClaimOfUnknownOutcomeIsWithdrawn(t *testing.T) {
+	c := startLossyClaims(t)
+	first, second := c.failedLock(), c.failedLock()
+	sure(c.group.Propose(t.Context(), second))
+	sure(c.group.Propose(t.Context(), first))
+	// Other locks come and go meanwhile, more than a replica keeps notes of.
+	for i := range 150 {
+		name := bytes.Repeat(fmt.Appendf(nil, "%04d", i), 1000) // valid as base64
+		key := c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
+		sure(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
+	}
+	c.awaitKeys(1)
+	c.leaderless.Store(false)
+	c.awaitKeys(0)
+}
+
+func TestClaimThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
+	c := startLossyClaims(t)
+	late := c.failedLock()
+	c.recover()
+	if _, err := c.group.Propose(t.Context(), late); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+		t.Fatalf("the late write of a request that was given up ends with %v", err)
+	}
+}
+
+func TestWithdrawalSparesTheNextTry(t *testing.T) {
+	for _, order := range []string{"lost", "before", "after"} {
+		t.Run(order, func(t *testing.T) {
+			c := startLossyClaims(t)
+			write := c.failedLock()
+			if order == "before" {
+				sure(c.group.Propose(t.Context(), write))
+			}
+			c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
+			if order == "after" {
+				sure(c.group.Propose(t.Context(), write))
+			}
+			c.recover()
+			c.recover()
+			if sure(c.Range(t.Context(), everyKey())).Count != 1 {
+				t.Fatal("the holder's key is gone, so the lock is free for a second holder")
+			}
+		})
+	}
+}
+
+func TestWithdrawalOutlastsALostLeader(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{})
+	c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
+	var failures atomic.Int32
+	node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		if failures.Add(-1) >= 0 {
+			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
+		}
+		return node.Keyspaces.Propose(ctx, g, command)
+	})
+	c.expect("", c.lock(t.Context(), 1, 2))
+	impatient, leave := context.WithCancel(t.Context())
+	c.lock(impatient, 2, 3)
+	failures.Store(3)
+	leave()
+	c.awaitKeys(1)
+}

@@ -1,0 +1,216 @@
+package keyspaces
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"flotilla"
+	"flotilla/internal/budget"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// claimService takes a KeyValue of etcd whose lease field holds a group's id. It answers one byte if every write of that key
+	// was given up, and else nothing.
+	claimService = "keyspace.claim"
+	// maxLedgerBytes bounds the ledger of one replica, and writeBytes is what a write takes in it besides its key.
+	maxLedgerBytes = 256 << 10
+	writeBytes     = 64
+	// maxBarred is the number of requests that a node keeps out of the logs.
+	maxBarred = 4096
+)
+
+var errClaimGivenUp = errors.New("the request for this claim was given up")
+
+// claims tells whose write has made a claim to a lock or a leadership.
+//
+// All requests with one lease write the same key in the same way. So a node that has not heard the outcome of its write cannot
+// see from the key whether that write has landed, or only the client's next try at another node, which may hold the lock by now.
+// Therefore the commands carry a mvccwire.ClaimMark, and each replica notes in a ledger which request wrote at which revision, and
+// which requests were given up since.
+//
+// The ledgers are in memory and no part of the replicated state, so they change nothing that a command does. A ledger may lack
+// writes, but what it has is true. A claim counts as abandoned only if a ledger accounts for all of its writes.
+type claims struct {
+	ledgers sync.Map // of *ledger, by group
+
+	mu sync.Mutex
+	// barred has the requests that were given up before their write came, and order has them from the oldest on.
+	barred map[uint64]bool
+	order  []uint64
+}
+
+// ledger has the marked writes of one replica, oldest first.
+type ledger struct {
+	mu     sync.Mutex
+	writes []claimWrite
+	// Once bytes exceeds room, the ledger is tidied. hold covers the room beyond uncounted.
+	bytes, room int64
+	hold        *budget.Hold
+}
+
+type claimWrite struct {
+	request  uint64
+	key      []byte
+	revision int64
+	givenUp  bool
+}
+
+func (w claimWrite) size() int64 { return writeBytes + int64(len(w.key)) }
+
+// note takes in the marks of a batch that m has applied.
+func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
+	for i, result := range results {
+		mark, marked := mvccwire.ReadClaimMark(batch[i].Data)
+		if !marked {
+			continue
+		}
+		known, found := cs.ledgers.Load(m.group)
+		if !found {
+			known = &ledger{room: uncounted, hold: m.tenant.Memory.Hold()}
+			cs.ledgers.Store(m.group, known)
+		}
+		l := known.(*ledger)
+		if len(mark.Key) == 0 {
+			if !l.giveUp(mark.Request) {
+				cs.bar(mark.Request)
+			}
+		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
+			l.add(m.Machine, claimWrite{request: mark.Request, key: bytes.Clone(mark.Key), revision: answer.Revision})
+		}
+	}
+}
+
+// forget drops the ledger of a replica that has left this node.
+func (cs *claims) forget(g flotilla.GroupID) {
+	if l, found := cs.ledgers.LoadAndDelete(g); found {
+		l.(*ledger).hold.Close()
+	}
+}
+
+func (cs *claims) bar(request uint64) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.barred[request] {
+		return
+	}
+	if len(cs.order) == maxBarred {
+		delete(cs.barred, cs.order[0])
+		cs.order = cs.order[1:]
+	}
+	cs.barred[request], cs.order = true, append(cs.order, request)
+}
+
+// vet is mvcc.Vet, and also refuses the write of a request that was given up while the write was on its way to the leader.
+func (cs *claims) vet(command []byte) error {
+	if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 {
+		cs.mu.Lock()
+		barred := cs.barred[mark.Request]
+		cs.mu.Unlock()
+		if barred {
+			return errClaimGivenUp
+		}
+	}
+	return mvcc.Vet(command)
+}
+
+// giveUp reports whether the ledger has the write of request.
+func (l *ledger) giveUp(request uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.IndexFunc(l.writes, func(w claimWrite) bool { return w.request == request })
+	if i >= 0 {
+		l.writes[i].givenUp = true
+	}
+	return i >= 0
+}
+
+// add is called only by the replica's Apply, so it reads the keyspace's file without the lock.
+func (l *ledger) add(m *mvcc.Machine, w claimWrite) {
+	l.mu.Lock()
+	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
+	l.mu.Unlock()
+	if l.bytes <= l.room {
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w claimWrite) bool { return !stands(m, w) })
+	l.bytes = 0
+	for _, w := range kept {
+		l.bytes += w.size()
+	}
+	l.hold.Shrink(0)
+	if l.room = min(2*l.bytes, maxLedgerBytes); l.room <= uncounted || l.hold.TryTake(l.room-uncounted) != nil {
+		l.room = uncounted
+	}
+	for ; l.bytes > l.room/2; kept = kept[1:] {
+		l.bytes -= kept[0].size()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.writes = slices.Clone(kept)
+}
+
+// stands reports whether the key that w wrote has not been deleted since.
+func stands(m *mvcc.Machine, w claimWrite) bool {
+	const key, keysOnly, maxCreateRevision, pairs = 1, 8, 13, 2 // fields of etcd's RangeRequest and RangeResponse
+	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, key, w.key)
+	b, err := m.Query(mvccwire.AppendInt(mvccwire.AppendBool(query, keysOnly, true), maxCreateRevision, w.revision))
+	if err != nil {
+		return true
+	}
+	var fields [pairs + 1][]byte
+	answer, err := mvccwire.ReadAnswer(b)
+	return err != nil || mvccwire.Decode(answer.Message, nil, fields[:]) != nil || fields[pairs] != nil
+}
+
+// abandoned reports whether all writes that have made kv were given up.
+func (l *ledger) abandoned(kv mvccwire.KeyValue) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	revisions := map[int64]bool{} // a replica that is rebuilt applies commands again
+	for _, w := range l.writes {
+		if w.givenUp && w.revision >= kv.CreateRevision && w.revision <= kv.ModRevision && bytes.Equal(w.key, kv.Key) {
+			revisions[w.revision] = true
+		}
+	}
+	return kv.Version > 0 && int64(len(revisions)) == kv.Version
+}
+
+func (cs *claims) serve(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	kv, err := mvccwire.ReadKeyValue(request)
+	if err != nil {
+		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
+	}
+	if l, found := cs.ledgers.Load(flotilla.GroupID(kv.Lease)); found && l.(*ledger).abandoned(kv) {
+		return []byte{1}, nil
+	}
+	return nil, nil
+}
+
+// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the claim kv were given up.
+// It asks all voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to
+// other programs.
+func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	kv.Value, kv.Lease = nil, int64(g)
+	request := kv.Append(nil)
+	placed, _ := n.host.View().FindGroup(g)
+	answers := make(chan bool, len(placed.Members.Voters))
+	for _, voter := range placed.Members.Voters {
+		go func() {
+			reply, err := n.host.Call(ctx, voter, claimService, request)
+			answers <- err == nil && len(reply) > 0
+		}()
+	}
+	for range placed.Members.Voters {
+		if <-answers {
+			return true
+		}
+	}
+	return false
+}

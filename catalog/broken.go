@@ -10,7 +10,9 @@ import (
 // directory, and Since (Group.SinceOf) names the replica, so a late report cannot hit a newer one.
 //
 // The replica then counts as lost: the group removes the node, the node destroys the replica, and the group adds it again. If the
-// other voters are no quorum, the outcome is RefusedQuorum and the replica is kept for salvage. Result.Value is Since.
+// other voters are no quorum, the outcome is RefusedQuorum and the replica is kept for salvage. That check knows only of the
+// damage that was reported before, so Done does not prove a quorum: the node keeps the replica until the group has removed it.
+// Result.Value is Since.
 type ReplicaBroken struct {
 	ID         wire.GroupID
 	Node       wire.NodeID

@@ -404,7 +404,7 @@ func TestBrokenReplica(t *testing.T) {
 	wantResults(t, apply(t, c, 1, stranger, broken(3, 4), ReplicaBroken{ID: 77}, ReplicaBroken{ID: 0, Node: 3, Generation: 3}, broken(3, 0), broken(3, 0), broken(2, 0)),
 		Result{RefusedGeneration, 3}, Result{Unchanged, 4}, Result{RefusedUnknown, 77}, Result{RefusedInvalid, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{RefusedQuorum, 0})
 	g := group(t, c, 1)
-	if !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(2) || g.LeftAt(3) != 1 || g.ReplicaSince(3) != wire.MaxNumber || g.Settled() {
+	if !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(2) || g.LeftAt(3) != 1 || g.ReplicaSince(3) != 0 || g.Settled() {
 		t.Errorf("broken: %+v", g)
 	}
 	apply(t, c, 1, report(10, nodes(1, 2)))

@@ -60,10 +60,12 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
 // ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the catalog no longer has its index,
-// and it may not have caught up. It then gets the highest index, so it never counts.
+// and it may not have caught up. It then gets the highest index, so it never counts. A replica that was reported as damaged counts
+// until its removal: if it runs, the damage has passed, and the group may need its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	known := g.Deleted || len(g.Members.Voters) > 0
-	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) {
+	reported := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1) // an earlier index is that of a removal
+	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reported {
 		return wire.MaxNumber
 	}
 	return g.SinceOf(n)

@@ -1,5 +1,7 @@
 package raft
 
+import "flotilla/raft/wire"
+
 // A host may know that its replica would be a poor leader, for example because its state machine hangs. It then calls SetUnfit.
 // An unfit replica votes and replicates as any other, and only avoids the leadership:
 //
@@ -14,6 +16,20 @@ const byUnfitLeader = 1
 
 // SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host calls TransferTo.
 func (c *Core) SetUnfit(unfit bool) { c.unfit = unfit }
+
+// UnfitFollowers returns the followers of a leader that declined the leadership when they were last heard. Unlike Status, it
+// allocates only if there are any.
+func (c *Core) UnfitFollowers() (nodes []wire.NodeID) {
+	if c.role != Leader {
+		return nil
+	}
+	for i := range c.lead.followers {
+		if f := &c.lead.followers[i]; f.Unfit {
+			nodes = append(nodes, f.Node())
+		}
+	}
+	return nodes
+}
 
 // campaignDelay returns the ticks that this replica leaves to fitter ones after its election timeout.
 func (c *Core) campaignDelay() int {

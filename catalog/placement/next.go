@@ -15,6 +15,8 @@ type View struct {
 	Members wire.Membership
 	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
 	Alive func(wire.NodeID) bool
+	// Unfit are the followers that decline the leadership.
+	Unfit []wire.NodeID
 	// Settled says that the leader has not changed for a while, so leadership may move to balance the load.
 	Settled bool
 }
@@ -105,11 +107,13 @@ func (d *duty) takeOutLost() Step {
 // takeOutRemoved removes a member whose node is gone for good.
 func (d *duty) takeOutRemoved() Step { return d.takeOut(d.removed) }
 
-// takeOut removes the first voter that is gone, or all learners that are.
+// takeOut removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
+// quorum: its damage may pass, and a removal that waits in the log would then be committed with its own vote.
 func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
+		case !d.removed(n) && !d.othersServe(n):
 		case n == d.w.Self:
 			if s := d.handOver(); s.Kind != Nothing {
 				return s
@@ -119,6 +123,12 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 		}
 	}
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, gone)...)
+}
+
+// othersServe reports whether a majority of the voters other than n is alive.
+func (d *duty) othersServe(n wire.NodeID) bool {
+	serving := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n && d.alive(x) })
+	return 2*len(serving) > len(d.m.Voters)-1
 }
 
 // add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
@@ -178,27 +188,41 @@ func (d *duty) spares(n wire.NodeID) bool {
 func (d *duty) prefer() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
-		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.fit(n) })
+		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.willing(n) })
 		if len(whole) > 0 {
 			to = whole[0]
 		}
 	}
-	if !d.w.Settled || to == d.w.Self || !d.fit(to) {
+	if !d.willing(to) && d.draining(d.w.Self) { // any other node is better than one that is about to stop
+		others := filter(d.m.Voters, func(n wire.NodeID) bool { return d.willing(n) && !d.draining(n) })
+		if len(others) > 0 && to != wire.NoNode {
+			to = others[0]
+		}
+	}
+	if !d.w.Settled || to == d.w.Self || !d.willing(to) {
 		return Step{}
 	}
 	return Step{Kind: Transfer, To: to}
 }
 
-// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter.
+// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter. Among the wanted
+// and among the others, those that decline come last. They take over only from a leader that is unfit too.
 func (d *duty) handOver() Step {
-	for _, list := range [...][]wire.NodeID{{d.g.Leader}, d.g.Voters, d.m.Voters} {
-		for _, n := range list {
-			if n != d.w.Self && d.fit(n) {
-				return Step{Kind: Transfer, To: n}
-			}
+	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
+	for _, n := range slices.Concat(filter(wanted, d.willing), filter(wanted, d.fit), filter(d.m.Voters, d.willing), filter(d.m.Voters, d.fit)) {
+		if n != d.w.Self {
+			return Step{Kind: Transfer, To: n}
 		}
 	}
 	return Step{}
+}
+
+// willing reports whether n can lead and does not decline to.
+func (d *duty) willing(n wire.NodeID) bool { return d.fit(n) && !slices.Contains(d.w.Unfit, n) }
+
+func (d *duty) draining(n wire.NodeID) bool {
+	node, _ := d.v.Topology.Find(n)
+	return node.State == catalog.NodeDraining
 }
 
 // fit reports whether n can lead: it votes, is alive, and is neither removed nor lost.

@@ -19,6 +19,7 @@ func TestNext(t *testing.T) {
 		wanted   catalog.Group
 		members  m
 		down     ids
+		unfit    ids
 		restless bool
 		want     string
 	}{
@@ -32,6 +33,7 @@ func TestNext(t *testing.T) {
 
 		{name: "lost voter", wanted: lost(group(1, 1, ids{1, 2, 3, 4}), 3), members: m{Voters: ids{1, 2, 3}}, want: "remove 3 @5"},
 		{name: "lost voter that is down and wanted nowhere", wanted: lost(group(1, 1, ids{1, 2}), 3), members: m{Voters: ids{1, 2, 3}}, down: ids{3}, want: "remove 3 @5"},
+		{name: "lost voter that serves and is needed", wanted: lost(group(1, 1, ids{1, 2, 3}), 3), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "nothing"},
 		{name: "two lost voters", wanted: lost(group(1, 1, ids{1, 2, 3}), 2, 3), members: m{Voters: ids{1, 2, 3}}, want: "remove 2 @5"},
 		{name: "lost learners", wanted: lost(group(1, 1, ids{1, 2, 3}), 2, 3), members: m{Voters: ids{1}, Learners: ids{2, 3}}, want: "remove 2 remove 3 @5"},
 		{name: "after the lost", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2}}, want: "learner 3 @5"},
@@ -65,6 +67,8 @@ func TestNext(t *testing.T) {
 		{name: "the others before us", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 3, 4}}, want: "remove 3 @5"},
 		{name: "hand over before we go", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, restless: true, want: "transfer to 4"},
 		{name: "hand over to who is well", wanted: group(1, 4, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3, 4}}, down: ids{4}, want: "transfer to 2"},
+		{name: "hand over to who is fit", wanted: group(1, 4, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3, 4}}, unfit: ids{2, 4}, want: "transfer to 3"},
+		{name: "hand over though all decline", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, unfit: ids{2, 4}, want: "transfer to 4"},
 		{name: "hand over before we are demoted", wanted: group(0, 0, ids{2}, 1), members: m{Voters: ids{1, 2}}, want: "transfer to 2"},
 		{name: "nobody to hand over to", wanted: group(1, 2, ids{2}), members: m{Voters: ids{1, 2}}, down: ids{2}, want: "nothing"},
 		{name: "the last voter stays", wanted: group(1, 2, ids{2}), members: m{Voters: ids{1}, Learners: ids{2}}, want: "nothing"},
@@ -73,6 +77,8 @@ func TestNext(t *testing.T) {
 		{name: "prefer, not so soon", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, restless: true, want: "nothing"},
 		{name: "prefer, but it is down", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "nothing"},
 		{name: "prefer, but it has no vote", wanted: group(1, 4, ids{1, 2, 4}), members: m{Voters: ids{1, 2}, Learners: ids{4}}, want: "nothing"},
+		{name: "prefer, but it declines", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, unfit: ids{2}, want: "nothing"},
+		{name: "drained, and the preferred declines", nodes: "1d 2a 3a", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, unfit: ids{2}, want: "transfer to 3"},
 		{name: "prefer anybody", wanted: group(1, 0, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, want: "nothing"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -88,7 +94,7 @@ func TestNext(t *testing.T) {
 				id = wire.MetadataGroup
 			}
 			got := words(placement.Next(city(3, test.nodes, test.wanted), id, placement.View{
-				Self: 1, Members: test.members, Settled: !test.restless,
+				Self: 1, Members: test.members, Settled: !test.restless, Unfit: test.unfit,
 				Alive: func(n wire.NodeID) bool { return n != 1 && !slices.Contains(test.down, n) },
 			}))
 			if got != test.want {

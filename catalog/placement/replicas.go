@@ -23,8 +23,9 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 // Replicas decides which replicas node self must create and destroy, in order of id. here lists those that it has.
 //
 // It follows the reported memberships, never the wanted ones. A replica is thus created only after the change that adds it is
-// committed, and destroyed only after the change that removes it. Group 0 is left alone: founding or joining creates it. A group
-// that v does not know is left alone too, because a deleted group would have a tombstone.
+// committed, and destroyed only after the change that removes it. That holds for a lost one too: only that change proves that the
+// group has a majority without it. Group 0 is left alone: founding or joining creates it. A group that v does not know is left
+// alone too, because a deleted group would have a tombstone.
 func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)
@@ -37,7 +38,7 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 		switch _, is := slices.BinarySearch(has, g.ID); {
 		case hosted && !is:
 			create = append(create, g.ID)
-		case !hosted && is:
+		case !hosted && is && !g.Members.Contains(self):
 			destroy = append(destroy, g.ID)
 		}
 	}

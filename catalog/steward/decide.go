@@ -51,7 +51,7 @@ func Decide(o *Observation) Decision {
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
-		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted { // whoever closed it may have failed since
+		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted { // the node that closed it may have failed since
 			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{ID: r.Group}}))
 		}
 		if r.Out { // it may turn out to be damaged later
@@ -162,7 +162,7 @@ func (o *Observation) importTasks() (tasks []Task) {
 // leaderTasks returns the next step of a group that this node leads, if there is one.
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
-	step := placement.Next(o.View, r.Group, placement.View{Self: o.Self, Members: r.Members, Alive: serves, Settled: r.Settled})
+	step := placement.Next(o.View, r.Group, placement.View{Self: o.Self, Members: r.Members, Alive: serves, Unfit: r.Unfit, Settled: r.Settled})
 	switch step.Kind {
 	case placement.Report:
 		// The barrier puts the commit index of the change on the disks of a majority. Without it, a removed node could
@@ -170,6 +170,10 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		report := catalog.ReportMembers{ID: r.Group, Members: r.Members}
 		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
 	case placement.Change:
+		if g, _ := o.View.FindGroup(r.Group); len(g.Lost) > 0 {
+			// Another voter may have failed a moment ago. The barrier shows a majority before a removal goes into the log.
+			return []Task{groupTask(r.Group, "change the members", Barrier{}, ChangeMembers{step.Changes})}
+		}
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}
 	case placement.Transfer:
 		t := groupTask(r.Group, fmt.Sprintf("hand leadership to node %d", step.To), Transfer{step.To})

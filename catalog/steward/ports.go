@@ -41,6 +41,8 @@ type Replica struct {
 	Out, Damaged bool
 	// Refusing are the nodes that answer that they do not serve the group.
 	Refusing []wire.NodeID
+	// Unfit are the followers that decline the leadership, if this replica leads.
+	Unfit []wire.NodeID
 	// Closed says that the group was closed through its log, as the first step of its deletion. The replica is Out then.
 	Closed bool
 }

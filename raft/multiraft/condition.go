@@ -1,6 +1,8 @@
 package multiraft
 
 import (
+	"slices"
+
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -108,10 +110,21 @@ func (g *group) newlyStuck() bool {
 	return g.ailment() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
 }
 
+func (g *group) unfitFollowers() []wire.NodeID {
+	if nodes := g.declining.Load(); nodes != nil {
+		return *nodes
+	}
+	return nil
+}
+
 // heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
 func (w *worker) heedCondition(g *group) {
 	if now := g.condition(); now != g.told {
 		g.told = now
+		g.changed()
+	}
+	if now := g.core.UnfitFollowers(); !slices.Equal(now, g.unfitFollowers()) {
+		g.declining.Store(new(now))
 		g.changed()
 	}
 	unfit := w.unfit(g)

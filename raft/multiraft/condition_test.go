@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -51,6 +52,11 @@ func TestSickLeaderHandsOver(t *testing.T) {
 				_ = healthy.TransferLeader(within(time.Minute), 1, sick.id)
 				if s, _ := healthy.GroupStatus(1); s.Leader == sick.id || sick.engine.Condition(1) != want {
 					t.Errorf("node %d is %v, and node %d leads", sick.id, sick.engine.Condition(1), s.Leader)
+				}
+				if s, _ := healthy.GroupStatus(1); want != Stalled { // a stalled follower answers nothing
+					if s, _ = c.nodes[s.Leader].engine.GroupStatus(1); !slices.Equal(s.Unfit, []wire.NodeID{sick.id}) {
+						t.Errorf("the leader takes %v for unfit, want node %d", s.Unfit, sick.id)
+					}
 				}
 			})
 		})

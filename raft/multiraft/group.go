@@ -59,7 +59,9 @@ type group struct {
 	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
 	// refusing are the keys of refused; by the worker, nil before the first.
 	refusing atomic.Pointer[[]wire.NodeID]
-	bytes    atomic.Int64 // waiting commands and requests
+	// declining are the followers that decline the leadership; by the worker, nil before the first.
+	declining atomic.Pointer[[]wire.NodeID]
+	bytes     atomic.Int64 // waiting commands and requests
 	// nextAbort is the tick from which RequestPanicked is emitted again.
 	nextAbort atomic.Int64
 

@@ -32,6 +32,8 @@ type GroupStatus struct {
 	Snapshot wire.Index
 	// Refusing are the peers that answered last that they do not serve the group, sorted; immutable.
 	Refusing []wire.NodeID
+	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
+	Unfit []wire.NodeID
 	// WaitingBytes is the room taken by commands and requests that wait here.
 	WaitingBytes int64
 	// Err is not nil when the replica is quarantined.
@@ -99,7 +101,7 @@ func (g *group) status() GroupStatus {
 		Members: v.members, SteadyTicks: int(g.e.ticks.Load() - since), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
 	}
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
-	s.Condition = g.condition()
+	s.Condition, s.Unfit = g.condition(), g.unfitFollowers()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
 		heard := g.overheard.Load()

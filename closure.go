@@ -64,7 +64,9 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 	if doubt {
 		return &Error{Code: CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
 	}
-	return &Error{Code: CodeUnsafe, Group: id, Detail: "it has no leader, and replicas out of reach could go on taking writes: " + next}
+	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
+	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then ends when a majority is back; "
+	return &Error{Code: CodeUnsafe, Group: id, Detail: "it has no leader, and replicas out of reach could go on taking writes; " + earlier + next}
 }
 
 // closeRound is what the members of a group have answered to a request to close it.

@@ -1,6 +1,8 @@
 package flotilla_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +43,37 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 		pauseFor(t, 3*time.Second)
 		_, err = h.Admin().FindKeyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
+	})
+}
+
+// The group closes while group 0 has no majority, so the deletion cannot finish.
+func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
+	fleet(t, 5, func(t *testing.T, c *testCluster) {
+		ctx := t.Context()
+		id := createKeyspace(t, c.hosts[1], "a")
+		placed, _ := c.hosts[1].View().FindGroup(id)
+		for node := range c.addrs {
+			if node != placed.Voters[0] && node != placed.Voters[1] {
+				c.close(node)
+			}
+		}
+		pauseFor(t, 5*time.Second)
+		leader, err := c.hosts[placed.Voters[0]].Group(id).WaitLeader(ctx)
+		check(t, err)
+		h := c.hosts[leader]
+		_, err = h.Call(ctx, leader, "flotilla.close", []byte{byte(id)})
+		check(t, err)
+		for _, repeat := range []func(context.Context) error{
+			func(ctx context.Context) error { return h.Admin().DeleteKeyspace(ctx, "a") },
+			func(ctx context.Context) error { return h.Admin().ForceDeleteKeyspace(ctx, "a") },
+			func(ctx context.Context) error { return h.Admin().DeleteGroup(ctx, id) },
+		} {
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+			if err := repeat(ctx); flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || !strings.Contains(err.Error(), "it is closed") {
+				t.Errorf("the repeated deletion says: %v", err)
+			}
+			cancel()
+		}
 	})
 }
 

@@ -71,7 +71,7 @@ func aboutKeyspace(name string, e *Error) *Error {
 	if e.Ambiguous() {
 		e.Hint = listHint
 	} else if e.Code == codeTimeout && errors.Is(e.Err, errLost) {
-		e.Code, e.Hint = "unreachable", "nothing was changed: try again"
+		e.Code, e.Hint = "unreachable", "this request changed nothing: try again"
 	}
 	return e
 }

@@ -2,6 +2,7 @@ package steward
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"flotilla/catalog"
@@ -12,15 +13,16 @@ import (
 //
 // The group is first closed through its own log, so that it acknowledges nothing after the call. That takes a majority of its
 // voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome if the group may still close. The replicas of a closed group
-// finish the deletion by themselves. A group that is out of service on a majority needs no closing.
+// finish the deletion by themselves; until then a node with such a replica answers a repeated call with CodeUnknownOutcome too.
+// A group that is out of service on a majority needs no closing.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.deleteGroup(ctx, id, Gently)
+	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
 // ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group. Replicas that run but are cut off
 // from group 0 may go on acknowledging writes, and these are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.deleteGroup(ctx, id, Force)
+	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
 // DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free again afterwards.
@@ -35,10 +37,31 @@ func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
 
 func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
 	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
-	if err != nil {
+	if err == nil {
+		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
+	}
+	if last, known := a.s.cfg.Meta.View().NameHolder(name); known { // group 0 did not answer
+		return a.unlessClosed(last, err)
+	}
+	return err
+}
+
+// unlessClosed returns the error of a deletion, unless the replica here has seen an earlier one close the group. A refusal would
+// then suggest that the group lives on.
+func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
+	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
 	}
-	return a.deleteGroup(ctx, id, how)
+	g, found := a.s.cfg.Meta.View().FindGroup(id)
+	if r, _ := a.s.cfg.Engine.Replica(id); r.Closed && found && !g.Deleted {
+		return closedOnly(id, err)
+	}
+	return err
+}
+
+// closedOnly is the error of a deletion whose group is closed, but which group 0 has not taken because of cause.
+func closedOnly(id wire.GroupID, cause error) error {
+	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: cause, Detail: "it is closed for good, and is deleted as soon as group 0 takes the change"}
 }
 
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
@@ -65,7 +88,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	}
 	r, err := a.s.insist(ctx, catalog.DeleteGroup{ID: id})
 	if err != nil || r.Outcome.Refused() {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is closed, and is deleted as soon as group 0 takes the change"}
+		return closedOnly(id, err)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/INTERFACES.md lists paths, parameters and limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
 	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's present state rules this out: see flotilla status"},
-	wire.CodeUnsafe:         {"unsafe", ClassFenced, "nothing was changed; the message names the risk or a safe way"},
+	wire.CodeUnsafe:         {"unsafe", ClassFenced, "this request changed nothing; the message names the risk or a safe way"},
 	wire.CodeForbidden:      {"forbidden", ClassAuth, "use a certificate with another role: flotilla cert client --help"},
 }
 

@@ -38,3 +38,13 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 		t.Errorf("past the last revision: %v", err)
 	}
 }
+
+func TestBumpEndsTheAlarmThatHistoryHasRaised(t *testing.T) {
+	old, r := start(t, mvcc.Options{}), start(t, mvcc.Options{})
+	old.apply(mvccwire.SetQuota(3500), put("a", 1000), put("a", 1000), put("a", 1000))
+	old.expect(mvccwire.ErrNoSpace, put("a", 1000))
+	var bumped bytes.Buffer
+	must(t, state.Bump(&bumped, bytes.NewReader(old.state()), 1000))
+	must(t, r.Restore(1, &bumped))
+	r.make(1).expect(nil, put("a", 1000))
+}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -268,4 +270,55 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// A leader that was deposed leaves its proposals unanswered.
+func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 200 * time.Millisecond }})
+	c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
+	var replaced atomic.Bool
+	node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		if mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew || replaced.Swap(true) {
+			return node.Keyspaces.Propose(ctx, g, command)
+		}
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) > 200*time.Millisecond {
+			t.Errorf("the first try may take %v, which is more than an election timeout", time.Until(deadline))
+		}
+		<-ctx.Done()
+		return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
+	})
+	c.grant(1, 3600)
+	stream := sure(c.LeaseKeepAlive(t.Context()))
+	wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+	if r, err := stream.Recv(); err != nil || r.TTL != 3600 {
+		t.Fatalf("the keep-alive ends with %v, %v", r, err)
+	}
+}
+
+func TestRefusedExpiryIsTriedAgain(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 500 * time.Millisecond }})
+	c, ctx, host := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Host
+	applied := func() flotilla.Index { return sure(host.Group(cluster.Create("default")).Position(ctx)).Applied }
+	alarm := func(action pb.AlarmRequest_AlarmAction) {
+		sure(pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: 1, Alarm: pb.AlarmType_CORRUPT}))
+	}
+	leases := func() int { return len(sure(c.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})).Leases) }
+	c.grant(7, 1)
+	alarm(pb.AlarmRequest_ACTIVATE)
+	before := applied()
+	c.expectUnhealthy("ALARM CORRUPT")
+	c.until("the refused expiry", func() (bool, error) { return applied() > before || leases() == 0, nil }) // a slow machine misses it
+	alarm(pb.AlarmRequest_DEACTIVATE)
+	c.until("the lease to end", func() (bool, error) { return leases() == 0, nil })
+}
+
+func (c leaseClient) expectUnhealthy(reason string) {
+	c.t.Helper()
+	response := sure((&http.Transport{DisableKeepAlives: true}).RoundTrip(sure(http.NewRequestWithContext(c.t.Context(), http.MethodGet, c.url+"/health", nil))))
+	defer response.Body.Close()
+	if body := sure(io.ReadAll(response.Body)); !bytes.Contains(body, []byte(reason)) {
+		c.t.Errorf("/health says %s, want %s", body, reason)
+	}
 }

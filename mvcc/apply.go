@@ -152,6 +152,7 @@ func (d *draft) command(c flotilla.Command) error {
 }
 
 func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
+	d.exact = mvccwire.IsExact(message)
 	switch op {
 	case mvccwire.OpPut:
 		p, err := parsePut(message)

@@ -18,6 +18,7 @@ type draft struct {
 
 	changes int64       // made by the current command
 	undo    []tree.Undo // of the current command
+	exact   bool        // whether the current command has the mark of mvccwire.Exact
 	notices []notice
 	answers
 	metering

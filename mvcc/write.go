@@ -51,6 +51,9 @@ func (d *draft) put(p *putRequest) error {
 		}
 	}
 	d.change(old, kv)
+	if d.exact && d.head.room() < 0 {
+		return mvccwire.ErrNoSpace
+	}
 	return nil
 }
 

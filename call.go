@@ -56,10 +56,14 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 	if calls.IsCall(request) {
 		return in.host.calls.Serve(ctx, from, request)
 	}
-	ctx, built := budget.WithKeeper(ctx)
-	defer built.Close() // by then a parked reply counts by itself
+	id := multiraft.ForwardedTo(request)
+	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.placed(id).Name != "" {
+		built := memory(id).Hold()
+		defer built.Close() // by then a parked reply counts by itself
+		ctx = budget.WithCopy(ctx, built)
+	}
 	reply, err := in.Engine.HandleForward(ctx, from, request)
-	return in.parkLarge(from, multiraft.ForwardedTo(request), reply, err)
+	return in.parkLarge(from, id, reply, err)
 }
 
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {

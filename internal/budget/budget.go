@@ -24,6 +24,8 @@ const (
 	reservePart = 8
 	// modestPart is the fraction of the reserve up to which an account is modest.
 	modestPart = 64
+	// overdraftPart is the fraction of Account.Most by which an account may be overdrawn.
+	overdraftPart = 8
 )
 
 // Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and holds, are safe for
@@ -52,10 +54,15 @@ func (b *Budget) Used() int64 {
 // shared returns the part of the budget that is not reserved.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
+// modest returns the size up to which an account may use the reserve.
+func (b *Budget) modest() int64 { return b.limit / reservePart / modestPart }
+
 // Account is what one keyspace holds. It needs no closing.
 type Account struct {
 	budget *Budget
 	used   int64
+	// overdrawn is the part of used that was granted beyond the rule.
+	overdrawn int64
 	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never get its turn.
 	queued int
 	// blocked says that grant has passed over one of those.
@@ -88,12 +95,24 @@ func (h *Hold) fits(n int64) bool {
 	a, b := h.account, h.account.budget
 	own, free := a.used+n, b.shared()-b.used-n
 	switch {
-	case own <= b.limit/reservePart/modestPart:
+	case own <= b.modest():
 		return b.used+n <= b.limit
 	case h.small(n):
 		return own <= smallFactor*free
 	}
 	return own <= free
+}
+
+// mayOverdraw applies the rule to the overdraft alone, and caps that and the account. The caller holds the lock.
+func (a *Account) mayOverdraw(n int64) bool {
+	b, debt := a.budget, a.overdrawn+n
+	switch {
+	case a.used+n > b.shared()/4*3:
+		return false
+	case debt <= b.modest():
+		return b.used+n <= b.limit
+	}
+	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.Most()/overdraftPart)
 }
 
 func (h *Hold) small(more int64) bool { return h.size+more <= Small }
@@ -103,6 +122,12 @@ func (h *Hold) add(n int64) {
 	h.size += n
 	h.account.used += n
 	h.account.budget.used += n
+	h.setOverdrawn(min(h.overdrawn, h.size))
+}
+
+func (h *Hold) setOverdrawn(n int64) {
+	h.account.overdrawn += n - h.overdrawn
+	h.overdrawn = n
 }
 
 // waiter is a call of Hold.Take that has found no room.

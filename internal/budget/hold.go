@@ -11,9 +11,10 @@ import (
 // A hold that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
 // built, calls Shrink, and waits for the whole.
 type Hold struct {
-	account *Account
-	size    int64
-	closed  bool
+	account   *Account
+	size      int64
+	overdrawn int64 // the part of size that Overdraw has granted
+	closed    bool
 }
 
 // Hold returns an empty hold on a.
@@ -39,6 +40,31 @@ func (h *Hold) TryTake(n int64) error {
 		return nil
 	}
 	return h.refusal(n)
+}
+
+// TrySpare is TryTake for memory that the caller can do without. However small h is, it leaves the room of small holds alone.
+func (h *Hold) TrySpare(n int64) bool {
+	a, b := h.account, h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return a.used+n <= max(b.modest(), b.shared()-b.used-n) && h.takeNow(n)
+}
+
+// Overdraw is TryTake for what an admitted stream needs for a moment in order to go on. It grants a little more than the account's
+// share, which idle streams may have used up for good.
+func (h *Hold) Overdraw(n int64) error {
+	b := h.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if h.takeNow(n) {
+		return nil
+	}
+	if h.closed || !h.account.mayOverdraw(n) {
+		return h.refusal(n)
+	}
+	h.add(n)
+	h.setOverdrawn(h.overdrawn + n)
+	return nil
 }
 
 func (h *Hold) takeNow(n int64) bool {
@@ -111,9 +137,11 @@ func (h *Hold) Split(n int64) *Hold {
 	b := h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	part := h.account.Hold()
+	part, overdrawn := h.account.Hold(), min(n, h.overdrawn)
+	h.setOverdrawn(h.overdrawn - overdrawn)
 	h.add(-min(n, h.size))
 	part.add(n)
+	part.setOverdrawn(overdrawn)
 	return part
 }
 
@@ -132,11 +160,32 @@ func (h *Hold) Close() {
 
 type holdKey struct{}
 
+// carried is what a context carries.
+type carried struct {
+	hold   *Hold
+	copies int64
+}
+
 // With returns a context that carries h to the code that builds or fetches the request's answer.
-func With(ctx context.Context, h *Hold) context.Context { return context.WithValue(ctx, holdKey{}, h) }
+func With(ctx context.Context, h *Hold) context.Context {
+	return context.WithValue(ctx, holdKey{}, carried{h, 1})
+}
+
+// WithCopy is With for an answer that will be copied, as into a reply to another node.
+func WithCopy(ctx context.Context, h *Hold) context.Context {
+	return context.WithValue(ctx, holdKey{}, carried{h, 2})
+}
 
 // From returns the hold that ctx carries, or nil.
 func From(ctx context.Context) *Hold {
-	h, _ := ctx.Value(holdKey{}).(*Hold)
-	return h
+	c, _ := ctx.Value(holdKey{}).(carried)
+	return c.hold
+}
+
+// Copies returns how many times the answer's size the hold of ctx must pay. Without one it assumes a copy.
+func Copies(ctx context.Context) int64 {
+	if c, _ := ctx.Value(holdKey{}).(carried); c.hold != nil {
+		return c.copies
+	}
+	return 2
 }

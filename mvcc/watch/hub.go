@@ -44,8 +44,13 @@ func (h *Hub) Publish(b Batch) {
 		}
 		h.revision = b.Compacted - 1
 	} else {
-		for i := range b.Events {
-			h.publish(&b.Events[i])
+		for rest := b.Events; len(rest) > 0; {
+			var events []Event
+			events, rest = firstRevision(rest)
+			bytes := queuedSize(events)
+			for i := range events {
+				h.publish(&events[i], bytes)
+			}
 		}
 		h.revision = b.Through
 	}
@@ -56,7 +61,8 @@ func (h *Hub) Publish(b Batch) {
 	h.waiting = nil
 }
 
-func (h *Hub) publish(e *Event) {
+// publish queues e, whose whole revision takes that many bytes.
+func (h *Hub) publish(e *Event, bytes int) {
 	var shared *Event
 	h.matches = h.live.root.appendMatches(h.matches[:0], e.Key)
 	defer clear(h.matches)
@@ -64,10 +70,11 @@ func (h *Hub) publish(e *Event) {
 		if !w.wants(e) {
 			continue
 		}
-		if !w.stream.admit(e.Revision) {
+		if !w.stream.admit(e.Revision, bytes) {
 			w.next = e.Revision
 			w.wasLive = true
 			w.moveTo(&w.stream.behind)
+			w.stream.wake() // its queue may be empty
 			continue
 		}
 		if shared == nil {

@@ -19,8 +19,8 @@ const (
 type queue struct {
 	maxBytes  int
 	wake      func()
-	pay       func(bytes int) bool // nil, or see Stream.Meter
-	paid      int                  // how many of bytes pay knows
+	pay       func(bytes int, exist bool) bool // nil, or see Stream.Meter
+	paid      int                              // how many bytes pay has counted since the queue was empty
 	responses []Response
 	events    []*Event
 	firstRuns []run // room for the first run of responses to come
@@ -31,22 +31,36 @@ type queue struct {
 	admitted  int64 // the last revision that Publish began to queue
 }
 
-// admit reports whether Publish may queue an event of a revision. It admits all of a revision or nothing.
-func (q *queue) admit(revision int64) bool {
-	if q.admitted != revision && q.bytes < q.maxBytes && q.settle() {
+// admit reports whether Publish may queue an event of a revision whose events take that many bytes. It admits all of a revision
+// or nothing.
+func (q *queue) admit(revision int64, bytes int) bool {
+	if q.admitted != revision && q.bytes < q.maxBytes && q.cover(q.bytes+bytes, false) {
 		q.admitted = revision
 	}
 	return q.admitted == revision
 }
 
-// settle tells pay what the queue has grown by, and reports whether it may grow further. A short queue always may.
-func (q *queue) settle() bool {
-	if q.pay == nil || q.bytes < payBytes {
+// cover has pay count the queue as that many bytes at least, and reports whether it does. A short queue needs no payment.
+func (q *queue) cover(bytes int, exist bool) bool {
+	if q.pay == nil || bytes < payBytes || bytes <= q.paid {
 		return true
 	}
-	owed := q.bytes - q.paid
-	q.paid = q.bytes
-	return q.pay(owed)
+	if !q.pay(bytes-q.paid, exist) {
+		return false
+	}
+	q.paid = bytes
+	return true
+}
+
+// settle tells pay of what is in the queue already.
+func (q *queue) settle() { q.cover(q.bytes, true) }
+
+// queuedSize returns the most that events take in a queue, without their responses.
+func queuedSize(events []Event) (bytes int) {
+	for i := range events {
+		bytes += eventCost + events[i].size()
+	}
+	return bytes
 }
 
 // push queues r and returns its number.

@@ -33,9 +33,10 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	return &Stream{hub: h, watches: map[int64]*watch{}, queue: queue{maxBytes: maxBytes, wake: wake}}
 }
 
-// Meter has the stream tell pay of the bytes that it has queued, before it queues another revision and in Take. If pay returns
-// false, the queue counts as full. pay must not call the hub.
-func (s *Stream) Meter(pay func(bytes int) (room bool)) { s.pay = pay }
+// Meter has the stream tell pay of the bytes of its queue, until the next Take. Before it queues a revision it asks for them, and
+// if pay returns false, the queue counts as full. Bytes that exist already, pay must count and return true. Those are the first
+// revision of a CatchUp and the events of a Pass, for which their caller must have room. pay must not call the hub.
+func (s *Stream) Meter(pay func(bytes int, exist bool) (counted bool)) { s.pay = pay }
 
 // Close ends all watches without a response.
 func (s *Stream) Close() {
@@ -137,16 +138,17 @@ func (s *Stream) CatchUp(b Batch) {
 	}
 	through, before := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
-		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.settle() {
-			through = rest[0].Revision - 1
-			break
-		}
 		var events []Event
 		events, rest = firstRevision(rest)
+		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.cover(s.bytes+queuedSize(events), false) {
+			through = events[0].Revision - 1
+			break
+		}
 		for _, e := range events {
 			s.replay(&e, b)
 		}
 	}
+	s.settle()
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through {
 			continue

@@ -136,13 +136,32 @@ func TestCompactionSparesAWatchThatABurstPutBehind(t *testing.T) {
 }
 
 func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
-	s, paid := NewHub(1).Open(1<<20, func() {}), 0
-	s.Meter(func(bytes int) bool { paid += bytes; return false })
+	woken, paid, room := 0, 0, 30<<10
+	s := NewHub(1).Open(1<<20, func() { woken++ })
+	s.Meter(func(bytes int, exist bool) bool {
+		if !exist && paid+bytes > room {
+			return false
+		}
+		paid += bytes
+		return true
+	})
 	s.Create(Request{Key: key}, Position{})
 	s.hub.Publish(put(2, 20<<10))
+	if paid < 20<<10 {
+		t.Errorf("%d bytes were paid for a revision of 20 KiB in the queue", paid)
+	}
 	s.hub.Publish(put(3, 20<<10))
 	expect(t, s, "0@1 created", "0@2 2()")
-	if from, _ := s.Behind(); from != 3 || paid < 20<<10 || paid > 21<<10 {
+	if from, _ := s.Behind(); from != 3 || paid > 21<<10 {
 		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, paid)
+	}
+	if s.CatchUp(put(3, 20<<10)); paid < 40<<10 {
+		t.Errorf("%d bytes were paid after a catch-up", paid)
+	}
+	expect(t, s, "0@3 3()")
+	woken = 0
+	s.hub.Publish(put(4, 20<<10))
+	if from, _ := s.Behind(); from != 4 || woken == 0 {
+		t.Errorf("with an empty queue and no memory, the watch needs revision %d and was woken %d times", from, woken)
 	}
 }

@@ -26,6 +26,7 @@ type call struct {
 	server    *Server
 	conn      *conn
 	transport transport
+	window    *window
 	// authority is the host and port that the client asked for.
 	authority string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
@@ -43,6 +44,8 @@ type call struct {
 	// memory has the call itself and the client's current message. answer has what the latest read or write has returned.
 	memory *budget.Hold
 	answer atomic.Pointer[budget.Hold]
+	// unmarked is the memory of the messages that send has not counted yet.
+	unmarked int
 	// lists says that the call has read many keys.
 	lists atomic.Bool
 }
@@ -74,9 +77,6 @@ func (c *call) recvRequest() ([]byte, error) {
 	return request, err
 }
 
-// send blocks while the client is behind. Only one goroutine may send at a time.
-func (c *call) send(message encoded) error { return c.transport.send(message, nil) }
-
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
@@ -85,6 +85,9 @@ func (c *call) serve(m *method) (err error) {
 	if m.ofNode {
 		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
 	} else if c.keyspace, err = c.choose(); err != nil {
+		return statusOf(err)
+	}
+	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
 	c.takesTurns = m.takesTurns

@@ -84,6 +84,9 @@ func (c *call) find(name string) (*keyspace, error) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}
 	defer lookups.add(-1)
+	if err := c.window.open(c.conn.memory.Account()); err != nil {
+		return nil, statusOf(err)
+	}
 	g, err := persist(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })
 	switch {
 	case errors.Is(err, flotilla.ErrNoKeyspace):

@@ -56,9 +56,10 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
 	}
 	from, _ := peer.FromContext(ctx)
-	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes()}
+	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes(), converses: m.converses}
+	defer t.window.close()
 	c := &call{
-		ctx: ctx, server: s, conn: t.conn, transport: t, authority: incoming(ctx, ":authority"),
+		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, authority: incoming(ctx, ":authority"),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
 	return c.serve(m)
@@ -77,6 +78,9 @@ type grpcTransport struct {
 	conn   *conn
 	limit  int     // of a message's size
 	header [5]byte // of the current message: whether it is compressed, and its size
+	window window
+	// converses is that of the method.
+	converses bool
 }
 
 // messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
@@ -95,7 +99,7 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		}
 		return message, admit(len(message), requestCopies*int64(len(message)))
 	}
-	if err := r.ReadMessageHeader(t.header[:]); err != nil {
+	if err := t.awaitMessage(r); err != nil {
 		return nil, readFailure(err)
 	}
 	size := int64(binary.BigEndian.Uint32(t.header[1:]))
@@ -113,7 +117,34 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		err = io.ErrUnexpectedEOF
 	}
 	defer data.Free()
+	if err == nil && !t.converses {
+		err = t.awaitEnd(r)
+	}
 	return data.Materialize(), readFailure(err)
+}
+
+// awaitMessage reads the header of the next message.
+func (t *grpcTransport) awaitMessage(r messageReader) error {
+	if !t.converses { // the message is about to come
+		return r.ReadMessageHeader(t.header[:])
+	}
+	t.window.drained()
+	if err := r.ReadMessageHeader(t.header[:]); err != nil {
+		return err
+	}
+	return t.window.filling()
+}
+
+// awaitEnd reads the end of the client's stream, which follows its only message at once. gRPC takes no more bytes then.
+func (t *grpcTransport) awaitEnd(r messageReader) error {
+	switch err := r.ReadMessageHeader(t.header[:]); {
+	case err == nil:
+		return malformed(errors.New("it is the second of a call that takes one"))
+	case !errors.Is(err, io.EOF):
+		return err
+	}
+	t.window.close()
+	return nil
 }
 
 func readFailure(err error) error {

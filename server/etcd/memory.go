@@ -25,6 +25,10 @@ const (
 	requestCopies = 3
 	// partMemory is what a comparison or an operation takes once it is parsed. It can arrive in two bytes.
 	partMemory = 256
+	// queuedMemory is what gRPC takes for a message that waits to be written, besides its bytes.
+	queuedMemory = 256
+	// markBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
+	markBytes = 8 << 10
 	// crowdingAfter is how long a client may take to read a large answer before it must make way for other keyspaces.
 	crowdingAfter = 30 * time.Second
 )
@@ -91,6 +95,36 @@ func (c *call) deliver(message encoded, unread account) error {
 	counted := min(size, unread.conn.limit/2)   // so that one long download stops nothing else
 	unread.add(counted)
 	return c.sendHeld(message, hold, func() { unread.add(-counted) })
+}
+
+// send sends a message of a stream, and blocks while the client is behind. Only one goroutine may send at a time.
+//
+// gRPC queues 64 KiB of a stream, and one more message of any size. To follow each message would cost more than a small one does.
+// But they are written in order, so one in every markBytes pays for itself and those before it. If there is no memory for that,
+// send waits until it is written, and whatever its caller holds goes on paying.
+func (c *call) send(message encoded) error {
+	if c.unmarked += message.size() + queuedMemory; c.unmarked < markBytes || c.window == nil {
+		return c.transport.send(message, nil)
+	}
+	hold, bytes := c.keyspace.tenant.Memory.Hold(), c.unmarked
+	if c.unmarked = 0; hold.TrySpare(int64(bytes)) {
+		return c.sendHeld(message, hold, func() {})
+	}
+	return c.sendAndWait(message, hold)
+}
+
+// sendAndWait is sendHeld that returns when the message is written or lost.
+func (c *call) sendAndWait(message encoded, hold *budget.Hold) error {
+	gone := make(chan struct{})
+	if err := c.sendHeld(message, hold, func() { close(gone) }); err != nil {
+		return err
+	}
+	select {
+	case <-gone:
+		return nil
+	case <-c.ctx.Done():
+		return c.ctx.Err()
+	}
 }
 
 // sendHeld sends a message whose memory is in hold. When it is written or lost, it closes hold and calls gone.

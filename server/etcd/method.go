@@ -28,6 +28,8 @@ type method struct {
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
 
+	// converses marks a method whose client sends any number of messages. All others take one.
+	converses bool
 	// writes refuses the method to read-only certificates.
 	writes bool
 	// takesTurns subjects its writes to fair shares and Limits.KeyspaceWrites. Leases, locks and compactions must not wait behind a flood of puts.
@@ -49,11 +51,11 @@ var api = []method{
 	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: checked(mvccwire.OpTxn), takesTurns: true},
 	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: checked(mvccwire.OpCompact), writes: true, messages: "Compaction"},
 
-	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch},
+	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true},
 
 	{name: pb.Lease_LeaseGrant_FullMethodName, paths: []string{"/v3/lease/grant"}, unary: (*call).leaseGrant, writes: true},
 	{name: pb.Lease_LeaseRevoke_FullMethodName, paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"}, unary: (*call).leaseRevoke, writes: true},
-	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, writes: true},
+	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, converses: true, writes: true},
 	{name: pb.Lease_LeaseTimeToLive_FullMethodName, paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"}, unary: (*call).leaseTimeToLive},
 	{name: pb.Lease_LeaseLeases_FullMethodName, paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"}, unary: (*call).leaseLeases},
 

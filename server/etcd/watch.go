@@ -82,12 +82,14 @@ func (c *call) watch() error {
 func (w *watchCall) wake() { bell.Ring(w.woken) }
 
 // pay counts bytes of the queue. If the budget has no room, the watches fall behind, where they hold no events.
-func (w *watchCall) pay(bytes int) (room bool) {
-	w.owed += int64(bytes)
-	if room = w.queued.TryTake(int64(bytes)) == nil; !room {
+func (w *watchCall) pay(bytes int, exist bool) (counted bool) {
+	if exist {
 		w.queued.Count(int64(bytes))
+	} else if !w.queued.TrySpare(int64(bytes)) {
+		return false
 	}
-	return room
+	w.owed += int64(bytes)
+	return true
 }
 
 // change runs do on the stream, and counts the watches that it has added or removed.
@@ -212,18 +214,7 @@ func (w *watchCall) flush() error {
 // sendEvents sends events of a large revision. The transport may only queue them, so it keeps hold until they are written.
 func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Hold) error {
 	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
-	return w.timed(func() error {
-		gone := make(chan struct{})
-		if err := w.sendHeld(encoded{head, events}, hold, func() { close(gone) }); err != nil {
-			return err
-		}
-		select {
-		case <-gone:
-			return nil
-		case <-w.ctx.Done():
-			return w.ctx.Err()
-		}
-	})
+	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, hold) })
 }
 
 func (w *watchCall) sendTimed(message [][]byte) error {

@@ -9,17 +9,24 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
+	"flotilla/internal/budget"
 	"flotilla/internal/pause"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// positionWait is how long Position waits for a quorum. After a wait in vain it asks none for positionRest.
-	positionWait = 2 * time.Second
-	positionRest = 5 * time.Second
+	// A batch has leastBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small
+	// hold, so the watches of ordinary values go on while lists wait for memory.
+	leastBatch  = 4 << 10
+	batchGrowth = 16
+	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of events, and as they are passed on.
+	batchCopies = 3
+	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the least size.
+	feedMemory = 8<<10 + batchCopies*leastBatch
+	// overdrawPause is how long a read of history waits for its turn at memory before it tries to overdraw again.
+	overdrawPause = 250 * time.Millisecond
 	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = time.Second
@@ -40,13 +47,13 @@ type Feed struct {
 	users    int // under feeds.mu
 	stop     context.CancelFunc
 	running  sync.WaitGroup
+	memory   *budget.Account
 	shared   sharedBatches
+	asked    sharedPosition
 	catchUps *semaphore.Weighted
 	// watches and wantsPrev mirror the hub.
 	watches   atomic.Int64
 	wantsPrev atomic.Bool
-	// noQuorum is when Position last waited in vain.
-	noQuorum atomic.Pointer[time.Time]
 
 	mu  sync.Mutex
 	hub *watch.Hub
@@ -65,7 +72,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	if f == nil {
 		life, stop := context.WithCancel(context.Background())
 		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
-		f.shared.of = map[batchKey]*sharedBatch{}
+		f.memory, f.shared.of, f.asked.turn = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
 		f.running.Go(func() { f.follow(life, now.Revision) })
 		n.feeds.of[g] = f
 	}
@@ -110,18 +117,21 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 
 // follow publishes the history after revision until ctx ends.
 func (f *Feed) follow(ctx context.Context, revision int64) {
-	for {
-		b, err := f.await(ctx, historyRequest{from: revision + 1, noPrev: !f.wantsPrev.Load(), maxBytes: historyBytes})
-		if err != nil {
-			return
-		}
-		f.Do(func(h *watch.Hub) {
-			if b.large() {
-				h.Skip(b.From)
-			} else {
-				h.Publish(b.Batch)
-			}
-			revision = h.Revision()
+	hold := f.memory.Hold()
+	defer hold.Close()
+	hold.Count(feedMemory) // the first stream has paid more, and might have been refused
+	read := func(ctx context.Context, q historyRequest, _ *budget.Hold) (history, error) { return f.read(ctx, q) }
+	for backlog := false; ctx.Err() == nil; {
+		_ = f.withBatch(ctx, revision+1, backlog, read, func(b history) { // fails only with ctx
+			f.Do(func(h *watch.Hub) {
+				if b.large() {
+					h.Skip(b.From)
+				} else {
+					h.Publish(b.Batch)
+				}
+				revision = h.Revision()
+			})
+			backlog = revision < b.revision
 		})
 	}
 }
@@ -135,79 +145,81 @@ func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 // CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit in a batch go straight to send,
 // whose errors it returns.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
-	h, err := f.sharedBatch(ctx, from)
-	if err != nil {
-		return err
-	}
-	if h.large() {
+	large := false
+	err := f.withBatch(ctx, from, true, f.readShared, func(b history) {
+		if large = b.large(); !large {
+			f.Do(func(*watch.Hub) { s.CatchUp(b.Batch) })
+		}
+	})
+	if large {
 		return f.passLarge(ctx, s, from, send)
 	}
-	f.Do(func(*watch.Hub) { s.CatchUp(h.Batch) })
+	return err
+}
+
+// readFunc reads history whose memory is in hold.
+type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Hold) (history, error)
+
+// withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends.
+//
+// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for leastBatch, which
+// needs no memory of its own, and pays for more only if revision from does not fit. With a backlog it begins with a whole batch,
+// if there is room for that now.
+func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read readFunc, use func(history)) error {
+	return f.persist(ctx, from, func() (again bool, err error) {
+		q, hold := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: leastBatch}, f.memory.Hold()
+		defer hold.Close()
+		if backlog && hold.TrySpare(batchCopies*historyBytes) {
+			q.maxBytes = historyBytes
+		}
+		for {
+			h, err := read(ctx, q, hold)
+			if err != nil || h.Empty() {
+				backlog = false
+				return true, err
+			}
+			if !h.large() || q.maxBytes == historyBytes {
+				use(h)
+				return false, nil
+			}
+			q.maxBytes = min(q.maxBytes*batchGrowth, historyBytes)
+			hold.Shrink(0)
+			if err := takeForHistory(ctx, hold, batchCopies*int64(q.maxBytes)); err != nil {
+				return true, err
+			}
+		}
+	})
+}
+
+// takeForHistory waits for the memory of a read of history. A keyspace's idle streams may hold its whole share for good, and their
+// watches must not go silent. So the read may overdraw the account, and looks again from time to time whether it can.
+func takeForHistory(ctx context.Context, hold *budget.Hold, bytes int64) error {
+	for hold.Overdraw(bytes) != nil {
+		patient, cancel := context.WithTimeout(ctx, overdrawPause)
+		err := hold.Take(patient, bytes)
+		timedOut := patient.Err() != nil && ctx.Err() == nil
+		if cancel(); err == nil || !timedOut {
+			return err
+		}
+	}
 	return nil
 }
 
-// await returns an answer to q that is not empty. It fails only if ctx ends.
-func (f *Feed) await(ctx context.Context, q historyRequest) (history, error) {
+// persist repeats try, which reads the history at a revision, until that neither fails nor asks for it. It fails only if ctx ends.
+func (f *Feed) persist(ctx context.Context, revision int64, try func() (again bool, err error)) error {
 	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
-		h, err := f.read(ctx, q)
-		switch {
+		switch again, err := try(); {
 		case err != nil:
 			if failures++; failures == warnAfter {
-				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", q.from, "error", err)
+				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", revision, "error", err)
 			}
 			_ = pause.For(ctx, delay)
 			delay = min(2*delay, lastRetry)
-		case h.Empty():
+		case again:
 			delay, failures = firstRetry, 0
 		default:
-			return h, nil
+			return nil
 		}
 	}
-	return history{}, ctx.Err()
-}
-
-// Position returns where the keyspace stands. A node may acknowledge a forwarded write before its own replica applies it, so
-// a node that does not lead asks the leader. Without a quorum the answer is that of LocalPosition.
-func (f *Feed) Position(ctx context.Context) watch.Position {
-	host := f.node.Host()
-	replica, _ := host.Replica(f.group)
-	if since := f.noQuorum.Load(); host.Group(f.group).Condition().Serves() && replica.Leader == host.NodeID() || since != nil && time.Since(*since) < positionRest {
-		return f.LocalPosition()
-	}
-	limited, cancel := context.WithTimeout(ctx, positionWait)
-	defer cancel()
-	now, err := queryPosition(limited, host.Group(f.group))
-	if err == nil {
-		return now
-	}
-	if limited.Err() != nil && ctx.Err() == nil {
-		f.noQuorum.Store(new(time.Now()))
-	}
-	return f.LocalPosition()
-}
-
-// LocalPosition returns where the replica here stands. It is zero if none serves.
-func (f *Feed) LocalPosition() watch.Position {
-	m, _ := f.node.serving(f.group)
-	if m == nil {
-		return watch.Position{}
-	}
-	return positionOf(m.Summary())
-}
-
-func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
-	reply, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	if err != nil {
-		return watch.Position{}, err
-	}
-	answer, err := mvccwire.ReadAnswer(reply)
-	if err != nil {
-		return watch.Position{}, err
-	}
-	summary, err := mvccwire.ReadSummary(answer.Message)
-	return positionOf(summary), err
-}
-
-func positionOf(s mvccwire.Summary) watch.Position {
-	return watch.Position{Revision: s.Revision, Compacted: s.Compacted}
+	return ctx.Err()
 }

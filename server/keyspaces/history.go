@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"
 	"flotilla/raft/wire"
@@ -88,10 +89,9 @@ func (n *Node) signalOutages() {
 	}
 }
 
-// readHistory answers q from the replica here. If q asks for it, it first waits for a change or the end of ctx.
-// It does not wake the group, and opens no file while there is nothing new.
-func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
-	if m := n.Store().Lookup(q.group); m != nil && q.wait && m.Summary().Revision < q.from {
+// awaitChange waits for a change or the end of ctx, if the replica here serves and has yet to reach the revision of q.
+func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
+	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)
 		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
 			select {
@@ -100,6 +100,10 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 			}
 		}
 	}
+}
+
+// readHistory answers q from the replica here. It does not wake the group, and opens no file while there is nothing new.
+func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
 	m, _ := n.serving(q.group)
 	if m == nil {
 		return history{}, notServing(q.group)
@@ -121,18 +125,18 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	if now.Revision < q.from {
 		return h, nil
 	}
-	wants := q.wants
-	if wants == nil {
-		h.NoPrev, wants = q.noPrev, func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
-	}
-	if q.wants != nil || q.from < now.Revision-liveLag {
-		turn := n.Tenant(q.group).Share.Turn()
-		if err := turn.Yield(ctx); err != nil {
-			return h, err
+	h.NoPrev = q.noPrev
+	changes, err := n.abandonable(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
+		if q.skip > 0 || q.from < now.Revision-liveLag {
+			turn := n.Tenant(q.group).Share.Turn()
+			if err := turn.Yield(ctx); err != nil {
+				return mvcc.Slice{}, err
+			}
+			defer turn.End(ctx)
 		}
-		defer turn.End(ctx)
-	}
-	changes, err := m.Slice(mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants})
+		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
+		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants})
+	})
 	h.rest, h.need = changes.Rest, changes.Need
 	if err != nil || changes.Compacted != 0 {
 		h.Compacted = changes.Compacted
@@ -154,24 +158,44 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, request []by
 	if m, led := n.serving(q.group); m != nil && !led && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}
-	whole := q.maxBytes == 0
-	if whole {
-		q.maxBytes = historyBytes
-	}
 	waiting, cancel := context.WithTimeout(ctx, historyWait)
 	defer cancel()
-	h, err := n.readHistory(waiting, q)
-	// A node of version 0.2 needs its revision whole. It gets that if the budget has room for the events and their encoding.
-	hold := n.Tenant(q.group).Memory.Hold()
-	defer hold.Close()
-	for q.wait = false; err == nil && whole && h.large(); {
-		q.maxBytes *= 2
-		if err = hold.TryTake(3*int64(q.maxBytes) - hold.Size()); err == nil {
-			h, err = n.readHistory(ctx, q)
-		}
+	if q.wait {
+		n.awaitChange(waiting, q)
 	}
+	h, hold, err := n.readForPeer(ctx, q)
+	defer hold.Close()
 	if err != nil {
 		return nil, err
 	}
 	return h.encode(), nil
+}
+
+// readForPeer is readHistory with a hold for the events and their encoding. It begins with the least batch, so that a read that
+// finds little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is room.
+func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, hold *budget.Hold, err error) {
+	most, memory := q.maxBytes, n.Tenant(q.group).Memory
+	if most == 0 {
+		most = maxResponse
+	}
+	hold = memory.Hold()
+	if q.maxBytes = min(most, historyBytes); q.maxBytes > leastBatch && !hold.TrySpare(batchCopies*int64(q.maxBytes)) {
+		q.maxBytes = leastBatch
+	}
+	patient, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	for {
+		if h, err = n.readHistory(ctx, q); err != nil || !h.large() || q.maxBytes == most {
+			return h, hold, err
+		}
+		if q.maxBytes < historyBytes {
+			q.maxBytes = min(q.maxBytes*batchGrowth, most)
+		} else {
+			q.maxBytes += min(q.maxBytes, most-q.maxBytes)
+		}
+		hold.Shrink(0)
+		if err := takeForHistory(patient, hold, batchCopies*int64(q.maxBytes)); err != nil {
+			return history{}, hold, err
+		}
+	}
 }

@@ -15,8 +15,6 @@ type historyRequest struct {
 	// With maxBytes, the answer is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
 	maxBytes int
 	skip     int64
-	// wants, if set, picks the events in place of noPrev. It does not reach another node.
-	wants func(key []byte, deleted bool) (event, prev bool)
 }
 
 func (q historyRequest) encode() []byte {
@@ -47,6 +45,15 @@ func (h history) large() bool { return h.rest > 0 || h.need > 0 }
 
 // Empty reports whether the replica has not reached revision From.
 func (h history) Empty() bool { return !h.large() && h.Batch.Empty() }
+
+// firstRevision returns the events of revision From.
+func (h history) firstRevision() []watch.Event {
+	n := len(h.Events)
+	for n > 0 && h.Events[n-1].Revision > h.From {
+		n--
+	}
+	return h.Events[:n]
+}
 
 // The fields of an encoded history. Put, delete and previous repeat, and a previous record follows its event.
 const (

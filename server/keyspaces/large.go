@@ -19,11 +19,6 @@ type SendEvents = func(x *watch.Selection, events []byte, more bool, hold *budge
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
-// compactedAt says that a revision was swept away while it was read. Its value is the compact revision.
-type compactedAt int64
-
-func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
-
 // passLarge takes the watches of s through a revision that is too large for a batch. If they want little of it, that is queued.
 // Otherwise each watch gets its part through send.
 func (f *Feed) passLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
@@ -33,9 +28,9 @@ func (f *Feed) passLarge(ctx context.Context, s *watch.Stream, revision int64, s
 		size   int
 	)
 	f.Do(func(*watch.Hub) { x = s.Select(revision) })
-	kept := f.node.Tenant(f.group).Memory.Hold()
+	kept := f.memory.Hold()
 	defer kept.Close()
-	err := f.eachSlice(ctx, x, func(some []watch.Event, _ bool, _ *budget.Hold) error {
+	err := f.walk(x).each(ctx, func(some []watch.Event, _ bool, _ *budget.Hold) error {
 		n := memoryOf(some)
 		if size += n; size > historyBytes {
 			return errTooMany
@@ -91,7 +86,7 @@ func (f *Feed) settle(ctx context.Context, s *watch.Stream, x *watch.Selection, 
 // sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.
 func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendEvents) error {
 	begun := false
-	return f.eachSlice(ctx, x, func(events []watch.Event, more bool, hold *budget.Hold) error {
+	return f.walk(x).each(ctx, func(events []watch.Event, more bool, hold *budget.Hold) error {
 		if len(events) == 0 && (more || !begun) {
 			return nil
 		}
@@ -105,26 +100,27 @@ func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendE
 
 // sendWhole sends the revision in one response. It measures that first, and builds it once the budget has granted all of it.
 func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvents) error {
-	memory, size, room := f.node.Tenant(f.group).Memory, int64(0), int64(0)
-	err := f.eachSlice(ctx, x, func(events []watch.Event, _ bool, hold *budget.Hold) error {
-		size, room = size+int64(encodedSize(events)), max(room, hold.Size())
-		if most := min(memory.Most(), maxResponse); size+room > most {
-			return &budget.Error{Needed: size + room, Most: most}
+	measuring, size := f.walk(x), int64(0)
+	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Hold) error {
+		size += int64(encodedSize(events))
+		if needed, most := size+measuring.room(), min(f.memory.Most(), maxResponse); needed > most {
+			return &budget.Error{Needed: needed, Most: most}
 		}
 		return nil
 	})
 	if err != nil || size == 0 {
 		return err
 	}
-	hold := memory.Hold()
+	hold := f.memory.Hold()
 	defer hold.Close()
 	patient, cancel := context.WithTimeout(ctx, memoryWait)
 	defer cancel()
-	if err := hold.Take(patient, size+room); err != nil {
+	if err := hold.Take(patient, size+measuring.room()); err != nil {
 		return err
 	}
-	body := make([]byte, 0, size)
-	err = f.eachSlice(budget.With(ctx, hold), x, func(events []watch.Event, _ bool, _ *budget.Hold) error {
+	body, building := make([]byte, 0, size), f.walk(x)
+	building.paid, building.sliceBytes = true, measuring.sliceBytes
+	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Hold) error {
 		body = appendEncoded(body, events)
 		return nil
 	})
@@ -138,64 +134,6 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 
 // maxResponse leaves room for the header in the largest message of gRPC.
 const maxResponse = 1<<31 - 1<<10
-
-// eachSlice yields the events that x wants, slice by slice, with the hold that pays for the slice and for one copy of it.
-// If ctx carries a hold, that has paid already, and yield gets none.
-func (f *Feed) eachSlice(ctx context.Context, x *watch.Selection, yield func(events []watch.Event, more bool, hold *budget.Hold) error) error {
-	paid := budget.From(ctx) != nil
-	ctx = budget.With(ctx, nil)
-	q := historyRequest{from: x.Revision(), maxBytes: historyBytes, wants: x.Wants}
-	step := func() (done bool, err error) {
-		var hold *budget.Hold
-		if !paid {
-			hold = f.node.Tenant(f.group).Memory.Hold()
-			defer hold.Close()
-			if err := hold.Take(ctx, 2*int64(q.maxBytes)); err != nil {
-				return true, err
-			}
-		}
-		h, err := f.awaitWanted(ctx, q)
-		switch {
-		case err != nil:
-			return true, err
-		case h.need > q.maxBytes:
-			q.maxBytes = h.need
-			return false, nil
-		case h.rest == 0 && h.Through < q.from:
-			return true, compactedAt(h.Compacted)
-		}
-		q.skip, q.maxBytes = h.rest, historyBytes
-		return h.rest == 0, yield(h.Events, h.rest > 0, hold)
-	}
-	for {
-		if done, err := step(); done || err != nil {
-			return err
-		}
-	}
-}
-
-// awaitWanted returns a slice with just what q wants of its first revision. Another node does not know what that is, so it is
-// asked for previous records only if the slice turns out to need one.
-func (f *Feed) awaitWanted(ctx context.Context, q historyRequest) (h history, err error) {
-	for _, q.noPrev = range []bool{true, false} {
-		if h, err = f.await(ctx, q); err != nil {
-			break
-		}
-		kept, needsPrev := h.Events[:0], false
-		for _, e := range h.Events {
-			if event, prev := q.wants(e.Key, e.Deleted); event && e.Revision == q.from {
-				if needsPrev = needsPrev || prev; !prev {
-					e.Prev = nil
-				}
-				kept = append(kept, e)
-			}
-		}
-		if h.Events = kept; !needsPrev || !h.NoPrev {
-			break
-		}
-	}
-	return h, err
-}
 
 // memoryOf returns about what events take in memory.
 func memoryOf(events []watch.Event) int { return encodedSize(events) + 128*len(events) }

@@ -57,10 +57,9 @@ func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	meter := &allowance{ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), turn: m.tenant.Share.Turn(), copies: 1}
+	meter := &allowance{ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), turn: m.tenant.Share.Turn(), copies: budget.Copies(ctx)}
 	if meter.hold == nil {
-		meter.copies = 2 // most likely for another node, and a reply is a copy
-		defer func() { budget.Keep(ctx, meter.hold) }()
+		defer func() { meter.hold.Close() }()
 	}
 	for {
 		answer, err := m.QueryMetered(request, meter)

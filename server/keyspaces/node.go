@@ -53,6 +53,8 @@ type Node struct {
 	feeds   feeds
 	changes changeSignals
 	polls   atomic.Int32 // calls that wait at other nodes for a revision
+	hung    hungReads
+	slice   func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error) // Machine.Slice, but for tests
 }
 
 // Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
@@ -69,6 +71,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		o.Memory, _ = resources.Memory()
 	}
 	n := &Node{log: o.Logger, used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
+	n.slice = (*mvcc.Machine).Slice
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {

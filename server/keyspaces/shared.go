@@ -2,75 +2,117 @@ package keyspaces
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
+
+	"flotilla/internal/budget"
 )
 
-// shareFor is how long a batch stays for other streams. Clients that resume together ask for the same batches.
-const shareFor = time.Second
+const (
+	// shareFor is how long a batch stays for other streams. Clients that resume together ask for the same batches, and all streams
+	// meet a large revision at the same moment.
+	shareFor = time.Second
+	// sharePart is the fraction of the most that a keyspace may hold up to which batches stay.
+	sharePart = 4
+	// batchOverhead is the memory of a batch without events.
+	batchOverhead = 512
+)
 
-// sharedBatches has the batches that the streams of a keyspace are reading or have just read, as far as the budget has room.
+// sharedBatches has the batches that the streams of a keyspace are reading or have just read.
+//
+// No stream waits for another's client: a batch leaves when its time is up or newer ones need its room, and a stream that comes
+// later reads it again. Nor does one wait for another's memory, because a stream has paid before it asks for a batch.
 type sharedBatches struct {
-	mu sync.Mutex
-	of map[batchKey]*sharedBatch
+	mu    sync.Mutex
+	of    map[batchKey]*sharedBatch
+	kept  []*sharedBatch // those that were read, oldest first
+	bytes int64          // their sum
 }
 
 // batchKey has the compact revision, so that no batch is shared across a compaction.
 type batchKey struct {
-	from, compacted int64
-	noPrev          bool
+	historyRequest
+	compacted int64
 }
 
 type sharedBatch struct {
+	key  batchKey
 	read chan struct{} // closed once history and err are set
 	history
 	err error
+	// While it is kept.
+	hold   *budget.Hold
+	expiry *time.Timer
 }
 
-// sharedBatch returns the history that begins at from. Its events must not be changed. It fails only if ctx ends.
-func (f *Feed) sharedBatch(ctx context.Context, from int64) (history, error) {
-	all, key := &f.shared, batchKey{from, f.LocalPosition().Compacted, !f.wantsPrev.Load()}
-	for ctx.Err() == nil {
-		all.mu.Lock()
-		b, found := all.of[key]
-		if !found {
-			b = &sharedBatch{read: make(chan struct{})}
-			all.of[key] = b
-		}
-		all.mu.Unlock()
-		if !found {
-			f.readShared(ctx, key, b)
-		}
-		select {
-		case <-b.read:
-			if b.err == nil {
-				return b.history, nil
-			}
-		case <-ctx.Done():
-		}
+// readShared is read for a stream. The events must not be changed. The caller has paid for them. If it passes its hold, a batch
+// that stays for others takes its memory from there.
+func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Hold) (history, error) {
+	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
+	all.mu.Lock()
+	b, found := all.of[key]
+	if !found {
+		b = &sharedBatch{key: key, read: make(chan struct{})}
+		all.of[key] = b
 	}
-	return history{}, ctx.Err()
+	all.mu.Unlock()
+	if !found {
+		if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
+			b.history, b.err = f.read(ctx, q)
+			f.catchUps.Release(1)
+		}
+		all.settle(b, f.payToKeep(b, hold))
+		close(b.read)
+	}
+	select {
+	case <-b.read:
+		return b.history, b.err
+	case <-ctx.Done():
+		return history{}, ctx.Err()
+	}
 }
 
-func (f *Feed) readShared(ctx context.Context, key batchKey, b *sharedBatch) {
-	defer close(b.read)
-	memory := f.node.Tenant(f.group).Memory
-	hold := memory.Hold()
-	forget := func() {
-		f.shared.mu.Lock()
-		defer f.shared.mu.Unlock()
-		delete(f.shared.of, key)
-		hold.Close()
+// payToKeep returns the hold with which b may stay, or nil.
+func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Hold) *budget.Hold {
+	size := int64(batchOverhead + memoryOf(b.Events))
+	if b.err != nil || b.Empty() || f.memory.Crowds() {
+		return nil
 	}
-	if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
-		hold.Count(historyBytes) // maxCatchUps bounds these
-		b.history, b.err = f.await(ctx, historyRequest{from: key.from, noPrev: key.noPrev, maxBytes: historyBytes})
-		f.catchUps.Release(1)
+	if readers != nil {
+		return readers.Split(size)
 	}
-	if b.err != nil || memory.Used() > memory.Most()/2 || memory.Crowds() {
-		forget()
+	if hold := f.memory.Hold(); hold.TrySpare(size) {
+		return hold
+	}
+	return nil
+}
+
+// settle keeps a batch that was read, or drops it if it has no hold.
+func (all *sharedBatches) settle(b *sharedBatch, hold *budget.Hold) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if hold == nil {
+		delete(all.of, b.key)
 		return
 	}
-	hold.Shrink(int64(memoryOf(b.Events)))
-	time.AfterFunc(shareFor, forget)
+	b.hold, all.kept, all.bytes = hold, append(all.kept, b), all.bytes+hold.Size()
+	b.expiry = time.AfterFunc(shareFor, func() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		all.drop(b)
+	})
+	for all.bytes > hold.Account().Most()/sharePart {
+		all.drop(all.kept[0])
+	}
+}
+
+// drop forgets b if it is still kept. The caller holds the lock.
+func (all *sharedBatches) drop(b *sharedBatch) {
+	if i := slices.Index(all.kept, b); i >= 0 {
+		all.kept, all.bytes = slices.Delete(all.kept, i, i+1), all.bytes-b.hold.Size()
+		delete(all.of, b.key)
+		b.expiry.Stop()
+		b.hold.Close()
+	}
 }

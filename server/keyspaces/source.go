@@ -46,7 +46,8 @@ func (s *source) position(ctx context.Context) (watch.Position, error) {
 
 // read returns the history that q asks for. It returns an empty batch only after a wait.
 func (s *source) read(ctx context.Context, q historyRequest) (history, error) {
-	q.group, q.wait = s.group, true
+	q.group = s.group
+	s.node.awaitChange(ctx, q)
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil {
 		return h, err
 	}
@@ -105,8 +106,14 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	}
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
-	if h.NoPrev = q.noPrev; err == nil && h.skip != q.skip { // version 0.2 cannot go on within a revision
+	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
+		return h, err
+	}
+	// Version 0.2 cannot go on within a revision, and sends all of it. Counting finds the place, unless a compaction has left gaps.
+	events := h.firstRevision()
+	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)
 	}
-	return h, err
+	h.skip, h.Through, h.Events = q.skip, q.from, events[q.skip:]
+	return h, nil
 }

@@ -1,0 +1,75 @@
+package keyspaces
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc"
+)
+
+// hungCheck is how often a read of history that takes long looks at the condition of its replica.
+const hungCheck = 100 * time.Millisecond
+
+// hungReads counts, by machine, the reads of history that were given up at a sick replica and have yet to return.
+type hungReads struct {
+	mu sync.Mutex
+	of map[*mvcc.Machine]int
+}
+
+// add changes the count of m, and returns it.
+func (r *hungReads) add(m *mvcc.Machine, change int) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	count := r.of[m] + change
+	if count == 0 {
+		delete(r.of, m)
+	} else if r.of == nil {
+		r.of = map[*mvcc.Machine]int{m: count}
+	} else {
+		r.of[m] = count
+	}
+	return count
+}
+
+// abandonable returns the outcome of read, which uses the file of m and takes about that many bytes. Nothing interrupts a read
+// of a disk that hangs, so it runs in a goroutine of its own. It is left behind if ctx ends, or if it takes long while m does not
+// serve. Its memory then counts until it returns. A sick replica gets no further read until then, so that they do not pile up.
+func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine, bytes int, read func() (mvcc.Slice, error)) (mvcc.Slice, error) {
+	if n.hung.add(m, 0) > 0 {
+		return mvcc.Slice{}, notServing(g)
+	}
+	var (
+		slice  mvcc.Slice
+		failed error
+	)
+	returned, done := context.WithCancel(context.Background())
+	go func() {
+		defer done()
+		slice, failed = read()
+	}()
+	abandon := func(sick int) {
+		hold := n.Tenant(g).Memory.Hold()
+		hold.Count(int64(bytes) + feedMemory)
+		n.hung.add(m, sick)
+		context.AfterFunc(returned, func() {
+			hold.Close()
+			n.hung.add(m, -sick)
+		})
+	}
+	for checks := time.Tick(hungCheck); ; {
+		select {
+		case <-returned.Done():
+			return slice, failed
+		case <-ctx.Done():
+			abandon(0)
+			return mvcc.Slice{}, ctx.Err()
+		case <-checks:
+			if now, _ := n.serving(g); now != m {
+				abandon(1)
+				return mvcc.Slice{}, notServing(g)
+			}
+		}
+	}
+}

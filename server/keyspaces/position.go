@@ -1,0 +1,96 @@
+package keyspaces
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/watch"
+)
+
+const (
+	// positionWait is how long Position waits for a quorum. After a wait in vain it asks none for positionRest.
+	positionWait = 2 * time.Second
+	positionRest = 5 * time.Second
+)
+
+// sharedPosition lets the streams of a keyspace share linearizable reads. One read is under way at a time. It may miss a write that
+// was acknowledged after it began, so those who come meanwhile wait, and share the next.
+type sharedPosition struct {
+	turn  *semaphore.Weighted
+	begun atomic.Uint64 // counts the reads
+
+	// Under turn.
+	answered uint64 // the number of the read that gave answer
+	answer   watch.Position
+	noQuorum time.Time // when a read last waited in vain
+}
+
+// get returns the answer of a call of ask that began after get did, and whether there is one.
+func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (watch.Position, error)) (_ watch.Position, ok bool) {
+	tooOld := p.begun.Load()
+	if p.turn.Acquire(ctx, 1) != nil {
+		return watch.Position{}, false
+	}
+	defer p.turn.Release(1)
+	if p.answered > tooOld {
+		return p.answer, true
+	}
+	if time.Since(p.noQuorum) < positionRest {
+		return watch.Position{}, false
+	}
+	limited, cancel := context.WithTimeout(ctx, positionWait)
+	defer cancel()
+	number := p.begun.Add(1)
+	now, err := ask(limited)
+	if err == nil {
+		p.answered, p.answer = number, now
+	} else if limited.Err() != nil && ctx.Err() == nil {
+		p.noQuorum = time.Now()
+	}
+	return now, err == nil
+}
+
+// Position returns where the keyspace stands. A node may acknowledge a forwarded write before its own replica applies it, so
+// a node that does not lead asks the leader. Without a quorum the answer is that of LocalPosition.
+func (f *Feed) Position(ctx context.Context) watch.Position {
+	host := f.node.Host()
+	group := host.Group(f.group)
+	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
+		return f.LocalPosition()
+	}
+	if now, ok := f.asked.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) }); ok {
+		return now
+	}
+	return f.LocalPosition()
+}
+
+// LocalPosition returns where the replica here stands. It is zero if none serves.
+func (f *Feed) LocalPosition() watch.Position {
+	m, _ := f.node.serving(f.group)
+	if m == nil {
+		return watch.Position{}
+	}
+	return positionOf(m.Summary())
+}
+
+func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
+	reply, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	if err != nil {
+		return watch.Position{}, err
+	}
+	answer, err := mvccwire.ReadAnswer(reply)
+	if err != nil {
+		return watch.Position{}, err
+	}
+	summary, err := mvccwire.ReadSummary(answer.Message)
+	return positionOf(summary), err
+}
+
+func positionOf(s mvccwire.Summary) watch.Position {
+	return watch.Position{Revision: s.Revision, Compacted: s.Compacted}
+}

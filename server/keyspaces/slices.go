@@ -1,0 +1,141 @@
+package keyspaces
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"flotilla/internal/budget"
+	"flotilla/mvcc/watch"
+)
+
+// compactedAt says that a revision was swept away while it was read. Its value is the compact revision.
+type compactedAt int64
+
+func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
+
+// sliceWalk takes some watches through a revision that is too large for a batch.
+//
+// Streams share what they read, so no slice depends on what a watch wants. All walk over the same bare slices, which have every
+// event without its previous record. Previous records can be gigabytes, so a walk reads a full slice, which has them, only from an
+// event on whose previous record it wants. Walks that want the same ones share those too.
+//
+// Between two steps a walk has only its position. So a stream whose client is slow keeps no slice in memory.
+type sliceWalk struct {
+	feed *Feed
+	x    *watch.Selection
+	// paid says that the caller holds room for all steps.
+	paid bool
+	// sliceBytes is the size of the largest slice that a step may read. It grows if one event is larger.
+	sliceBytes int
+	// at counts the changes that are done, and bare those before the bare slice that has the next one.
+	at, bare int64
+	done     bool
+}
+
+func (f *Feed) walk(x *watch.Selection) *sliceWalk {
+	return &sliceWalk{feed: f, x: x, sliceBytes: historyBytes}
+}
+
+// room is the memory of a step.
+func (w *sliceWalk) room() int64 { return batchCopies * int64(w.sliceBytes) }
+
+// each yields the events that the watches want, slice by slice, with the hold that pays for them and for one copy. If the caller
+// has paid, yield gets no hold.
+func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, hold *budget.Hold) error) (err error) {
+	step := func() (again bool, failed error) {
+		var hold *budget.Hold
+		if !w.paid {
+			hold = w.feed.memory.Hold()
+			defer hold.Close()
+			if err = takeForHistory(ctx, hold, w.room()); err != nil {
+				return false, nil
+			}
+		}
+		events, ok, failed := w.next(ctx, hold)
+		if gone, is := failed.(compactedAt); is {
+			err = gone
+			return false, nil
+		}
+		if ok {
+			err = yield(w.wanted(events), !w.done, hold)
+		}
+		return !ok, failed
+	}
+	for !w.done && err == nil {
+		if ended := w.feed.persist(ctx, w.x.Revision(), step); ended != nil {
+			return ended
+		}
+	}
+	return err
+}
+
+// next moves on, and returns the events that it has passed. Unless ok, it has only found out what to read next.
+func (w *sliceWalk) next(ctx context.Context, hold *budget.Hold) (events []watch.Event, ok bool, err error) {
+	bare, ok, err := w.read(ctx, w.bare, true, hold)
+	// A compaction at this very revision may remove some of its changes, and then the events do not tell their positions.
+	countable := bare.Compacted < bare.From
+	switch {
+	case !ok:
+		return nil, false, err
+	case w.at > w.bare && !countable:
+		w.bare = w.at
+		return nil, false, nil
+	case bare.rest > 0 && bare.rest <= w.at:
+		w.bare = bare.rest
+		return nil, false, nil
+	}
+	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
+	switch n := slices.IndexFunc(events, w.needsPrev); {
+	case n < 0:
+		w.at, w.bare, w.done = bare.rest, bare.rest, bare.rest == 0
+		return events, true, nil
+	case n > 0 && countable:
+		w.at += int64(n)
+		return events[:n], true, nil
+	}
+	full, ok, err := w.read(ctx, w.at, false, hold)
+	if ok {
+		w.at, w.done = full.rest, full.rest == 0
+	}
+	return full.Events, ok, err
+}
+
+// read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
+func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, hold *budget.Hold) (h history, ok bool, err error) {
+	q := historyRequest{from: w.x.Revision(), skip: skip, noPrev: noPrev, maxBytes: historyBytes}
+	h, err = w.feed.readShared(ctx, q, hold)
+	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
+		q.maxBytes = h.need
+		h, err = w.feed.readShared(ctx, q, hold)
+	}
+	switch {
+	case err != nil || h.Empty():
+		return h, false, err
+	case h.need > 0:
+		w.sliceBytes = max(w.sliceBytes, h.need)
+		return h, false, nil
+	case h.rest == 0 && h.Through < q.from:
+		return h, false, compactedAt(h.Compacted)
+	}
+	h.Events = h.firstRevision()
+	return h, true, nil
+}
+
+func (w *sliceWalk) needsPrev(e watch.Event) bool {
+	_, prev := w.x.Wants(e.Key, e.Deleted)
+	return prev
+}
+
+// wanted returns a new list with just what the watches want of events.
+func (w *sliceWalk) wanted(events []watch.Event) (kept []watch.Event) {
+	for _, e := range events {
+		if event, prev := w.x.Wants(e.Key, e.Deleted); event {
+			if !prev {
+				e.Prev = nil
+			}
+			kept = append(kept, e)
+		}
+	}
+	return kept
+}

@@ -35,11 +35,8 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	if err := s.check(batch); err != nil {
 		return err
 	}
-	var size int64
-	for i := range batch {
-		size += int64(sizeOf(batch[i].Entries))
-	}
-	space, err := s.checkSpace(size)
+	size, reserve := s.demand(batch)
+	space, err := s.checkSpace(reserve + copiesPerBlob*size)
 	if err == nil {
 		err = s.checkFeed(size)
 	}
@@ -50,7 +47,7 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	case !w.low && errors.Is(err, wire.ErrNoSpace):
 		w.low = true
 		s.opts.Events(space)
-	case w.low && err == nil && size > 0:
+	case w.low && err == nil && size > 0 && reserve == s.opts.ReserveBytes:
 		w.low = false
 		s.opts.Events(SpaceBack{FreeBytes: space.FreeBytes})
 	}
@@ -96,14 +93,31 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// checkSpace refuses a batch with size bytes of entries if it would cut into the reserve. It returns the figures in either case.
-func (s *Store) checkSpace(size int64) (SpaceLow, error) {
+// demand returns the bytes of entries in batch, and how much of the reserve it must leave. The more an update is needed to make
+// room, the deeper it may go. Group 0 leaves more than the catalog needs to apply its entries.
+func (s *Store) demand(batch []wire.LogUpdate) (size, reserve int64) {
+	all := s.opts.ReserveBytes
+	reserve = all / 4
+	for i := range batch {
+		u := &batch[i]
+		size += int64(sizeOf(u.Entries))
+		switch {
+		case len(u.Entries) == 0:
+		case u.Group == wire.MetadataGroup:
+			reserve = max(reserve, all/8*3)
+		case u.Closing:
+			reserve = max(reserve, all/2)
+		default:
+			reserve = all
+		}
+	}
+	return size, reserve
+}
+
+// checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the figures in either case.
+func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
 		return SpaceLow{}, nil
-	}
-	need := s.opts.ReserveBytes + copiesPerBlob*size
-	if size == 0 { // a compaction or a drop is what makes room
-		need = s.opts.ReserveBytes / 4
 	}
 	free, err := diskspace.Check(s.opts.FreeBytes, s.opts.Dir, need)
 	if err != nil {

@@ -25,14 +25,25 @@ func (s *Store) chooseDrain() {
 		return
 	}
 	oldest := w.order[0]
-	var live, inOldest, total int64
-	var groups []wire.GroupID
+	live, inOldest, total, groups := s.weigh()
+	if !w.reclaiming && inOldest > s.opts.RotateBytes/16 && inOldest > oldest.data/4 && total <= 2*live+3*s.opts.RotateBytes {
+		return
+	}
+	slices.Sort(groups)
+	w.moving = &moving{gen: oldest, groups: groups}
+	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
+}
+
+// weigh returns the bytes of live entries in the log and in its oldest generation, the bytes of all blobs, and the groups that have
+// entries in the oldest generation.
+func (s *Store) weigh() (live, inOldest, total int64, groups []wire.GroupID) {
+	w := &s.writer
 	for id, g := range s.mu.groups {
 		here := false
 		for i := range g.spans {
 			n := int64(g.spans[i].bytes)
 			live += n
-			if g.spans[i].gen == oldest.num {
+			if g.spans[i].gen == w.order[0].num {
 				inOldest += n
 				here = true
 			}
@@ -44,18 +55,13 @@ func (s *Store) chooseDrain() {
 	for _, g := range w.order {
 		total += g.data
 	}
-	if inOldest > s.opts.RotateBytes/16 && inOldest > oldest.data/4 && total <= 2*live+3*s.opts.RotateBytes {
-		return
-	}
-	slices.Sort(groups)
-	w.moving = &moving{gen: oldest, groups: groups}
-	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
+	return live, inOldest, total, groups
 }
 
 // leftovers appends records for the next moveBytesPerCommit of the generation being drained.
 func (s *Store) leftovers(recs []record) []record {
 	m := s.writer.moving
-	if m == nil || s.writer.low {
+	if m == nil || s.writer.low && !s.writer.reclaiming {
 		return recs
 	}
 	budget := moveBytesPerCommit

@@ -6,6 +6,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"flotilla/raft/logstore/boltfile"
+	"flotilla/raft/wire"
 )
 
 // Stats counts since Open.
@@ -61,4 +62,16 @@ func (s *Store) Stats() Stats {
 		}
 	}
 	return st
+}
+
+// LiveBytes returns what the entries of a group take in the log.
+func (s *Store) LiveBytes(id wire.GroupID) (sum int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if g := s.mu.groups[id]; g != nil {
+		for i := range g.spans {
+			sum += int64(g.spans[i].bytes)
+		}
+	}
+	return sum
 }

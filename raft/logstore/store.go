@@ -28,8 +28,9 @@ type Options struct {
 	LockTimeout time.Duration
 	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
-	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Compactions and drops need only a
-	// quarter of it. Default 64 MiB; a negative value disables the check.
+	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Those of a group that is being
+	// closed need only half of it, those of group 0 three eighths, and updates without entries a quarter. Default 64 MiB; a negative
+	// value disables the check.
 	ReserveBytes int64
 	// FreeBytes tells the free space of Dir. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
@@ -82,7 +83,7 @@ type Store struct {
 	opts Options
 	lock *os.File
 
-	// writing is held by Commit and Close. committing detects concurrent Commits, which are a bug of the caller.
+	// writing is held by Commit, Reclaim and Close. committing detects concurrent Commits, which are a bug of the caller.
 	writing    sync.Mutex
 	committing atomic.Bool
 	writer     writer
@@ -113,6 +114,8 @@ type writer struct {
 	moving *moving
 	aside  bool // there may be files that were set aside
 	low    bool // entries are being refused for lack of space
+	// reclaiming says that Reclaim wants the oldest file gone, however much of it is alive.
+	reclaiming bool
 
 	buf    []byte
 	recs   []record

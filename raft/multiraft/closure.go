@@ -24,11 +24,14 @@ func isClosing(e *wire.Entry) bool {
 // CloseGroup ends a group that this node leads through the group's own log. Once it has returned nil, no replica acknowledges a
 // later command or answers a later linearizable read, whatever it knows of the rest of the cluster. It does not wait for the
 // state machine. Errors are those of Propose, but nothing is forwarded.
+//
+// Call it at every member, also at those that do not lead: on a full disk, that lets their replicas use the log's reserve.
 func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	g, err := e.group(id)
 	if err != nil {
 		return err
 	}
+	e.log.noteClosing(id)
 	p := e.newProposal(g, nil, nil)
 	p.cost = 0 // it takes no room in the queues, which may be full
 	if !g.w.inbox.order(func(w *worker) { w.proposeClosing(p) }) {

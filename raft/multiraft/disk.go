@@ -86,20 +86,6 @@ func (w *worker) lastWord(g *group) {
 	}
 }
 
-// outOfSpace refuses commands until the commit that had no space goes through.
-func (e *Engine) outOfSpace(err error) {
-	if !e.full.Swap(true) {
-		e.emit(DiskFull{Err: err})
-	}
-}
-
-// spaceAgain takes commands again.
-func (e *Engine) spaceAgain() {
-	if e.full.Load() && e.full.Swap(false) {
-		e.emit(DiskFreed{})
-	}
-}
-
 // Failed returns a channel that is closed when the log is fenced: the node must be stopped and started.
 func (e *Engine) Failed() <-chan struct{} { return e.failedCh }
 

@@ -157,7 +157,7 @@ func (g *group) leaderElsewhere() wire.NodeID {
 
 // reserve is take for a proposal. It also fails while the log or the machine cannot write.
 func (g *group) reserve(n int) error {
-	if g.e.fenced.Load() || g.e.full.Load() {
+	if g.e.fenced.Load() || g.logFull() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
 	}
 	if g.stuck.Load() {

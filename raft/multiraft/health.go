@@ -63,10 +63,13 @@ func (e *Engine) DiskErr() error {
 
 // diskErr is DiskErr for one replica.
 func (g *group) diskErr() error {
-	if !g.e.full.Load() && g.stuck.Load() && g.fault.Load() == nil {
+	if g.logFull() {
+		return errLogFull
+	}
+	if g.stuck.Load() && g.fault.Load() == nil {
 		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
 	}
-	return g.e.logErr()
+	return g.e.log.hangs(g.e.cfg.ElectionTimeout)
 }
 
 // logErr is DiskErr for the log alone.

@@ -66,6 +66,10 @@ type logWriter struct {
 	// inStore is true during a call of the store, and entered is Engine.ticks at the start of that call.
 	inStore atomic.Bool
 	entered atomic.Int64
+	// exhausted says that the store has no space even for group 0.
+	exhausted atomic.Bool
+	// closing maps the id of a group that is being closed to the tick until which it may use the store's reserve.
+	closing sync.Map
 
 	mu struct {
 		sync.Mutex
@@ -145,7 +149,7 @@ func (l *logWriter) finish() {
 	}
 	if errors.Is(err, wire.ErrNoSpace) {
 		l.e.outOfSpace(err)
-		err = l.commitSmall()
+		err = l.commitAhead()
 	} else if err == nil {
 		l.e.spaceAgain()
 		l.e.stats.commit(l.writing.turns, l.e.cfg.Now().Sub(l.began))
@@ -189,39 +193,6 @@ func (l *logWriter) take() (more bool) {
 	return more
 }
 
-// commitSmall runs when the disk has no space for the batch. It commits the updates of groups without entries in it, such as
-// terms and votes, so that this node still takes part in elections. Those updates then leave the batch: writing one again later
-// could lower a term, and the store would refuse that and fence.
-func (l *logWriter) commitSmall() error {
-	blocked := map[wire.GroupID]bool{}
-	for i := range l.writing.updates {
-		if len(l.writing.updates[i].Entries) > 0 {
-			blocked[l.writing.updates[i].Group] = true
-		}
-	}
-	var small, rest logBatch
-	for i, m := range l.writing.marks {
-		to := &small
-		if blocked[l.writing.updates[i].Group] {
-			to = &rest
-		}
-		to.updates = append(to.updates, l.writing.updates[i])
-		to.marks = append(to.marks, m)
-	}
-	if len(small.updates) == 0 {
-		return nil
-	}
-	if err := l.write(small.updates); err != nil {
-		if errors.Is(err, wire.ErrNoSpace) {
-			return nil // retried with the batch
-		}
-		return err
-	}
-	l.deliver(small.marks)
-	l.writing.updates, l.writing.marks = rest.updates, rest.marks
-	return nil
-}
-
 // write calls the store; a store that panics has an unknown outcome like one that fails.
 func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	defer func() {
@@ -229,7 +200,7 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 			err = fmt.Errorf("panic in the log store: %v", r)
 		}
 	}()
-	if len(updates) == 0 { // commitSmall has written them all
+	if len(updates) == 0 { // commitAhead has written them all
 		return nil
 	}
 	l.entered.Store(l.e.ticks.Load())

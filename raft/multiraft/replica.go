@@ -117,6 +117,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 		return
 	}
 	e.groups.Delete(id)
+	e.log.closing.Delete(id)
 	e.stats.groups.Add(-1)
 	g.changed()
 	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was ended", e.cfg.Self)

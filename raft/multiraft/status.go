@@ -138,7 +138,7 @@ func (g *group) watchProgress() {
 func (g *group) whyStuck() error {
 	still := g.still.Load()
 	switch {
-	case g.e.full.Load():
+	case g.logFull():
 		return g.errorf(wire.CodeStorage, "the log has no space")
 	case g.stuck.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")

@@ -35,7 +35,7 @@ func (w *worker) turn() (again bool) {
 // If the disk hangs they come out, so that their callers can go to the next leader.
 func (w *worker) takeIn() {
 	awaited := w.outstanding - maxOutstandingBatches + 1
-	if w.e.fenced.Load() || w.stalled { // no batch comes back
+	if w.e.fenced.Load() || w.e.full.Load() || w.stalled { // no batch comes back
 		awaited = 0
 	}
 	w.mail.reset()
@@ -158,7 +158,7 @@ func (w *worker) stepMessage(l *letter) {
 		w.out.add(refusal(&l.m, wire.RefuseRemoved))
 		return
 	}
-	if len(l.m.Entries) > 0 && w.e.log.full() {
+	if len(l.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.goesAhead(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
 	}

@@ -23,6 +23,8 @@ type LogUpdate struct {
 	Membership    Membership
 	// CompactTo, when not 0, removes the entries up to and including it. It must not exceed the last index.
 	CompactTo Index
+	// Closing says that the group is being closed, so Entries may use a part of the store's reserve of disk space. It is not stored.
+	Closing bool
 }
 
 // Snapshot describes a group's state after applying the entries up to Index. It does not hold or locate the data.

@@ -43,7 +43,7 @@ func (d *disk) crash() *disk {
 func (d *disk) Commit(batch []wire.LogUpdate) error {
 	if d.full {
 		for i := range batch {
-			if d.tight || len(batch[i].Entries) > 0 {
+			if u := &batch[i]; d.tight || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
 				return wire.ErrNoSpace
 			}
 		}

@@ -1,0 +1,58 @@
+package logstore
+
+import (
+	"errors"
+
+	"flotilla/raft/wire"
+)
+
+// reclaimShare: Reclaim begins if RotateBytes/reclaimShare are dead. Less is not worth a new file, with its journal.
+const reclaimShare = 32
+
+// Reclaim takes one step to give the room of compacted and dropped entries back, for a caller whose disk is short of it. It
+// reports whether another step should follow. Otherwise files go only as later commits fill new ones.
+//
+// It begins when enough of the log is dead and the disk has room to copy the live entries of the oldest file. It may be called at
+// any time, and a step holds up a Commit no longer than another one would.
+func (s *Store) Reclaim() (more bool) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	w := &s.writer
+	if s.Fenced() != nil || s.isClosed() || len(w.order) == 0 || w.aside { // links that were set aside would keep the room
+		return false
+	}
+	if !w.reclaiming || w.moving == nil {
+		if w.reclaiming = s.worthReclaiming(); !w.reclaiming {
+			return false
+		}
+		if s.chooseDrain(); w.moving == nil { // the oldest file is the active one
+			s.house.prepare(s)
+			s.house.renew = true
+			if s.house.collect(s) != nil {
+				return false
+			}
+		}
+	}
+	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
+	if err == nil {
+		err = s.checkFeed(moveBytesPerCommit)
+	}
+	oldest, active := w.order[0], w.gen
+	if err == nil {
+		err = s.commit(nil)
+	}
+	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.gen != active)
+	w.reclaiming = more && w.order[0] == oldest // the next file is judged anew
+	return more
+}
+
+// worthReclaiming reports whether removing the oldest file is possible and leads to a gain. It may be all alive itself, and keep
+// dead files behind it.
+func (s *Store) worthReclaiming() bool {
+	live, inOldest, total, _ := s.weigh()
+	if total-live < max(s.opts.RotateBytes/reclaimShare, live/2) {
+		return false
+	}
+	_, err := s.checkSpace(s.opts.ReserveBytes/2 + s.opts.journalBytes() + inOldest)
+	return !errors.Is(err, wire.ErrNoSpace)
+}

@@ -1,0 +1,150 @@
+package multiraft
+
+import (
+	"errors"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// When the log has no space, the refused updates wait in the log writer. What could make room must not wait behind them, so the
+// store keeps a reserve, and these updates go ahead into it:
+//
+//   - those of a group without waiting entries, such as votes, compactions and drops;
+//   - those of group 0, which decides on deletions;
+//   - those of a group that is being closed. Its last entry can commit only after the ones before it.
+//
+// The updates of one group always stay in order. One that is written leaves the queue: writing it again later could lower a term,
+// and the store would refuse that and fence.
+
+// closingElections is for how many election timeouts after a call of CloseGroup the group may use the reserve.
+const closingElections = 4
+
+// noteClosing lets group id use the reserve for a while.
+func (l *logWriter) noteClosing(id wire.GroupID) {
+	l.closing.Store(id, l.e.ticks.Load()+closingElections*int64(l.e.cfg.electionTicks()))
+	if l.e.full.Load() {
+		l.ring()
+	}
+}
+
+// goesAhead reports whether the entries of group id may use the reserve.
+func (l *logWriter) goesAhead(id wire.GroupID) bool {
+	until, closing := l.closing.Load(id)
+	return id == wire.MetadataGroup || closing && l.e.ticks.Load() < until.(int64)
+}
+
+// logFull reports whether the log refuses the entries of g for lack of space.
+func (g *group) logFull() bool {
+	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.exhausted.Load())
+}
+
+// commitAhead runs when the disk has no space for the batch. It commits what may use the reserve, from the batch and from the
+// queue behind it, and puts the rest back into the queue.
+func (l *logWriter) commitAhead() error {
+	waiting := &l.writing
+	l.mu.Lock()
+	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
+	l.mu.Unlock()
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		waiting.move(&l.mu.queue, len(l.mu.queue.turns))
+		l.mu.queue.move(waiting, len(waiting.turns))
+	}()
+	l.forgetDropped()
+	blocked := map[wire.GroupID]bool{}
+	var ahead []wire.GroupID
+	for i := range waiting.updates {
+		if u := &waiting.updates[i]; len(u.Entries) > 0 && !blocked[u.Group] {
+			if blocked[u.Group] = true; l.goesAhead(u.Group) {
+				ahead = append(ahead, u.Group)
+			}
+		}
+	}
+	if _, err := l.commitPart(func(id wire.GroupID) bool { return !blocked[id] }); err != nil {
+		return err
+	}
+	slices.Sort(ahead)
+	exhausted := false
+	for _, group := range ahead { // each alone, so that a large one does not keep the others out
+		refused, err := l.commitPart(func(id wire.GroupID) bool { return id == group })
+		if err != nil {
+			return err
+		}
+		exhausted = exhausted || refused && group == wire.MetadataGroup
+	}
+	l.exhausted.Store(exhausted)
+	return nil
+}
+
+// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops need no room for it.
+// Such a core has stopped, and has told nobody that these updates were durable.
+func (l *logWriter) forgetDropped() {
+	b, dropped := &l.writing, map[wire.GroupID]bool{}
+	for i := range b.updates {
+		if b.updates[i].Drop {
+			dropped[b.updates[i].Group] = true
+		}
+	}
+	if len(dropped) > 0 {
+		l.remove(func(i int) bool { return dropped[b.updates[i].Group] && b.marks[i].done == nil })
+	}
+}
+
+// commitPart commits the waiting updates of some groups, unless there is no space for them either.
+func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err error) {
+	var part logBatch
+	b := &l.writing
+	for i, u := range b.updates {
+		if has(u.Group) {
+			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
+			part.updates, part.marks = append(part.updates, u), append(part.marks, b.marks[i])
+		}
+	}
+	if err := l.write(part.updates); errors.Is(err, wire.ErrNoSpace) {
+		return true, nil
+	} else if err != nil {
+		return false, err
+	}
+	l.deliver(part.marks)
+	l.remove(func(i int) bool { return has(b.updates[i].Group) })
+	return false, nil
+}
+
+// remove takes updates out of the batch by their position. Their turns stay, so workers go on seeing that the disk is behind.
+func (l *logWriter) remove(gone func(i int) bool) {
+	b, from, to := &l.writing, 0, 0
+	for n := range b.turns {
+		t := &b.turns[n]
+		for end := from + t.updates; from < end; from++ {
+			if !gone(from) {
+				b.updates[to], b.marks[to] = b.updates[from], b.marks[from]
+				to++
+				continue
+			}
+			entries, size := b.updates[from].Entries, 0
+			for i := range entries {
+				size += entries[i].Size()
+			}
+			t.updates, t.entries, t.bytes = t.updates-1, t.entries-len(entries), t.bytes-size
+			l.bytes.Add(int64(-size))
+		}
+	}
+	b.updates, b.marks = slices.Delete(b.updates, to, from), slices.Delete(b.marks, to, from)
+}
+
+// outOfSpace refuses the commands of data groups until the commit that had no space goes through.
+func (e *Engine) outOfSpace(err error) {
+	if !e.full.Swap(true) {
+		e.emit(DiskFull{Err: err})
+	}
+}
+
+// spaceAgain takes commands again.
+func (e *Engine) spaceAgain() {
+	if e.full.Load() && e.full.Swap(false) {
+		e.log.exhausted.Store(false)
+		e.emit(DiskFreed{})
+	}
+}

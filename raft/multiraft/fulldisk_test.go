@@ -1,0 +1,98 @@
+package multiraft
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// onlyReserve is a log store that has nothing left but its reserve.
+func onlyReserve(batch []wire.LogUpdate) error {
+	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing }) {
+		return wire.ErrNoSpace
+	}
+	return nil
+}
+
+// When data groups have filled every disk, group 0 commits, and a group can be closed and removed.
+func TestFullDisksLeaveRoomToDelete(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, 1, 2)
+		c.config = func(cfg *Config) { cfg.Workers = 1 }
+		c.startAll()
+		defer c.killAll()
+		leaders := []*node{c.leader(0), c.leader(1), c.leader(2)}
+		for _, n := range c.nodes {
+			n.log.hook(onlyReserve)
+		}
+		for g := wire.GroupID(1); g <= 2; g++ {
+			go leaders[g].engine.Propose(within(time.Second), g, []byte("finds no room")) //nolint:errcheck // it never commits
+		}
+		time.Sleep(10 * time.Second)
+		for _, n := range c.nodes {
+			mustPropose(t, n.engine, 0, "group 0 goes on")
+		}
+		for tries, closed := 0, false; !closed; tries++ {
+			if tries == 100 {
+				t.Fatal("group 1 cannot be closed")
+			}
+			for _, n := range c.nodes {
+				closed = n.engine.CloseGroup(within(time.Second), 1) == nil || closed
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		for _, n := range c.nodes {
+			if n.engine.DiskErr() == nil {
+				t.Errorf("node %d does not report its full disk", n.id)
+			}
+			for g := wire.GroupID(1); g <= 2; g++ { // group 2 is not closed, as in a deletion by force
+				if err := n.engine.RemoveGroup(within(time.Second), g); err != nil {
+					t.Errorf("node %d, group %d: %v", n.id, g, err)
+				}
+			}
+		}
+	})
+}
+
+// Group 0 goes on at a follower, however much of other groups waits there for room.
+func TestGroupZeroPassesWhatWaitsForRoom(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, 1, 2, 3, 4, 5, 6, 7, 8)
+		c.config = func(cfg *Config) { cfg.NodeBytes = 20 << 20 }
+		c.startAll()
+		defer c.killAll()
+		for _, g := range c.groups {
+			if n := c.leader(g); n.id == 3 {
+				if err := n.engine.TransferLeader(within(time.Minute), g, 1); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		full := c.nodes[3]
+		full.log.hook(onlyReserve)
+		for range 4 {
+			for _, g := range c.groups[1:] {
+				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
+			}
+		}
+		catchesUp := func(groups ...wire.GroupID) {
+			time.Sleep(5 * time.Second)
+			for _, g := range groups {
+				want, _ := c.leaderOf(g, 1, 2).engine.GroupStatus(g)
+				if got, _ := full.engine.GroupStatus(g); got.Applied != want.Applied {
+					t.Errorf("group %d: the follower has applied %d of %d", g, got.Applied, want.Applied)
+				}
+			}
+		}
+		mustPropose(t, c.leaderOf(0, 1, 2).engine, 0, "x")
+		catchesUp(0)
+		full.log.hook(nil)
+		catchesUp(c.groups...)
+		if waiting := full.engine.log.bytes.Load(); waiting != 0 {
+			t.Errorf("%d bytes still count as waiting", waiting)
+		}
+	})
+}

@@ -370,6 +370,7 @@ func (h *Host) startUp(context.Context) error {
 		h.tasks.Go(h.awaitFounders)
 	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
+	h.tasks.Go(func() { h.reclaimRoom(stewardship) })
 	h.tasks.Go(h.watchSplit)
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)

@@ -142,16 +142,3 @@ func (l loop) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
 	}
 	return nil
 }
-
-// growthGate is implemented by the Config.EtcdFiles of package server/keyspaces, which knows what keyspaces need of the disks.
-type growthGate interface {
-	AdmitKeyspace(ctx context.Context) error
-}
-
-// admitKeyspace is steward.Config.AdmitKeyspace.
-func (h *Host) admitKeyspace(ctx context.Context) error {
-	if gate, ok := h.cfg.EtcdFiles.(growthGate); ok {
-		return gate.AdmitKeyspace(ctx)
-	}
-	return nil
-}

@@ -17,7 +17,7 @@ import (
 
 // openSnapshots opens the snapshot store, which finishes or removes what the previous process left half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
-	h.snapshots, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk)})
+	h.snapshots, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk), Admit: h.admitSnapshot})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ type DiskUsage struct {
 	// Free is -1 if it is not known.
 	Free      int64
 	Keyspaces int64
+	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to replace others.
+	Unfinished int64
 }
 
 // Total returns the room that the node takes.
@@ -72,12 +74,11 @@ func (h *Host) DiskUsage() DiskUsage {
 func (h *Host) measureDisk() {
 	began := time.Now()
 	// The log's files may be sparse, so their sizes would overstate it.
-	u := DiskUsage{
-		Log: h.store.Stats().FileBytes, Catalog: bytesBelow(h.catalogPath()), Free: -1,
-		Snapshots: bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + bytesBelow(filepath.Join(h.cfg.Dir, "recv")),
-	}
+	u := DiskUsage{Log: h.store.Stats().FileBytes, Free: -1}
+	u.Catalog = u.bytesBelow(h.catalogPath())
+	u.Snapshots = u.bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + u.bytesBelow(filepath.Join(h.cfg.Dir, "recv"))
 	for _, dir := range h.cfg.keyspaceDirs() {
-		u.Keyspaces += bytesBelow(dir)
+		u.Keyspaces += u.bytesBelow(dir)
 	}
 	if free, err := diskspace.Free(h.cfg.Dir); err == nil {
 		u.Free = free
@@ -89,13 +90,17 @@ func (h *Host) measureDisk() {
 	m.last, m.expires, m.running = &u, time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge)), nil
 }
 
-// bytesBelow sums the sizes of the files at and below path. It ignores errors, because files come and go during the walk.
-func bytesBelow(path string) (sum int64) {
+// bytesBelow sums the sizes of the files at and below path, and adds the unfinished ones to u. It ignores errors, because files come
+// and go during the walk.
+func (u *DiskUsage) bytesBelow(path string) (sum int64) {
 	path, _ = filepath.EvalSymlinks(path)
 	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
 			if info, err := entry.Info(); err == nil {
 				sum += info.Size()
+				if ext := filepath.Ext(entry.Name()); ext == ".tmp" || ext == ".new" {
+					u.Unfinished += info.Size()
+				}
 			}
 		}
 		return nil

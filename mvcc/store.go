@@ -26,8 +26,9 @@ const (
 	fileSuffix = ".tree"
 	newSuffix  = ".new" // after fileSuffix, while a file is built
 
-	// reserveBytes is the room on the disk that keyspaces leave to others.
-	reserveBytes = 64 << 20
+	// reserveBytes is the room on the disk that keyspaces leave to others. It is less than the log's reserve, so that a node
+	// whose log is full can still store what it has applied, and replace a large file by a small one.
+	reserveBytes = 48 << 20
 	// cacheBytes bounds the cached nodes of all files. It holds the latest versions of two million short keys.
 	cacheBytes = 128 << 20
 )

@@ -38,7 +38,7 @@ func (d *draft) Write(p []byte) (int, error) {
 	case length > MaxBody, d.sized && length > d.header.BodyLength:
 		d.body.err = errBodyLength
 	case !d.sized && length > d.asked+spaceEveryBytes:
-		d.asked, d.body.err = length, d.s.room(int64(len(p)))
+		d.asked, d.body.err = length, d.s.room(int64(len(p)), length)
 	}
 	n, err := d.body.Write(p)
 	if err == nil && d.body.length() > d.synced+syncEveryBytes {

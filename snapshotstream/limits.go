@@ -19,10 +19,10 @@ const (
 	// Kept is how many snapshots of a group are kept: the newest, and one to fall back to while the newest is sent or read.
 	Kept = 2
 
-	// defaultReserveBytes of free space are never used for snapshots, because the log needs them more.
+	// defaultReserveBytes of free space are not used for large snapshots, because the log needs them more.
 	defaultReserveBytes = 128 << 20
 	// spaceEveryBytes is how often free space is checked while a snapshot of unknown length is written.
-	spaceEveryBytes = 16 << 20
+	spaceEveryBytes = 4 << 20
 
 	// syncEveryBytes is how often a new snapshot is synced. Syncing a large file at once would stall every commit on that disk.
 	syncEveryBytes = 4 << 20

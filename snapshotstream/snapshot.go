@@ -84,7 +84,7 @@ func (x *Snapshot) Close() error {
 		defer x.g.mu.Unlock()
 		x.kept.readers--
 		assert.That(x.kept.readers >= 0, "snapshot %s has %d readers", x.kept.header.ID, x.kept.readers)
-		x.s.prune(x.g)
+		x.s.prune(x.g, Kept)
 	})
 	return err
 }

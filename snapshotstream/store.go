@@ -25,8 +25,11 @@ type Config struct {
 	Files Files
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)
-	// ReserveBytes of free space are left alone; 0 is 128 MiB.
+	// ReserveBytes of free space are left alone; 0 is 128 MiB. A small snapshot leaves only three eighths of that, plus its own
+	// size: it may be what lets a long log or a large state go.
 	ReserveBytes int64
+	// Admit may refuse to receive a snapshot, with a *diskspace.LowError. It is not asked when a transfer resumes. May be nil.
+	Admit func(Header) error
 	// ChunkSize is the chunk size of new snapshots in bytes; 0 means DefaultChunk.
 	ChunkSize uint32
 }
@@ -282,13 +285,23 @@ func (s *Store) adopt(g *group, h Header) {
 	g.held = append(g.held, &kept{header: h})
 	slices.SortFunc(g.held, func(a, b *kept) int { return newerFirst(&a.header, &b.header) })
 	g.show()
-	s.prune(g)
+	s.prune(g, Kept)
 }
 
-// prune removes all but the newest snapshots. An open one stays, so that a broken transfer can find it again. A removal that
+// Trim removes the older snapshot of a group if its index is below least. The newest always stays.
+func (s *Store) Trim(id wire.GroupID, least wire.Index) {
+	g := s.group(id)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.held) > 1 && g.held[1].header.Index < least {
+		s.prune(g, 1)
+	}
+}
+
+// prune removes all but the newest keep snapshots. An open one stays, so that a broken transfer can find it again. A removal that
 // fails is retried by the next call.
-func (s *Store) prune(g *group) {
-	for i := len(g.held) - 1; i >= Kept; i-- {
+func (s *Store) prune(g *group, keep int) {
+	for i := len(g.held) - 1; i >= keep; i-- {
 		if g.held[i].readers == 0 && absent(s.files, s.at.file(&g.held[i].header, snapSuffix)) == nil {
 			g.held = slices.Delete(g.held, i, i+1)
 		}
@@ -307,9 +320,10 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// room checks that need bytes are free in addition to the reserve. Errors: *diskspace.LowError.
-func (s *Store) room(need int64) error {
-	_, err := diskspace.Check(s.cfg.Free, s.cfg.Dir, need+s.cfg.ReserveBytes)
+// room checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *diskspace.LowError.
+func (s *Store) room(need int64, length uint64) error {
+	reserve := min(s.cfg.ReserveBytes, s.cfg.ReserveBytes/8*3+int64(length))
+	_, err := diskspace.Check(s.cfg.Free, s.cfg.Dir, need+reserve)
 	return err
 }
 

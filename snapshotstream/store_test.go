@@ -396,7 +396,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	mustMake(t, s, 4, 10, 10)
-	disk.Limit(2000)
+	disk.Limit(1400)
 	var low *diskspace.LowError
 	if _, err := s.Create(stateAt(4, 11)); !errors.As(err, &low) {
 		t.Errorf("no room to begin: %v", err)
@@ -414,6 +414,47 @@ func TestNoSpaceToMake(t *testing.T) {
 	}
 	if err := checkStore(s, disk, 4, func(wire.Index) int { return 10 }); err != nil {
 		t.Error(err)
+	}
+}
+
+// On a disk on which the log has stopped, a small snapshot is what lets a long log or a large state go.
+func TestSmallSnapshotUsesTheReserve(t *testing.T) {
+	disk := snapshottest.NewDisk()
+	s, err := snapshotstream.Open(snapshotstream.Config{Dir: "/", Files: disk, Free: disk.Free, ChunkSize: chunk})
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk.Limit(60 << 20)
+	mustMake(t, s, 4, 10, 10)
+	large := source(t, 5, 12, chunk).Header()
+	large.BodyLength = 8 << 20
+	if _, err := s.Accept(large); !diskspace.Full(err) {
+		t.Errorf("a snapshot of 8 MiB: %v", err)
+	}
+}
+
+func TestAdmitRefusesATransfer(t *testing.T) {
+	disk := snapshottest.NewDisk()
+	s, err := snapshotstream.Open(snapshotstream.Config{
+		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &diskspace.LowError{} },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Accept(source(t, 5, 12, chunk).Header()); !diskspace.Full(err) || len(disk.Paths()) != 0 {
+		t.Errorf("%v, files %v", err, disk.Paths())
+	}
+}
+
+func TestTrimKeepsWhatTheLogCanUse(t *testing.T) {
+	s := open(t, snapshottest.NewDisk())
+	mustMake(t, s, 4, 10, 10)
+	mustMake(t, s, 4, 20, 10)
+	if s.Trim(4, 10); len(s.List(4)) != 2 {
+		t.Error("a snapshot from which the log leads on is gone")
+	}
+	if s.Trim(4, 30); len(s.List(4)) != 1 || s.List(4)[0].Index != 20 {
+		t.Errorf("left: %v", s.List(4))
 	}
 }
 

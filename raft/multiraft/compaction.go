@@ -71,15 +71,19 @@ func (w *worker) tail(s *snapshots) int64 {
 // Entries stay that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state,
 // beyond which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
 // Entries after g.kept stay. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
-func (w *worker) compact(g *group, core *raft.Core) {
+// If bare is set, there is no tail, and followers are kept no more than the size of the state.
+func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	s := &g.snaps
 	s.newest, s.bytes = w.e.newest(g.id) // a damaged snapshot may have been set aside
 	g.publishSnapshot()
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
-	to := min(s.newest, s.told, wire.Index(g.kept.Load()), s.log.before(w.tail(s)))
-	least := s.log.before(max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes))
+	to, forFollowers := min(s.newest, s.told, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
+	if !bare {
+		to, forFollowers = min(to, s.log.before(w.tail(s))), max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
+	}
+	least := s.log.before(forFollowers)
 	for _, x := range s.sends {
 		to = min(to, max(x.least, least))
 	}
@@ -92,4 +96,15 @@ func (w *worker) compact(g *group, core *raft.Core) {
 		s.again = w.e.cfg.electionTicks()
 	}
 	w.activate(g)
+}
+
+// DropTail compacts the log of group id up to its newest snapshot, for a node that is short of room. It does not wait.
+func (e *Engine) DropTail(id wire.GroupID) {
+	if g := e.lookup(id); g != nil {
+		g.w.inbox.order(func(w *worker) {
+			if !w.fenced {
+				w.call(g, func(core *raft.Core) { w.compact(g, core, true) })
+			}
+		})
+	}
 }

@@ -27,6 +27,25 @@ func TestManyGroupsKeepShortTails(t *testing.T) {
 	})
 }
 
+func TestDropTail(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
+		c.startAll()
+		defer c.killAll()
+		n := c.leader(1)
+		for range 8 {
+			mustPropose(t, n.engine, 1, "x")
+		}
+		time.Sleep(time.Second)
+		s, err := n.engine.MakeSnapshot(within(time.Minute), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.engine.DropTail(1)
+		waitFor(t, "the log to begin after the snapshot", func() bool { return n.first(1) == s.Index+1 })
+	})
+}
+
 func TestLargeStateIsWrittenSeldom(t *testing.T) {
 	w := &worker{e: &Engine{cfg: Config{}.populated()}}
 	g := &group{snaps: snapshots{machine: &recorder{}, bytes: 2 << 30}}

@@ -260,7 +260,7 @@ func (w *worker) keepSnapshots() {
 		}
 		if g.snaps.compact && g.core != nil {
 			g.snaps.compact = false
-			w.call(g, func(core *raft.Core) { w.compact(g, core) })
+			w.call(g, func(core *raft.Core) { w.compact(g, core, false) })
 		}
 	}
 }

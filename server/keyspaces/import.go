@@ -45,6 +45,9 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 		if summary, fault = etcdfile.ToState(ctx, buffered, share.Reader(ctx, r), n.files.dir, quota); fault == nil {
 			fault = buffered.Flush()
 		}
+		if fault == nil { // only now is the size known, and the group is not made before the stream ends
+			fault = n.leases.room.admitImport(ctx, summary.Size)
+		}
 		to.CloseWithError(fault)
 		if fault == nil {
 			n.awaitStall(ctx, name, summary.Size)

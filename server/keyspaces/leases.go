@@ -48,6 +48,7 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
 	l.node.every(expireEvery, l.readAll)
+	l.room.scarce.Store(true)
 	l.node.host.Handle(roomService, l.room.serve)
 	imports := map[flotilla.GroupID]bool{}
 	l.node.every(expireEvery, func() {

@@ -9,7 +9,7 @@ import (
 )
 
 // Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
-// grow while the disk of a voter is short of room, and what would exceed the quota by the values that it stores again.
+// grow while too few of its voters have room on their disks, and what would exceed the quota by the values that it stores again.
 //
 // Both are judged before the log, so that replicas of all versions still compute the same from it.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
@@ -34,10 +34,10 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	return g.Propose(ctx, command)
 }
 
-// AdmitKeyspace fails with CodeConflict while a node is short of room. The host calls it before it makes or imports a keyspace.
+// AdmitKeyspace fails with CodeConflict while too few nodes have room. The host calls it before it makes or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
 	if n.leases.room.admit(ctx, n.leases.room.nodes(), 1) {
 		return nil
 	}
-	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "a node's disk is nearly full: delete keys and compact, delete a keyspace, or enlarge the disk"}
+	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + makeRoom}
 }

@@ -1,15 +1,18 @@
 package keyspaces
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"math"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,27 +22,40 @@ import (
 )
 
 const (
-	// roomService answers an empty request with the node's room as a varint, or with nothing if its log is full.
+	// roomService answers an empty request with the node's room as a varint.
 	roomService = "flotilla.room"
-	// logReserve is the free space below which the log takes no entries, and snapshotReserve that below which no snapshot is written.
+	// logReserve is the free space below which the log takes no entries. A snapshot leaves leastReserve plus its own size, up to
+	// snapshotReserve.
 	logReserve      = 64 << 20
+	leastReserve    = 48 << 20
 	snapshotReserve = 128 << 20
 	// The folders of the log and of the snapshots in a data directory.
 	logFolder, snapshotFolder = "log", "snap"
 	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	slack = 12 << 20
-	// copies is how often a byte of a keyspace may come to be on a disk: in the log, the file, two snapshots, and a rewrite.
-	copies = 5
+	// copies is how often a byte of a keyspace may come to be on a disk: in the log, the file, the snapshot, and one more copy.
+	copies = 4
+	// shortRoom is the room, beside the size of its largest keyspace, below which a node gives back what it can spare.
+	shortRoom = 192 << 20
 	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
 	roomAge      = 500 * time.Millisecond
 	roomPatience = 250 * time.Millisecond
+	// importRoomPatience is how long an import waits for the room of a node.
+	importRoomPatience = 2 * time.Second
+
+	makeRoom = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
 
 // room refuses growth while the disks can still take what frees space. A node's room is its free space without the reserves and
-// without what its keyspaces will yet write. Each node asks the others for theirs while it has writes, and spends only its share
-// between two surveys. A node that does not answer, or whose log is full already, holds nobody back: it is one sick replica.
+// without what the remedy needs (roomLeft). Each node asks the others for theirs while it has writes, and spends only its share
+// between two surveys.
+//
+// A keyspace grows as long as a majority of its voters has room: one small or clogged disk is a sick replica, which holds nobody
+// back. That replica fills up to the log's reserve and then falls behind. The majority keeps its room, so deletes still commit.
 type room struct {
 	node *Node
+	// scarce says that this node had little room when it last measured, or has just started.
+	scarce atomic.Bool
 
 	mu      sync.Mutex
 	shares  map[flotilla.NodeID]int64 // the growth that this node may admit, by the node that stores it
@@ -48,18 +64,28 @@ type room struct {
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
-// admit reports whether size more bytes fit on all of nodes. It waits for a survey only if the last one does not allow them.
+// enough reports whether voters can go on if only those for which has is true store more. A voter that has not answered is down
+// or of an earlier version. It holds nobody back, but does not stand in for one that lacks room.
+func (r *room) enough(voters []flotilla.NodeID, has func(share int64) bool) bool {
+	with, without := 0, 0
+	for _, id := range voters {
+		if share, known := r.shares[id]; known && has(share) {
+			with++
+		} else if known {
+			without++
+		}
+	}
+	return without == 0 || 2*with > len(voters)
+}
+
+// admit reports whether size more bytes fit on enough of nodes. It waits for a survey only if the last one does not allow them.
 func (r *room) admit(ctx context.Context, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for waited := false; ; waited = true {
-		fits, short := r.shares != nil, false
-		for _, id := range nodes {
-			share, known := r.shares[id]
-			// The first command after a survey may exceed a share, so that large and small ones are refused from the same point on.
-			short = short || known && (share <= 0 || size > share+MaxCommand)
-			fits = fits && !short && (!known || r.spent == 0 || r.spent+size <= share)
-		}
+		// The first command after a survey may exceed a share, so that large and small ones are refused from the same point on.
+		short := !r.enough(nodes, func(share int64) bool { return share > 0 && size <= share+MaxCommand })
+		fits := r.shares != nil && !short && (r.spent == 0 || r.enough(nodes, func(share int64) bool { return r.spent+size <= share }))
 		if r.running == nil && r.node.life.Err() == nil && (time.Since(r.at) > roomAge || !fits && r.spent > 0) {
 			r.running = make(chan struct{})
 			go r.survey(r.shares, r.spent) // it ends within twice roomPatience
@@ -126,18 +152,28 @@ func (r *room) survey(before map[flotilla.NodeID]int64, spent int64) {
 }
 
 func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-	volumes, err := volumesOf(r.node.files.dir)
-	if err != nil || volumes[0].free < logReserve {
+	left, _, err := r.measure()
+	if err != nil {
 		return nil, err
 	}
+	return binary.AppendVarint(nil, left), nil
+}
+
+// measure returns this node's room, and the sizes of its keyspaces.
+func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, _ error) {
+	volumes, err := volumesOf(r.node.files.dir)
+	if err != nil {
+		return 0, nil, err
+	}
 	var sum, largest int64
+	sizes = map[flotilla.GroupID]int64{}
 	for _, g := range r.node.store.Groups() {
 		if m := r.node.store.Lookup(g); m != nil {
 			size := m.Summary().Size
-			sum, largest = sum+size, max(largest, size)
+			sizes[g], sum, largest = size, sum+size, max(largest, size)
 		}
 	}
-	least := int64(math.MaxInt64)
+	least = math.MaxInt64
 	for _, v := range volumes {
 		left := v.roomLeft(sum, largest, flotilla.DiskUsage{})
 		if left < v.free/2 { // only then is it worth measuring what is written already
@@ -145,7 +181,58 @@ func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 		}
 		least = min(least, left)
 	}
-	return binary.AppendVarint(nil, least), nil
+	r.scarce.Store(least <= shortRoom+largest)
+	return least, sizes, nil
+}
+
+// ShortOfRoom returns the sizes of the keyspaces here if growth may soon be refused, and otherwise nil. The host then gives back
+// what it can spare. After a measurement that found ample room it costs nothing, until the survey for a write finds less.
+func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
+	r := &n.leases.room
+	if !r.scarce.Load() {
+		return nil
+	}
+	if _, sizes, _ = r.measure(); !r.scarce.Load() {
+		return nil
+	}
+	return sizes
+}
+
+// AdmitReplica fails unless this node can store a snapshot of size bytes and the file that is built from it. The host calls it
+// before it receives the snapshot of a keyspace.
+func (n *Node) AdmitReplica(size int64) error {
+	volumes, err := volumesOf(n.files.dir)
+	for _, v := range volumes {
+		if need := v.needForReplica(size); v.free < need {
+			return &diskspace.LowError{Dir: n.files.dir, Free: v.free, Need: need}
+		}
+	}
+	return err
+}
+
+// admitImport fails unless every node that answers has room for a keyspace of size bytes: for its file, its snapshot and one more
+// copy. Any node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
+func (r *room) admitImport(ctx context.Context, size int64) error {
+	ctx, cancel := context.WithTimeout(ctx, importRoomPatience)
+	defer cancel()
+	nodes := r.nodes()
+	lacks := make([]error, len(nodes))
+	var asking sync.WaitGroup
+	for i, id := range nodes {
+		asking.Go(func() {
+			need := 3 * size
+			if id == r.node.host.NodeID() {
+				need -= size
+			}
+			reply, _ := r.node.host.Call(ctx, id, roomService, nil)
+			if left, n := binary.Varint(reply); n > 0 && left < need {
+				lacks[i] = &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
+					"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(left, 0)>>20, need>>20+1, makeRoom)}
+			}
+		})
+	}
+	asking.Wait()
+	return cmp.Or(lacks...)
 }
 
 // volume is a file system that holds folders of a data directory. Each folder may be mounted or linked from elsewhere.
@@ -181,18 +268,31 @@ func volumesOf(dir string) (volumes []volume, _ error) {
 	return volumes, nil
 }
 
-// roomLeft returns the room of v on a node whose keyspaces have these sizes. Each will need its file and two snapshots, and the
-// largest must be able to be written once more. Once there is data worth a snapshot, the snapshots' reserve is kept too.
+// roomLeft returns the room of v on a node whose keyspaces have these sizes. Their files must be written in full. A rewrite or a
+// snapshot frees what it replaces, and one that finds no room is tried again. So room for one of the largest is enough for all.
 func (v volume) roomLeft(sum, largest int64, used flotilla.DiskUsage) int64 {
-	left := v.free - slack - min(logReserve+sum, snapshotReserve)
+	left := v.free - slack - logReserve
 	if v.files {
 		left -= max(sum-used.Keyspaces, 0)
 	}
 	if v.snapshots {
-		left -= max(2*sum-used.Snapshots, 0)
+		left -= min(largest, snapshotReserve-logReserve)
 	}
-	if v.files || v.snapshots {
+	switch {
+	case v.files && v.snapshots: // a copy that is under way has taken a part of its room already
+		left -= max(largest-used.Unfinished, 0)
+	case v.files || v.snapshots:
 		left -= largest
 	}
 	return left
+}
+
+// needForReplica returns the free space that v must have for a snapshot of size bytes to be received and restored.
+func (v volume) needForReplica(size int64) (need int64) {
+	for _, holds := range []bool{v.files, v.snapshots} {
+		if holds {
+			need = size + max(need, min(leastReserve+size, snapshotReserve))
+		}
+	}
+	return need
 }

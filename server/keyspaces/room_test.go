@@ -8,26 +8,49 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/diskspace"
 )
 
-func TestGrowthStopsAtTheShortestVoter(t *testing.T) {
-	r := room{node: &Node{life: context.Background()}, shares: map[flotilla.NodeID]int64{1: 1 << 30, 2: -1}, at: time.Now().Add(time.Hour)}
-	if r.admit(t.Context(), []flotilla.NodeID{1, 2, 3}, 1) {
-		t.Error("growth is admitted although node 2 is short of room")
-	}
-	if !r.admit(t.Context(), []flotilla.NodeID{1, 3}, 1<<20) {
-		t.Error("growth is refused for a node without a replica, or for one that has not answered")
+func TestGrowthNeedsAMajorityWithRoom(t *testing.T) {
+	shares := map[flotilla.NodeID]int64{1: 1 << 30, 2: 1 << 30, 3: -1, 4: -1} // nodes 5 and 6 have not answered
+	for voters, want := range map[[3]flotilla.NodeID]bool{{1, 2, 3}: true, {1, 3, 4}: false, {1, 3, 5}: false, {1, 2, 5}: true, {1, 5, 6}: true} {
+		r := room{node: &Node{life: context.Background()}, shares: shares, at: time.Now().Add(time.Hour)}
+		if got := r.admit(t.Context(), voters[:], 1<<20); got != want {
+			t.Errorf("voters %v: admitted %v, want %v", voters, got, want)
+		}
 	}
 }
 
-func TestRoomIsKeptForSnapshots(t *testing.T) {
-	const size = 100 << 20
-	disk := volume{free: 400 << 20, files: true, snapshots: true}
-	if left := disk.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size}); left > 0 {
-		t.Errorf("%d bytes of room, although two snapshots and a rewrite would not fit", left)
+func TestRoomIsKeptForOneCopyOfTheLargest(t *testing.T) {
+	const gib = 1 << 30
+	for name, c := range map[string]struct {
+		free int64
+		used flotilla.DiskUsage
+		room bool
+	}{
+		"no room for the copy":   {gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
+		"one snapshot of each":   {gib + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, true},
+		"the copy is under way":  {gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
+		"a file is not complete": {gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
+	} {
+		if left := (volume{free: c.free, files: true, snapshots: true}).roomLeft(20*gib, gib, c.used); left > 0 != c.room {
+			t.Errorf("%s: %d bytes of room", name, left)
+		}
 	}
-	if left := disk.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size, Snapshots: 2 * size}); left <= 0 {
-		t.Errorf("%d bytes of room, although the snapshots are written", left)
+}
+
+func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
+	n := &Node{files: newFiles(t.TempDir())}
+	defer n.files.close()
+	free, err := diskspace.Free(n.files.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.AdmitReplica(free / 4 * 3); !diskspace.Full(err) {
+		t.Errorf("a snapshot that fits only once: %v", err)
+	}
+	if err := n.AdmitReplica(1 << 10); err != nil {
+		t.Errorf("a small one: %v", err)
 	}
 }
 

@@ -14,18 +14,22 @@ import (
 )
 
 const (
-	// buildingName is the subdirectory in which the contents are built. It is inside the data directory because that may be a
+	// buildingName is the subdirectory in which the catalog is built. It is inside the data directory because that may be a
 	// mount point. If it exists and the catalog does not, a restore was interrupted.
 	buildingName = "restore-tmp"
 	// catalogName is moved last, and completes the restore.
 	catalogName = "catalog.db"
+	// lostFound is what an empty volume holds.
+	lostFound = "lost+found"
 )
 
 var (
-	// parts are moved into the data directory in this order.
-	parts = []string{"snap", "recv", "log", catalogName}
+	// parts are the folders that a restore fills. Each may be a volume of its own, so they are filled where they are.
+	parts = []string{"snap", "recv", "log"}
+	// folders may be in the target directory if they are empty.
+	folders = append([]string{"keyspaces"}, parts...)
 	// guests are allowed in an otherwise empty target directory.
-	guests = []string{"tls", "lost+found"}
+	guests = []string{"tls", lostFound}
 )
 
 var (
@@ -100,11 +104,40 @@ func free(path string) error {
 	cutOff := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
 		ours := name == buildingName || slices.Contains(parts, name)
-		if !slices.Contains(guests, name) && (!ours || !cutOff) {
+		if !slices.Contains(guests, name) && (!ours || !cutOff) && !emptyFolder(path, name) {
 			return &NotEmptyError{Dir: path, Entry: name}
 		}
 	}
 	return nil
+}
+
+// emptyFolder reports whether name is one of folders, and holds no more than a new volume does.
+func emptyFolder(path, name string) bool {
+	if !slices.Contains(folders, name) {
+		return false
+	}
+	entries, err := os.ReadDir(filepath.Join(path, name))
+	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostFound)
+}
+
+// emptyPart empties a part durably. It removes the folder too, unless that is a volume or a link.
+func emptyPart(path string) error {
+	info, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	names, err := namesIn(path)
+	for _, name := range names {
+		if name != lostFound {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(path, name)))
+		}
+	}
+	if err != nil || info.IsDir() && os.Remove(path) == nil { // a mount point refuses
+		return err
+	}
+	return atomicfile.SyncDir(path)
 }
 
 // namesIn lists a directory; one that is missing is empty.
@@ -122,7 +155,7 @@ func namesIn(dir string) (names []string, err error) {
 // clear removes the remains of an interrupted restore. The building directory stays, so a crash here is recognised again.
 func (d *directory) clear() error {
 	for _, name := range parts {
-		if err := os.RemoveAll(filepath.Join(d.path, name)); err != nil {
+		if err := emptyPart(filepath.Join(d.path, name)); err != nil {
 			return err
 		}
 	}
@@ -136,20 +169,13 @@ func (d *directory) clear() error {
 	return err
 }
 
-// publish moves the parts into place durably, the catalog last.
+// publish moves the catalog into place durably, once the parts are durable under their names.
 func (d *directory) publish() error {
-	if err := atomicfile.SyncDir(d.building); err != nil {
+	if err := errors.Join(atomicfile.SyncDir(d.building), atomicfile.SyncDir(d.path)); err != nil {
 		return err
 	}
-	for _, name := range parts {
-		if name == catalogName {
-			if err := atomicfile.SyncDir(d.path); err != nil {
-				return err
-			}
-		}
-		if err := os.Rename(filepath.Join(d.building, name), filepath.Join(d.path, name)); err != nil {
-			return err
-		}
+	if err := os.Rename(filepath.Join(d.building, catalogName), filepath.Join(d.path, catalogName)); err != nil {
+		return err
 	}
 	d.published = true
 	return errors.Join(atomicfile.SyncDir(d.path), atomicfile.SyncDir(d.building))

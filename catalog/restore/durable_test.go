@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A power cut finds a data directory whole or not at all: what was moved before the catalog is durable under its name before the
+// A power cut finds a data directory whole or not at all: what was made before the catalog is durable under its name before the
 // catalog has its own, and that is durable when Run returns.
 func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {
@@ -37,7 +37,7 @@ func TestOrderOfNames(t *testing.T) {
 	named := func(name string) string { return `"` + filepath.Join(dir, name) + `"` }
 	synced := func(path string) string { return "<" + path + ">" } // no more: "<unfinished ...>" follows where another thread came between
 	for _, want := range []string{
-		synced(filepath.Join(building, "snap")), synced(building), named("snap"), named("recv"), named("log"), synced(dir), named(catalogName), synced(dir),
+		synced(dir), synced(filepath.Join(dir, "snap")), synced(filepath.Join(dir, "log")), synced(building), synced(dir), named(catalogName), synced(dir),
 	} {
 		_, rest, found := bytes.Cut(calls, []byte(want))
 		if !found {

@@ -82,7 +82,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
-	r, err := m.make(dir.building)
+	r, err := m.make(dir.path, dir.building)
 	if err == nil {
 		err = dir.publish()
 	}
@@ -119,8 +119,8 @@ type maker struct {
 	bases []birth.Base
 }
 
-// make writes everything into dir, which is empty.
-func (m *maker) make(dir string) (Restored, error) {
+// make writes the parts into dir, and the catalog into building.
+func (m *maker) make(dir, building string) (Restored, error) {
 	groups := m.plan.Groups()
 	if err := m.states(dir, groups); err != nil {
 		return Restored{}, err
@@ -134,7 +134,7 @@ func (m *maker) make(dir string) (Restored, error) {
 		return Restored{}, err
 	}
 	id, view := m.plan.Of(m.cfg.NodeID)
-	c, err := catalog.Open(filepath.Join(dir, catalogName), catalog.Options{FreeBytes: m.cfg.Free})
+	c, err := catalog.Open(filepath.Join(building, catalogName), catalog.Options{FreeBytes: m.cfg.Free})
 	if err != nil {
 		return Restored{}, err
 	}

@@ -378,10 +378,39 @@ func TestNotEmpty(t *testing.T) {
 	}
 }
 
+// A link to another directory stands for a volume here. Like a mount point, it must be neither replaced nor removed.
+func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
+	s := newSite(t, 1)
+	cfg, volumes := s.config(t, 1), t.TempDir()
+	for _, name := range folders {
+		volume := filepath.Join(volumes, name)
+		if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
+			os.Symlink(volume, filepath.Join(cfg.Dir, name))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	tooLow := cfg
+	tooLow.Epoch = 10 // found out only when a snapshot is read
+	if _, err := Run(t.Context(), tooLow); !errors.As(err, new(*birth.ConfigError)) {
+		t.Fatalf("a restore that has to fail on its way: %v", err)
+	}
+	if _, err := Run(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+	m := look(t, cfg.Dir)
+	checkNode(t, &m, 1)
+	for _, name := range []string{"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12"} {
+		if _, err := os.Stat(filepath.Join(volumes, name)); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // Cut off in front of any of its steps, a restore is not taken for a data directory, and the next one makes a whole one. Two at a time
 // do not meet.
 func TestCutOff(t *testing.T) {
 	s := newSite(t, 1)
+	parts := append(slices.Clone(parts), catalogName) // version 0.2 built them all in the building directory
 	for moved := range len(parts) + 1 {
 		cfg := s.config(t, 1)
 		d, err := occupy(cfg.Dir)

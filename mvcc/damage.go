@@ -124,9 +124,9 @@ func (m *Machine) load() error {
 	if v == nil {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, name: own}}
 	}
-	// If the view has another name than m.stored, the next flush writes it.
+	// If the view has another name than m.stored, the next flush writes it. Attach has that done at once.
 	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (name{}).cluster {
-		v.name = own
+		v.name, m.nameless = own, true
 	}
 	m.view.Store(v)
 	s.setDoubt(m.group, nil)
@@ -139,6 +139,7 @@ func (m *Machine) readFile(own name, doubt error) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
+	stored.File.BeginRead = m.beginRead
 	v := &view{data: tree.Map{Stored: stored}}
 	if v.head, v.sweep, err = readNote(note); err != nil {
 		return nil, err

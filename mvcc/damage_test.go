@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
@@ -55,6 +56,16 @@ func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
 	must(t, os.WriteFile(r.path(), old, 0o600))
 	r.store.Identify(wire.ClusterID{1})
 	r.make(1).tick(untilRest)
+	must(t, r.Flush())
+	unnamed, err := os.ReadFile(r.path())
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(r.dir, "3.tree"), unnamed, 0o600))
+	first := r.Machine
+	if r.make(3).index == 0 {
+		t.Fatal("the file was named before a replica had matched it with its log")
+	}
+	first.Attach(func() func() { return func() {} })
+	r.tick(1)
 	named, err := os.ReadFile(r.path())
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(r.dir, "2.tree"), named, 0o600))
@@ -66,5 +77,25 @@ func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
 	r.make(1)
 	if kept, _ := filepath.Glob(filepath.Join(r.dir, "*.foreign-*")); r.index != 0 || len(kept) != 2 {
 		t.Fatalf("another cluster begins at %d, and keeps %v", r.index, kept)
+	}
+}
+
+func TestReadsOfTheFileAreMarked(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	for i := range 20 {
+		r.apply(put(i, 5000))
+	}
+	for _, file := range []string{"new", "loaded"} {
+		var begun, ended int
+		r.Attach(func() func() {
+			begun++
+			return func() { ended++ }
+		})
+		r.tick(untilRest)
+		begun, ended = 0, 0
+		if r.query(request(mvccwire.OpRange, everything(0))); begun < 3 || ended != begun {
+			t.Errorf("a scan of a %s file has begun %d reads and ended %d", file, begun, ended)
+		}
+		r.make(1)
 	}
 }

@@ -37,7 +37,13 @@ func (m *Machine) flush() error {
 
 func (m *Machine) unflushed() bool {
 	v := m.view.Load()
-	return v.applied != m.stored.applied || v.dirty() > 0 || v.name != m.stored.name
+	return v.applied != m.stored.applied || v.dirty() > 0 || m.unnamed()
+}
+
+// unnamed reports whether the file is due to get its name. A file that does not match the replica's log never is: it may be another
+// keyspace's, and would be refused under its right number.
+func (m *Machine) unnamed() bool {
+	return m.view.Load().name != m.stored.name && m.attached.Load() != nil
 }
 
 func (m *Machine) fileSealed() error {
@@ -107,8 +113,10 @@ func (m *Machine) create() (tree.Version, error) {
 	v, err := m.store.pool.Create(m.newPath())
 	if err != nil {
 		m.store.dirMade.Store(false) // somebody may have removed it
+		return v, err
 	}
-	return v, err
+	v.File.BeginRead = m.beginRead
+	return v, nil
 }
 
 // discard releases a file from create, and removes it unless it was installed.

@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc/internal/tree"
+	"flotilla/raft/multiraft"
 )
 
 // ErrClosed says that a machine's replica has left this node, or that its Store is closed.
@@ -19,8 +20,11 @@ type Machine struct {
 	store *Store
 	group flotilla.GroupID
 	view  atomic.Pointer[view]
+	// nameless says that the file lacked its name when the machine was made.
+	nameless bool
 
-	progress atomic.Uint64 // see Progress
+	progress atomic.Uint64                       // see Progress
+	attached atomic.Pointer[func() (end func())] // what Attach was given
 
 	// The locks, in the order in which they are taken.
 	filing  sync.Mutex // held while a file is written
@@ -43,6 +47,7 @@ var (
 	_ flotilla.Durable           = (*Machine)(nil)
 	_ flotilla.ConcurrentQuerier = (*Machine)(nil)
 	_ flotilla.Progressor        = (*Machine)(nil)
+	_ multiraft.FileMachine      = (*Machine)(nil)
 )
 
 // view is the state after some batch. It never changes.
@@ -73,6 +78,23 @@ func (m *Machine) Applied() flotilla.Index {
 
 // Progress implements flotilla.Progressor. It counts the steps of Apply, and the writes to the file that Apply or Freeze may wait for.
 func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
+
+// Attach implements multiraft.FileMachine. A file from an earlier version gets its name with one of the next ticks.
+func (m *Machine) Attach(beginRead func() (end func())) {
+	m.attached.Store(&beginRead)
+	if m.nameless {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.touchLocked()
+	}
+}
+
+func (m *Machine) beginRead() (end func()) {
+	if begin := m.attached.Load(); begin != nil {
+		return (*begin)()
+	}
+	return func() {}
+}
 
 // Close ends the replica and removes its file. A damaged file is set aside instead. Reads under way finish.
 func (m *Machine) Close() error {

@@ -93,7 +93,7 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	}
 	switch {
 	case !m.unflushed():
-	case urgent || due(p.sweep, now) && m.stored.Compacted < p.goal:
+	case urgent || m.unnamed() || due(p.sweep, now) && m.stored.Compacted < p.goal:
 		p.flush = now
 	case p.flush == 0:
 		const stride = 371 // spreads neighbouring groups evenly

@@ -17,6 +17,8 @@ type persistence struct {
 	issued, done Token
 	// membership: the membership in effect has not been handed out.
 	membership bool
+	// commit: the commit index is to be handed out, even without entries.
+	commit bool
 	// compact, if not 0, is the next update's CompactTo.
 	compact wire.Index
 	// held are the messages that may leave only after a write, oldest first.
@@ -78,6 +80,10 @@ func (c *Core) hardState() wire.HardState {
 	return wire.HardState{Term: c.term, Vote: c.vote, Commit: c.commit}
 }
 
+// StoreCommit has the next Ready store the commit index, which otherwise is stored only along with another write. It does not end
+// a sleep.
+func (c *Core) StoreCommit() { c.persist.commit = true }
+
 // diskHangs reports whether nothing became durable for an election timeout although something is on its way.
 // Such a node neither leads nor tries to.
 func (c *Core) diskHangs() bool { return c.persist.waiting >= c.cfg.ElectionTicks }
@@ -86,9 +92,10 @@ func (c *Core) diskHangs() bool { return c.persist.waiting >= c.cfg.ElectionTick
 // with a membership change in its log knows that the previous change is committed (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
-	if !c.persist.dirty && len(entries) == 0 && !c.log.moved && c.persist.compact == 0 {
+	if !c.persist.dirty && len(entries) == 0 && !c.log.moved && c.persist.compact == 0 && !c.persist.commit {
 		return
 	}
+	c.persist.commit = false
 	c.persist.issued++
 	t := c.persist.issued
 	rd.Token = t

@@ -71,7 +71,7 @@ func (c *Core) HasReady() bool {
 	case c.err != nil:
 		return false
 	}
-	return len(c.out) > 0 || c.persist.dirty || c.log.moved || c.persist.compact > 0 || c.log.given < c.log.last() || c.canHand() ||
+	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.moved || c.persist.compact > 0 || c.log.given < c.log.last() || c.canHand() ||
 		c.lead.dirty || len(c.lead.snapshots) > 0 || c.readsDue() || c.leaveDue()
 }
 

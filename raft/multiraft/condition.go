@@ -21,7 +21,7 @@ const (
 	Replaying
 	// Stalled says that the disk hangs, is full or has failed, so nothing new is applied.
 	Stalled
-	// Stuck says that a call of the machine makes no progress, and that commands wait behind it.
+	// Stuck says that a call of the machine makes no progress, and that commands wait behind it. Or a read of its file hangs.
 	Stuck
 	// Slow says that one write to the log after another takes a large part of an election timeout.
 	Slow
@@ -92,7 +92,9 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 }
 
 // noteWritten ends the replay before entries that replace others. Those were never committed, so nobody has seen them.
+// It also notes a command for storeCommit.
 func (g *group) noteWritten(entries []wire.Entry) {
+	g.rest.commanded = g.rest.commanded || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData })
 	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
 		g.replayTo.Store(uint64(entries[0].Index) - 1)
 	}
@@ -110,21 +112,14 @@ func (g *group) newlyStuck() bool {
 	return g.ailment() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
 }
 
-func (g *group) unfitFollowers() []wire.NodeID {
-	if nodes := g.declining.Load(); nodes != nil {
-		return *nodes
-	}
-	return nil
-}
-
 // heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
 func (w *worker) heedCondition(g *group) {
 	if now := g.condition(); now != g.told {
 		g.told = now
 		g.changed()
 	}
-	if now := g.core.UnfitFollowers(); !slices.Equal(now, g.unfitFollowers()) {
-		g.declining.Store(new(now))
+	if now, told := g.core.UnfitFollowers(), g.ailingPeers(); !slices.Equal(now, told.unfit) {
+		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now})
 		g.changed()
 	}
 	unfit := w.unfit(g)

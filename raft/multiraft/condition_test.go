@@ -119,6 +119,67 @@ func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
 	})
 }
 
+// A replica that has slept knows that its last command is committed, so it needs no leader to show it again.
+func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		mustPropose(t, c.leader(1).engine, 1, "old")
+		mustPropose(t, c.leader(1).engine, 1, "new")
+		time.Sleep(time.Minute)
+		c.killAll()
+		for id := range c.nodes {
+			c.start(id)
+			time.Sleep(time.Second)
+			if n := c.nodes[id]; n.engine.Condition(1) != Fit || len(n.machines[1].commands()) != 2 {
+				t.Errorf("node %d is %v with %d commands", id, n.engine.Condition(1), len(n.machines[1].commands()))
+			}
+			c.kill(id)
+		}
+	})
+}
+
+// filed is a FileMachine whose counter of progress the test raises.
+type filed struct {
+	sink
+	steps     atomic.Uint64
+	beginRead func() (end func())
+}
+
+func (m *filed) Progress() *atomic.Uint64       { return &m.steps }
+func (m *filed) Attach(beginRead func() func()) { m.beginRead = beginRead }
+
+// The group sleeps, and no call of the engine waits for the read.
+func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, machines := newCluster(t, 3, 1), map[wire.NodeID]*filed{1: {}, 2: {}, 3: {}}
+		c.machines = func(n wire.NodeID, _ wire.GroupID) StateMachine { return machines[n] }
+		c.startAll()
+		defer c.killAll()
+		sick := c.leader(1)
+		scan := func() {
+			for range 10 {
+				end := machines[sick.id].beginRead()
+				time.Sleep(time.Second)
+				end()
+				machines[sick.id].steps.Add(1)
+			}
+		}
+		scan()
+		if s, _ := sick.engine.GroupStatus(1); s.Condition != Fit || s.Leader != sick.id || !s.Asleep {
+			t.Fatalf("after a long scan: %+v", s)
+		}
+		end := machines[sick.id].beginRead()
+		scan()
+		if s, _ := sick.engine.GroupStatus(1); s.Condition != Stuck || s.Leader == sick.id {
+			t.Errorf("while a read hangs, the replica is %v and node %d leads", s.Condition, s.Leader)
+		}
+		end()
+		waitFor(t, "a fit replica", func() bool { return sick.engine.Condition(1) == Fit })
+	})
+}
+
 // toiling is a machine whose calls take five seconds. Apply shows progress.
 type toiling struct {
 	sink

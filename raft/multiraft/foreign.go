@@ -13,6 +13,7 @@ import (
 type foreignCall struct {
 	group  wire.GroupID
 	method string
+	reader *group       // the replica that reads, for methodRead
 	slot   int          // in its callList, guarded by that lock
 	age    atomic.Int64 // ticks since the call last made progress
 	seen   uint64       // the machine's progress at the last tick; owned by the ticker
@@ -55,7 +56,8 @@ const (
 
 func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
 
-// holdsApplier reports whether a group applies nothing during a call of method. The empty name stands for no call.
+// holdsApplier reports whether a group applies nothing during a call of method. The empty name stands for no call. A read of the
+// file counts too, because the next command may need the same place.
 func holdsApplier(method string) bool {
 	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
 }
@@ -150,17 +152,21 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 
 // tick ages the calls. It returns one stuck call of each group, and how many savers of data groups are in a machine's code.
 // That call is the one that holds the applier, or else the oldest. A concurrent query is never stuck: it holds up only its caller,
-// who also chose how long it takes.
+// who also chose how long it takes. The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *foreignCall) {
 		if c.inside.Load() || c.method == methodQueryBeside {
 			return
 		}
+		g := e.lookup(c.group)
+		if c.method == methodRead && c.reader != g { // of an earlier replica
+			return
+		}
 		if c.group != wire.MetadataGroup && bySaver(c.method) {
 			savers++
 		}
-		if done := e.lookup(c.group).progressed(); done != c.seen && holdsApplier(c.method) {
+		if done := g.progressed(); done != c.seen && holdsApplier(c.method) && c.method != methodRead {
 			c.seen = done
 			c.age.Store(0)
 		}
@@ -181,6 +187,7 @@ func (e *Engine) watchMachines() {
 	for id, event := range stuck {
 		if _, told := before[id]; !told {
 			e.emit(event)
+			e.rouse(id)
 		}
 		if g := e.lookup(id); g != nil {
 			waiting += g.bytes.Load()
@@ -190,6 +197,7 @@ func (e *Engine) watchMachines() {
 	for id := range before {
 		if _, still := stuck[id]; !still {
 			e.emit(MachineGoesOn{Group: id})
+			e.rouse(id)
 		}
 	}
 	e.relieveSaver(savers)

@@ -57,11 +57,9 @@ type group struct {
 	still       atomic.Int32               // by the worker: ticks without progress
 	overheard   atomic.Uint32              // Engine.ticks, cut off, at the last heartbeat for a replica that is out of service; 0 for none
 	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
-	// refusing are the keys of refused; by the worker, nil before the first.
-	refusing atomic.Pointer[[]wire.NodeID]
-	// declining are the followers that decline the leadership; by the worker, nil before the first.
-	declining atomic.Pointer[[]wire.NodeID]
-	bytes     atomic.Int64 // waiting commands and requests
+	// ailing is by the worker, and nil before the first peer was ailing.
+	ailing atomic.Pointer[ailingPeers]
+	bytes  atomic.Int64 // waiting commands and requests
 	// nextAbort is the tick from which RequestPanicked is emitted again.
 	nextAbort atomic.Int64
 
@@ -76,6 +74,19 @@ type view struct {
 	leader  wire.NodeID
 	members wire.Membership
 	tenure  *tenure // set by publish; nil before the first leader
+}
+
+// ailingPeers are the peers that a replica cannot count on. Immutable.
+type ailingPeers struct {
+	refusing []wire.NodeID // the keys of group.refused
+	unfit    []wire.NodeID // the followers that decline the leadership
+}
+
+func (g *group) ailingPeers() ailingPeers {
+	if p := g.ailing.Load(); p != nil {
+		return *p
+	}
+	return ailingPeers{}
 }
 
 // logReader is one group's part of the log store.
@@ -140,7 +151,11 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil { // the machine may have applied changes of membership that the store has not been told of
 		g.snaps.begin(e, g, cfg.Applied)
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
+		g.rest.commanded = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
+		if m, ok := cfg.Machine.(FileMachine); ok {
+			m.Attach(g.beginRead)
+		}
 	} else {
 		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // the node starts with its other groups
 	}

@@ -71,7 +71,7 @@ func (g *group) tellRefusing() {
 	if len(peers) == 0 {
 		g.refused = nil // an empty map keeps its memory
 	}
-	g.refusing.Store(&peers)
+	g.ailing.Store(&ailingPeers{refusing: peers, unfit: g.ailingPeers().unfit})
 	g.changed()
 }
 

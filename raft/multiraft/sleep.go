@@ -9,11 +9,12 @@ import (
 
 // restState is the worker's state for a group's sleep. ADR 0010 lists what wakes a group.
 type restState struct {
-	ticking  bool          // it is in worker.ticking
-	slept    bool          // since its view last changed, so other replicas may sleep in reliance on that view
-	awakeFor int           // ticks for which it stays awake after a request
-	watched  int           // ticks since it woke or a member came into doubt; a follower must have answered within them
-	members  []wire.NodeID // the other members, as the beacons count them
+	ticking   bool          // it is in worker.ticking
+	slept     bool          // since its view last changed, so other replicas may sleep in reliance on that view
+	commanded bool          // a command was written to the log since storeCommit
+	awakeFor  int           // ticks for which it stays awake after a request
+	watched   int           // ticks since it woke or a member came into doubt; a follower must have answered within them
+	members   []wire.NodeID // the other members, as the beacons count them
 }
 
 // maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
@@ -42,7 +43,7 @@ func (w *worker) tickSleep(g *group) {
 				g.core.Rouse()
 			}
 		}
-	case w.draining || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
+	case w.draining || g.ailment() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
 		g.core.Wake()
 	case r.awakeFor == 0 && !w.stalled && g.idle() && g.core.SleepAmong(g.presence):
 		r.slept = true
@@ -51,6 +52,16 @@ func (w *worker) tickSleep(g *group) {
 	r.awakeFor = max(r.awakeFor-1, 0)
 	if r.watched++; g.core.Asleep() {
 		r.watched = 0
+	}
+}
+
+// storeCommit has a replica that falls asleep store its commit index, if its log may end in a command beyond the stored one. After
+// a crash it then knows all that it has shown, and can show it again without a leader. See lastCommand.
+func (g *group) storeCommit() {
+	if g.rest.commanded {
+		g.rest.commanded = false
+		g.core.StoreCommit()
+		g.w.activate(g)
 	}
 }
 
@@ -85,6 +96,7 @@ func (g *group) rests() bool {
 		return false
 	}
 	g.setAsleep(true)
+	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
 	v := g.view.Load()
 	return g.snaps.idle() && (v.role != raft.Leader || len(v.members.Learners) == 0)
@@ -172,6 +184,13 @@ func (w *worker) recheck(g *group, n wire.NodeID) {
 	}
 	if g.rest.watched = 0; g.core.Asleep() {
 		w.visit(g, (*raft.Core).Rouse)
+	}
+}
+
+// rouse wakes group id because the condition of its replica has changed. Only a replica that is ticked acts on that.
+func (e *Engine) rouse(id wire.GroupID) {
+	if g := e.lookup(id); g != nil && g.asleep.Load() {
+		g.w.inbox.order(func(w *worker) { w.visit(g, (*raft.Core).Rouse) })
 	}
 }
 

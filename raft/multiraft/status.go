@@ -101,15 +101,14 @@ func (g *group) status() GroupStatus {
 		Members: v.members, SteadyTicks: int(g.e.ticks.Load() - since), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
 	}
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
-	s.Condition, s.Unfit = g.condition(), g.unfitFollowers()
+	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
 		heard := g.overheard.Load()
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
-	if peers := g.refusing.Load(); peers != nil {
-		s.Refusing = *peers
-	}
+	peers := g.ailingPeers()
+	s.Refusing, s.Unfit = peers.refusing, peers.unfit
 	if call, stuck := g.e.calls.stuckNow()[g.id]; stuck {
 		s.Stuck = g.errorf(wire.CodeTimeout, "the state machine has been stuck in %s for %v", call.Method, call.For)
 	} else if v.role == raft.Leader {

@@ -28,6 +28,9 @@ var ErrDamaged = errors.New("damaged file")
 
 // File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
 type File struct {
+	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is set before the file is shared.
+	BeginRead func() (end func())
+
 	pool    *Pool
 	cache   cache
 	end     int64 // where the next node goes
@@ -169,7 +172,9 @@ func (f *File) Hold() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.fd == nil {
+		end := f.beginRead()
 		fd, err := os.OpenFile(f.path, os.O_RDWR, 0)
+		end()
 		if errors.Is(err, fs.ErrNotExist) {
 			return gone(f.path)
 		} else if err != nil {
@@ -236,11 +241,19 @@ func (f *File) read(r ref, buffer *window) (node, error) {
 	return n, err
 }
 
+func (f *File) beginRead() (end func()) {
+	if f.BeginRead == nil {
+		return func() {}
+	}
+	return f.BeginRead()
+}
+
 var errChecksum = errors.New("the checksum differs")
 
 // fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and alone: the error may pass, or
 // may belong to the bytes that were read ahead.
 func (f *File) fetch(r ref, buffer *window) (n node, err error) {
+	defer f.beginRead()()
 	for range 2 {
 		if n, err = buffer.read(f.fd, r); err == nil && checksum(n) == r.sum {
 			return n, nil

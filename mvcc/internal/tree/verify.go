@@ -69,7 +69,9 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 // CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the file's writer may call it.
 func (v Version) CheckHeader() error {
 	f := v.File
+	end := f.beginRead()
 	found, _, err := new(Pool).Load(f.path)
+	end()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return gone(f.path)

@@ -1,0 +1,45 @@
+package multiraft
+
+import "sync"
+
+// A read of a machine's file can hang in a concurrent query, or in a call that the engine knows nothing of, such as that of a watch.
+// The length of such a call says nothing, because its caller chose it. So the machine marks each single read, and the engine
+// watches those as it watches its own calls.
+
+// FileMachine is a state machine that reads a file of its own.
+type FileMachine interface {
+	StateMachine
+	// Attach is called when the replica starts, once the log was found to continue the machine's state. It must not block.
+	// From then on the machine calls beginRead before each system call that opens or reads its file, and end after it. Any goroutine
+	// may do so. While one such read has taken more than two election timeouts, the replica is Stuck.
+	Attach(beginRead func() (end func()))
+}
+
+// methodRead stands for such a read among the names of methods.
+const methodRead = "a read of its file"
+
+// fileRead is a read under way. They are pooled, because a scan makes thousands.
+type fileRead struct {
+	foreignCall
+	end func()
+}
+
+var fileReads sync.Pool
+
+// beginRead is what FileMachine.Attach gets.
+func (g *group) beginRead() (end func()) {
+	r, _ := fileReads.Get().(*fileRead)
+	if r == nil {
+		r = new(fileRead)
+		r.end = r.finish
+	}
+	r.foreignCall = foreignCall{group: g.id, method: methodRead, reader: g}
+	g.e.calls.lists[g.id%callShards].add(&r.foreignCall)
+	return r.end
+}
+
+func (r *fileRead) finish() {
+	r.reader.e.calls.lists[r.group%callShards].remove(&r.foreignCall)
+	r.reader = nil
+	fileReads.Put(r)
+}

@@ -87,3 +87,40 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, harm func([]byte) [
 		return s.Err == nil && slices.Contains(s.Voters, 3) && bytes.Equal(got, want)
 	})
 }
+
+// The file has all that the snapshots had, so the last copy of a keyspace needs none of them.
+func TestSoleFileServesWithoutSnapshots(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		stop := c.openWithStore(1)
+		defer func() { stop() }()
+		c.await(1)
+		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		for name, at := range map[string]int64{"header": 8, "body": 5000} {
+			for i := range 100 {
+				_, err := propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint(name, i), fmt.Sprintf("value %-500d", i))))
+				check(t, err)
+			}
+			all := etcdRequest(mvccwire.OpRange, "a", "z")
+			want, err := c.hosts[1].Group(id).Query(t.Context(), all)
+			check(t, err)
+			stop()
+			snapshots, _ := filepath.Glob(filepath.Join(c.dirOf(1), "snap", id.String(), "*.snap"))
+			if len(snapshots) == 0 {
+				t.Fatal("the keyspace has no snapshot")
+			}
+			for _, file := range snapshots {
+				damage(t, file, at, 1)
+			}
+			stop = c.openWithStore(1)
+			for range 2 {
+				eventually(t, "every key is served after damage to the "+name, func() bool {
+					got, _ := c.hosts[1].Group(id).Query(t.Context(), all)
+					return bytes.Equal(got, want)
+				})
+				c.hosts[1].ScrubPass(t.Context())
+			}
+		}
+	})
+}

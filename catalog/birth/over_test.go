@@ -60,3 +60,19 @@ func TestStartOver(t *testing.T) {
 		t.Error("a mark that names nobody emptied the directory")
 	}
 }
+
+// A folder with a lost+found is a volume of its own, whose mount point cannot be removed.
+func TestVolumeIsEmptiedAndStays(t *testing.T) {
+	volume := t.TempDir()
+	for _, name := range []string{"lost+found/#12", "1/old"} {
+		if err := os.MkdirAll(filepath.Join(volume, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := empty(volume); err != nil {
+		t.Fatal(err)
+	}
+	if left, _ := filepath.Glob(filepath.Join(volume, "*", "*")); len(left) != 1 || filepath.Base(left[0]) != "#12" {
+		t.Errorf("left: %v", left)
+	}
+}

@@ -1,9 +1,12 @@
 package multiraft
 
 import (
+	"bufio"
 	"errors"
 	"io"
+	"strings"
 	"testing"
+	"time"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -49,5 +52,77 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 		if _, err := e.restore(&GroupConfig{ID: 1, Machine: &recorder{}, Applied: 1, Restored: note}, state); errors.Is(err, raft.ErrInconsistent) != refused {
 			t.Errorf("%+v: %v", note, err)
 		}
+	}
+}
+
+// careless is a machine whose state is written by writeTo. If that is nil, Freeze returns nothing at all.
+type careless struct {
+	sink
+	writeTo func(io.Writer) (int64, error)
+}
+
+func (m *careless) Restore(wire.Index, io.Reader) error { return nil }
+func (m *careless) WriteTo(w io.Writer) (int64, error)  { return m.writeTo(w) }
+func (m *careless) Close() error                        { return nil }
+
+func (m *careless) Freeze() (Frozen, error) {
+	if m.writeTo == nil {
+		return nil, nil
+	}
+	return m, nil
+}
+
+func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
+	unflushed := func(bytes int) func(io.Writer) (int64, error) {
+		return func(w io.Writer) (int64, error) {
+			buffer := bufio.NewWriter(w)
+			for range bytes {
+				_ = buffer.WriteByte('x')
+			}
+			return int64(bytes), nil
+		}
+	}
+	for name, tc := range map[string]struct {
+		writeTo func(io.Writer) (int64, error)
+		want    string
+	}{
+		"no state":              {nil, "neither a state nor an error"},
+		"nothing is flushed":    {unflushed(100), "must flush"},
+		"the rest is unflushed": {unflushed(5000), "must flush"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &careless{writeTo: tc.writeTo} }
+				e := c.running()
+				defer c.killAll()
+				mustPropose(t, e, 1, "x")
+				_, err := e.MakeSnapshot(within(time.Minute), 1)
+				s, _ := e.GroupStatus(1)
+				if err == nil || s.Snapshot != 0 || !strings.Contains(allCauses(err), tc.want) {
+					t.Errorf("a snapshot at %d: %s", s.Snapshot, allCauses(err))
+				}
+			})
+		})
+	}
+}
+
+func allCauses(err error) (text string) {
+	for ; err != nil; err = errors.Unwrap(err) {
+		text += err.Error() + "; "
+	}
+	return text
+}
+
+func TestWriteToMustReturnTheErrorOfAWrite(t *testing.T) {
+	r, full := io.Pipe()
+	r.CloseWithError(wire.ErrNoSpace)
+	w := &interruptible{to: full, g: &group{e: &Engine{life: t.Context()}}, call: new(foreignCall)}
+	n, _ := w.Write([]byte("state"))
+	if err := w.finish(int64(n), nil); !errors.Is(err, wire.ErrNoSpace) {
+		t.Errorf("a WriteTo that hides a failed write: %v", err)
+	}
+	if _, err := w.Write([]byte("late")); !errors.Is(err, errReturned) {
+		t.Errorf("a write after WriteTo has returned: %v", err)
 	}
 }

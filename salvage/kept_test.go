@@ -1,0 +1,48 @@
+package salvage_test
+
+import (
+	"errors"
+	"io"
+	"testing"
+
+	"flotilla"
+	"flotilla/raft/wire"
+	"flotilla/salvage"
+)
+
+// file is a machine's state of group 1, with one letter for each entry.
+func file(state string, term flotilla.Term, damage error) salvage.Kept {
+	return salvage.Kept{Path: state, Group: 1, Index: flotilla.Index(len(state)), Term: term, Write: func(w io.Writer) error {
+		_, err := io.WriteString(w, state)
+		return errors.Join(err, damage)
+	}}
+}
+
+func TestSaveUsesTheFileOfAMachine(t *testing.T) {
+	rotten, gap := disk{node: 1, log: "1a 1rotten", rot: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	foreign := file("XYZ", 1, nil)
+	foreign.Err = errors.New("of another cluster")
+	for name, tc := range map[string]struct {
+		disk  disk
+		files []salvage.Kept
+		want  string
+	}{
+		"the log is damaged":     {rotten, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
+		"the log continues it":   {gap, []salvage.Kept{file("AB", 1, nil)}, "ABcd"},
+		"the log knows its term": {gap, []salvage.Kept{file("ABC", 0, nil)}, "ABCd"},
+		"the log has as much":    {disk{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{file("AB", 1, nil)}, "ab"},
+		"the newest is damaged":  {rotten, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
+		"the newest is foreign":  {rotten, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := config(t, tc.disk)
+			cfg.AcceptLoss = true
+			cfg.Kept = func(string, wire.ClusterID) ([]salvage.Kept, error) { return tc.files, nil }
+			report, err := salvage.Save(t.Context(), cfg)
+			check(t, err)
+			if got := saved(t, cfg.Archive); got != tc.want {
+				t.Errorf("saved %q, want %q: %+v", got, tc.want, report)
+			}
+		})
+	}
+}

@@ -1,0 +1,33 @@
+package snapshotstream
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+func TestRenameCrossesVolumes(t *testing.T) {
+	other, err := os.MkdirTemp("/dev/shm", "flotilla-test")
+	if err != nil {
+		t.Skipf("needs a second volume: %v", err)
+	}
+	defer os.RemoveAll(other)
+	from, to := filepath.Join(other, "received"), filepath.Join(t.TempDir(), "stored")
+	if err := os.WriteFile(from, []byte("state"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Link(from, to); !errors.Is(err, syscall.EXDEV) {
+		t.Skipf("needs a second volume: %v", err)
+	}
+	if err := (osFiles{}).Rename(from, to); err != nil {
+		t.Fatal(err)
+	}
+	stored, _ := os.ReadFile(to)
+	beside, _ := os.ReadDir(filepath.Dir(to))
+	if _, err := os.Stat(from); string(stored) != "state" || len(beside) != 1 || !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("%q is stored among %v, and of the original: %v", stored, beside, err)
+	}
+}

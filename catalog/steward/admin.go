@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -155,10 +156,23 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 	if err != nil {
 		return err
 	}
-	if err = a.s.cfg.Engine.Transfer(ctx, id, to); err != nil && recorded {
+	if err = a.transfer(ctx, id, to); err != nil && recorded {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: fmt.Sprintf("node %d is preferred now and may still take over", to)}
 	}
 	return err
+}
+
+// transfer waits out a hand-over that is under way, for about an election timeout. The group's leader may have begun this very one
+// by itself, as soon as it saw the new preference.
+func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
+	for delay, waited := time.Millisecond, time.Duration(0); ; delay *= 2 {
+		err := a.s.cfg.Engine.Transfer(ctx, id, to)
+		refusal, refused := errors.AsType[*wire.Error](err)
+		changing := refused && (refusal.Code == wire.CodeNoLeader || refusal.Code == wire.CodeNotLeader)
+		if waited += delay; !changing || waited > a.s.cfg.Silence || pause.For(ctx, delay) != nil {
+			return err
+		}
+	}
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. It fails unless this node has

@@ -22,6 +22,7 @@ func (w *worker) watchDisk() {
 		w.e.emit(DiskRecovered{})
 	}
 	w.stalled = hangs
+	w.heedFullLog()
 	if w.draining {
 		w.handOver() // a follower may have caught up since the last try
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"flotilla/raft"
 	"flotilla/raft/wire"
 )
 
@@ -132,6 +133,23 @@ func (l *logWriter) remove(gone func(i int) bool) {
 		}
 	}
 	b.updates, b.marks = slices.Delete(b.updates, to, from), slices.Delete(b.marks, to, from)
+}
+
+// heedFullLog has the leaders of this worker tick when the log runs full. Those that sleep then see their condition, and hand over
+// if a follower is fit.
+func (w *worker) heedFullLog() {
+	saw := w.sawFull
+	if w.sawFull = w.e.full.Load(); saw || !w.sawFull {
+		return
+	}
+	for _, g := range w.groups {
+		if g.view.Load().role == raft.Leader {
+			w.visit(g, func(core *raft.Core) {
+				g.used()
+				core.Wake()
+			})
+		}
+	}
 }
 
 // outOfSpace refuses the commands of data groups until the commit that had no space goes through.

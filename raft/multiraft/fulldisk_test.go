@@ -96,3 +96,26 @@ func TestGroupZeroPassesWhatWaitsForRoom(t *testing.T) {
 		}
 	})
 }
+
+// A leader that sleeps on a node whose log runs full hands over before a request needs it.
+func TestFullDiskMovesSleepingLeaders(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 2)
+		c.config = func(cfg *Config) { cfg.Workers = 2 }
+		c.startAll()
+		defer c.killAll()
+		full := c.leader(1)
+		if n := c.leader(2); n == full {
+			if err := n.engine.TransferLeader(within(time.Minute), 2, c.other(n).id); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		full.log.hook(onlyReserve)
+		mustPropose(t, c.leader(2).engine, 2, "finds no room at a follower")
+		time.Sleep(3 * time.Second)
+		if c.leader(1) == full {
+			t.Error("the full node still leads")
+		}
+	})
+}

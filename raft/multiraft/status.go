@@ -61,7 +61,7 @@ func (e *Engine) Status() []GroupStatus {
 }
 
 // Awake is Status without the replicas that sleep, and spends no time on those. It includes every replica that is quarantined,
-// stuck or leaderless, or whose indexes move. A full log wakes no replica; DiskErr reports it.
+// stuck or leaderless, or whose indexes move. A full log wakes only leaders, for a moment; DiskErr reports it.
 func (e *Engine) Awake() []GroupStatus {
 	var all []GroupStatus
 	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica

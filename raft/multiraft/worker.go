@@ -34,6 +34,7 @@ type worker struct {
 	crowd       int // the most groups that were ticking since the buffers were last freed
 	overload    overload
 	stalled     bool
+	sawFull     bool // Engine.full as of the last tick
 	fenced      bool
 	draining    bool
 	drained     chan struct{} // closed once when a draining worker has nothing left

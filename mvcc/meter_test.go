@@ -19,8 +19,8 @@ import (
 
 // limit is a Meter that allows a fixed amount.
 type limit struct {
-	bytes, peak, refused int64
-	stop                 error
+	bytes, peak, refused, staged int64
+	stop                         error
 }
 
 func (l *limit) Reserve(total int64) bool {
@@ -30,6 +30,11 @@ func (l *limit) Reserve(total int64) bool {
 	}
 	l.Insist(total)
 	return true
+}
+
+func (l *limit) Stage(total int64) bool {
+	l.staged = max(l.staged, total)
+	return total <= l.bytes
 }
 
 func (l *limit) Insist(total int64) { l.peak = max(l.peak, total) }
@@ -131,5 +136,26 @@ func TestOutcomeOfACommandDoesNotDependOnMemory(t *testing.T) {
 		if _, err := mvccwire.ReadAnswer(results[0]); err != c.poor || meter.peak > meter.bytes || !bytes.Equal(rich.state(), poor.state()) {
 			t.Errorf("%d lists: %v in %d bytes, want %v and equal states", c.lists, err, meter.peak, c.poor)
 		}
+	}
+}
+
+func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
+	const flushBytes = 512 << 10
+	var states [2][]byte
+	for i, c := range []struct{ memory, least, most int64 }{
+		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes, flushBytes * 3 / 2},
+	} {
+		r, meter := start(t, mvcc.Options{FlushBytes: flushBytes}), &limit{bytes: c.memory}
+		r.scatter(5000)
+		all := request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		results, err := r.ApplyMetered([]flotilla.Command{{Index: r.index + 1, Term: 1, Data: all}}, meter)
+		must(t, err)
+		if meter.staged < c.least || meter.staged > c.most {
+			t.Errorf("with %d bytes of memory, a delete has %d bytes of changes at a time, want %d to %d", c.memory, meter.staged, c.least, c.most)
+		}
+		states[i] = append(r.state(), results[0]...)
+	}
+	if !bytes.Equal(states[0], states[1]) {
+		t.Error("the state or the answer depends on the memory")
 	}
 }

@@ -18,6 +18,25 @@ type overflow struct {
 	to      *Store    // nil unless the draft may write its file
 	written int64     // bytes of the layers that went there
 	before  *tree.Map // the data before the current command, if some of its changes went there
+
+	// For the meter.
+	base   int64 // bytes of the layer that earlier batches have made
+	staged int64 // the last total that Meter.Stage was told
+	least  int64 // the size from which changes go to the file for lack of memory
+	short  bool  // they must go there now
+}
+
+// stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
+const stageStep = 64 << 10
+
+// stage tells the meter of a change of about that many bytes, before it is made.
+func (d *draft) stage(bytes int) {
+	o := &d.overflow
+	made := d.data.Recent.Bytes - o.base
+	if total := made + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
+		o.staged = total + stageStep
+		o.short = !d.meter.Stage(o.staged) && made >= o.least
+	}
 }
 
 // applyLarge applies a batch straight to the file, as one commit.
@@ -65,6 +84,7 @@ func (d *draft) spillLayer() {
 		err = stored.File.Sync() // one sync of it all would hold up the log's
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
+	o.base, o.staged, o.short = 0, 0, false
 	clear(d.undo)
 	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
 }

@@ -208,11 +208,12 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	}
 	v := version{position: position{d.Revision + 1, d.changes}, count: kv.Version, created: kv.CreateRevision, lease: kv.Lease}
 	d.changes++
+	d.stage(len(kv.Key) + len(kv.Value))
 	d.pair = kv.Append(d.pair[:0])
 	r := d.index(kv.Key, old, v, d.pair)
 	d.value = r.append(d.value[:0])
 	d.set(recordKey(d.key[:0], r.position), d.value)
-	if d.data.Recent.Bytes > d.overflow.limit {
+	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.short {
 		d.spillLayer()
 	}
 }

@@ -19,6 +19,8 @@ const (
 	// assuredAnswers is the memory that the answers to a batch of commands always get, so that a keyspace's lists never cost its
 	// ordinary transactions their answers.
 	assuredAnswers = 8 << 20
+	// changeCopies allows for the lists by which a change is undone and written.
+	changeCopies = 2
 	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot meanwhile.
 	queryWait = 5 * time.Second
 )
@@ -44,7 +46,10 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 // Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	meter := &allowance{account: m.tenant.Memory, assured: assuredAnswers, copies: 2} // the engine copies results
-	defer func() { meter.hold.Close() }()
+	defer func() {
+		meter.hold.Close()
+		meter.changes.Close() // those that stay in memory are the store's now
+	}()
 	results, err := m.ApplyMetered(batch, meter)
 	m.node.claims.note(m, batch, results)
 	return results, err
@@ -79,6 +84,7 @@ type allowance struct {
 	ctx     context.Context
 	account *budget.Account
 	hold    *budget.Hold // nil until it is needed
+	changes *budget.Hold // likewise, for the changes of a batch
 	turn    fair.Turn
 	// copies is how many times the answer will be in memory.
 	copies int64
@@ -110,6 +116,19 @@ func (m *allowance) Reserve(total int64) bool {
 func (m *allowance) Insist(total int64) {
 	m.held().Count((total - m.covered) * m.copies)
 	m.covered = total
+}
+
+// Stage counts changes as a debt if there is no room. That holds back other requests until the batch has written them.
+func (m *allowance) Stage(total int64) (room bool) {
+	if m.changes == nil {
+		m.changes = m.account.Hold()
+	}
+	m.changes.Shrink(total * changeCopies)
+	more := total*changeCopies - m.changes.Size()
+	if room = m.changes.TryTake(more) == nil; !room {
+		m.changes.Count(more)
+	}
+	return room
 }
 
 func (m *allowance) Yield() error { return m.turn.Yield(m.ctx) }

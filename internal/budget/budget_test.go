@@ -87,3 +87,32 @@ func TestRefusals(t *testing.T) {
 		}
 	})
 }
+
+func TestSpareMemoryLeavesRoomForSmallHolds(t *testing.T) {
+	a := New(512 * mib).Account()
+	for a.Hold().TrySpare(Small) {
+	}
+	spare := a.Used()
+	if err := a.Hold().TryTake(Small); err != nil || spare != a.Most() {
+		t.Errorf("after %d spare bytes, a small hold gets %v", spare, err)
+	}
+}
+
+func TestOverdraftIsBoundedAndComesBack(t *testing.T) {
+	a := New(512 * mib).Account()
+	fill(a, Small)
+	full := a.Used()
+	for range 2 {
+		var parts []*Hold
+		for h := a.Hold(); h.Overdraw(mib) == nil; h = a.Hold() {
+			parts = append(parts, h.Split(mib))
+			h.Close()
+		}
+		if got, want := a.Used()-full, a.Most()/overdraftPart; got != want {
+			t.Errorf("a full account is overdrawn by %d bytes, want %d", got, want)
+		}
+		for _, part := range parts {
+			part.Close()
+		}
+	}
+}

@@ -1,4 +1,31 @@
 package keyspaces
 
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/mvcc"
+)
+
 // UseUpPolls acts as if all the waiting calls that n may have were under way.
 func (n *Node) UseUpPolls() { n.polls.Add(maxPolls) }
+
+// BeforeSlices has n call f before each read of a replica's history. No watch may be open.
+func (n *Node) BeforeSlices(f func(mvcc.SliceQuery)) {
+	n.slice = func(m *mvcc.Machine, q mvcc.SliceQuery) (mvcc.Slice, error) {
+		f(q)
+		return m.Slice(q)
+	}
+}
+
+// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their size and their skip.
+func (n *Node) ServeWholeRevisions() {
+	n.host.Handle(historyService, func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
+		q, err := decodeHistoryRequest(request)
+		if err != nil {
+			return nil, err
+		}
+		q.maxBytes, q.skip = 0, 0
+		return n.serveHistory(ctx, from, q.encode())
+	})
+}

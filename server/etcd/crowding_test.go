@@ -1,0 +1,57 @@
+package etcd
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/internal/budget"
+	"flotilla/server/keyspaces"
+)
+
+// unreadTransport is a client that reads a message only when the test calls gone.
+type unreadTransport struct {
+	transport
+	gone func()
+}
+
+func (t *unreadTransport) send(_ encoded, gone func()) error {
+	t.gone = gone
+	return nil
+}
+
+func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
+	const size = 1 << 20
+	for _, c := range []struct {
+		name       string
+		read       bool
+		otherWaits time.Duration // from then on
+		cutAt      time.Duration
+	}{
+		{name: "another keyspace waits", otherWaits: time.Second, cutAt: crowdingAfter},
+		{name: "another waits much later", otherWaits: 10*time.Minute + time.Millisecond, cutAt: 10*time.Minute + time.Second},
+		{name: "the client has read", read: true, otherWaits: time.Second, cutAt: time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
+			life, cut := context.WithTimeout(t.Context(), time.Hour)
+			defer cut()
+			call := &call{conn: &conn{life: life, cut: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
+			call.keyspace.tenant.Memory.Hold().Count(size) // so that it holds more than the other in any case
+			answer := call.keyspace.tenant.Memory.Hold()
+			answer.Count(size)
+			if err := call.sendHeld(encoded{make([]byte, size)}, answer, func() {}); err != nil {
+				t.Fatal(err)
+			}
+			if c.read {
+				client.gone()
+			}
+			time.Sleep(c.otherWaits)
+			other := all.Account()
+			if other.Hold().Take(life, other.Most()) == nil || time.Since(began) != c.cutAt {
+				t.Errorf("%s: the connection ended after %v, want %v", c.name, time.Since(began), c.cutAt)
+			}
+		})
+	}
+}

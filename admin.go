@@ -59,7 +59,7 @@ func (l loop) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := l.engine.GroupStatus(id)
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == l.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
-		Unfit: s.Unfit, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
+		Unfit: s.Unfit, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Settled: s.SteadyTicks > l.electionsToSettle()*int(l.cfg.ElectionTimeout/l.cfg.Heartbeat),
 	}, here
 }

@@ -2,10 +2,12 @@ package flotilla_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"flotilla"
@@ -121,6 +123,37 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 				})
 				c.hosts[1].ScrubPass(t.Context())
 			}
+		}
+	})
+}
+
+func TestFileOutlastsItsReplicaUntilTheNextIsWhole(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		for id := flotilla.NodeID(1); id <= 3; id++ {
+			defer c.openWithStore(id)()
+		}
+		c.lead(1, 1, 2, 3)
+		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		_, err = propose(c.hosts[3], id, string(etcdRequest(mvccwire.OpPut, "k", "the value")))
+		check(t, err)
+		_, err = c.hosts[3].Group(id).Query(t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
+		check(t, err)
+		_, err = c.hosts[3].Group(id).Snapshot(t.Context()) // writes the file
+		check(t, err)
+		aside := filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, id.String()+".tree.damaged")
+
+		c.hosts[3].ReportDamage(id, errors.New("the log has a wrong bit"))
+		eventually(t, "the intact file is set aside", func() bool {
+			b, _ := os.ReadFile(aside)
+			return bytes.Contains(b, []byte("the value"))
+		})
+		eventually(t, "it is removed", func() bool {
+			_, err := os.Stat(aside)
+			return err != nil
+		})
+		if b, err := os.ReadFile(strings.TrimSuffix(aside, ".damaged")); !bytes.Contains(b, []byte("the value")) {
+			t.Errorf("it was removed before its replacement had the key: %v", err)
 		}
 	})
 }

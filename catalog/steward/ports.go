@@ -35,6 +35,8 @@ type Replica struct {
 	Group wire.GroupID
 	// Leads says that this replica is the leader. Settled says that the leader has not changed for a while.
 	Leads, Settled bool
+	// Leaderless says that this replica knows no leader.
+	Leaderless bool
 	// Members is the membership in effect at this replica.
 	Members wire.Membership
 	// Out says that the replica is out of service. Damaged says that the cause is lost or corrupt data.

@@ -30,7 +30,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 			return nil, err
 		}
 	}
-	if err := placement.CanReplace(view, q.Node, s.alive()); err != nil {
+	if err := canReplace(view, q.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica); err != nil {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
 	}
 	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: catalog.AdmitNode{
@@ -45,6 +45,28 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d cannot be replaced now: %s", q.Node, r.Outcome)}
 	}
 	return done, nil
+}
+
+// canReplace is placement.CanReplace, and also counts the damage that node self knows of and the catalog does not yet.
+func canReplace(v *catalog.View, n, self wire.NodeID, alive func(wire.NodeID) bool, replica func(wire.GroupID) (Replica, bool)) error {
+	if err := placement.CanReplace(v, n, alive); err != nil {
+		return err
+	}
+	var endangered []wire.GroupID
+	for g := range v.Live() {
+		r, here := replica(g.ID)
+		asks := !r.Out && (r.Leads || r.Leaderless) // a follower does not learn when a refusal has ended
+		serves := func(x wire.NodeID) bool {
+			return alive(x) && (x != self || !r.Damaged) && (!asks || !slices.Contains(r.Refusing, x))
+		}
+		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
+			endangered = append(endangered, g.ID)
+		}
+	}
+	if len(endangered) > 0 {
+		return &placement.QuorumError{Node: n, Groups: endangered}
+	}
+	return nil
 }
 
 // Replace asks the members in view to admit j.Generation in place of the damaged directory dir. It then marks dir, so that the

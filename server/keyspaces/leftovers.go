@@ -34,6 +34,14 @@ func (n *Node) dropLeftovers() {
 	}
 }
 
+// Close keeps the file if the replica ends only to be made anew, as after damage to its log. dropLeftovers removes it later.
+func (m machine) Close() error {
+	if !m.node.hosted.Load() || m.node.awaits(m.Group()) {
+		return m.SetAside()
+	}
+	return m.Machine.Close()
+}
+
 // awaits reports whether this node is to get a replica of a keyspace, as it is while a damaged one is made anew from its peers.
 func (n *Node) awaits(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)

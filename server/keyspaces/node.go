@@ -43,6 +43,8 @@ type Node struct {
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
+	// hosted says that host is set. Replicas may end before.
+	hosted atomic.Bool
 	// used is closed when the first replica of a keyspace is made here. Until then no timer runs.
 	used chan struct{}
 	// life ends with Close or Abandon, which wait for tasks.
@@ -119,6 +121,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 // Start begins the node's work for host. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
+	n.hosted.Store(true)
 	n.started()
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)

@@ -68,7 +68,7 @@ func (r *Receiver) Chunk(record []byte) error {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
-		if err := r.s.room(r.header.FileSize() - r.header.at(r.written), r.header.BodyLength); err != nil {
+		if err := r.s.room(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength); err != nil {
 			return err
 		}
 		return r.advance(st)

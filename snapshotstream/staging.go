@@ -66,7 +66,7 @@ func (r *Receiver) open() error {
 
 // start creates the part and the mark. A crash before their names are durable leaves at most strays, which Open removes.
 func (r *Receiver) start() (err error) {
-	if err := r.s.room(r.header.FileSize() + markStride + markSize, r.header.BodyLength); err != nil {
+	if err := r.s.room(r.header.FileSize()+markStride+markSize, r.header.BodyLength); err != nil {
 		return err
 	}
 	if admit := r.s.cfg.Admit; admit != nil {
@@ -114,7 +114,7 @@ func (r *Receiver) start() (err error) {
 
 // resume opens the part and the mark. After a restart or a takeover it rechecks the chunks.
 func (r *Receiver) resume(st *staging) (err error) {
-	if err := r.s.room(r.header.FileSize() - r.header.at(st.mark.offset), r.header.BodyLength); err != nil {
+	if err := r.s.room(r.header.FileSize()-r.header.at(st.mark.offset), r.header.BodyLength); err != nil {
 		return err
 	}
 	defer func() {

@@ -3,8 +3,11 @@ package etcd_test
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -82,6 +85,15 @@ func TestAFailedImportLeavesNothing(t *testing.T) {
 	if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Code != flotilla.CodeTooLarge {
 		t.Errorf("one byte over the quota: %v", err)
 	}
+	var room atomic.Int64
+	room.Store(size)
+	c.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+		return binary.AppendVarint(nil, room.Load()), nil
+	})
+	if _, err := admin.ImportKeyspace(ctx, "copy", whole(), 0); flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
+		t.Errorf("room for an empty keyspace, but not for this one: %v", err)
+	}
+	room.Store(3 * size)
 	if made, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || made.Revision != 2 || made.Notes != nil {
 		t.Errorf("%+v, %v", made, err)
 	}

@@ -29,3 +29,6 @@ func (n *Node) ServeWholeRevisions() {
 		return n.serveHistory(ctx, from, q.encode())
 	})
 }
+
+// Upgraded reports whether n knows that all nodes apply mvccwire.Exact.
+func (n *Node) Upgraded() bool { return n.upgrade.complete() }

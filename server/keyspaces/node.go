@@ -40,6 +40,7 @@ type Node struct {
 	meters  *meters
 	tenants *tenants
 	claims  claims
+	upgrade upgrade
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
@@ -127,6 +128,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)
 	host.Handle(claimService, n.claims.serve)
+	n.upgrade.start(n)
 	host.Handle(makeService, n.serveMake)
 	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)

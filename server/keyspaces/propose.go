@@ -11,8 +11,10 @@ import (
 // Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
 // grow while too few of its voters have room on their disks, and what would exceed the quota by the values that it stores again.
 //
-// Both are judged before the log, so that replicas of all versions still compute the same from it.
+// Both are judged before the log, so that replicas of all versions still compute the same from it. That misses concurrent commands,
+// and a node without a replica cannot weigh values. So once all nodes know how, the machine is told to weigh them as well.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+	command = mvccwire.Inexact(command)
 	size, kept := mvcc.Growth(command)
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date
@@ -30,6 +32,9 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		if !n.leases.room.admit(ctx, placed.Members.Voters, size) {
 			return flotilla.Result{}, mvccwire.ErrNoSpace
 		}
+	}
+	if len(kept) > 0 && n.upgrade.complete() {
+		command = mvccwire.Exact(command)
 	}
 	return g.Propose(ctx, command)
 }

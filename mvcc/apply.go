@@ -56,7 +56,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	d.meter, d.progress = meter, &m.progress
 	d.data.Recent = d.data.Recent.Fork()
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
-	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes
+	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes/leastSpillPart
 	if large {
 		d.overflow.to = m.store
 	}

@@ -143,7 +143,7 @@ func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 	const flushBytes = 512 << 10
 	var states [2][]byte
 	for i, c := range []struct{ memory, least, most int64 }{
-		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes, flushBytes * 3 / 2},
+		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes / 8, flushBytes / 2},
 	} {
 		r, meter := start(t, mvcc.Options{FlushBytes: flushBytes}), &limit{bytes: c.memory}
 		r.scatter(5000)

@@ -29,6 +29,10 @@ type overflow struct {
 // stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
 const stageStep = 64 << 10
 
+// leastSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little there is. It is small because
+// hundreds of keyspaces may apply at once.
+const leastSpillPart = 8
+
 // stage tells the meter of a change of about that many bytes, before it is made.
 func (d *draft) stage(bytes int) {
 	o := &d.overflow

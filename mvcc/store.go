@@ -13,11 +13,11 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"flotilla"
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/resources"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/wire"
 )
@@ -100,7 +100,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
-	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, defaultOpenFiles()), (*os.File).Sync
+	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(resources.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { return key[0] == tableKeys } // every write reads this table
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
@@ -108,12 +108,6 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s.observers.Store(new([]Observer))
 	return s, nil
-}
-
-func defaultOpenFiles() int {
-	limit := syscall.Rlimit{Cur: 1024}
-	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // on failure, the usual limit stands
-	return int(min(limit.Cur/4, 4096))
 }
 
 // Machine makes the *Machine of a group from its file, if there is one. An earlier machine of the group serves no more.

@@ -50,8 +50,8 @@ func (h *Hold) TrySpare(n int64) bool {
 	return a.used+n <= max(b.modest(), b.shared()-b.used-n) && h.takeNow(n)
 }
 
-// Overdraw is TryTake for what an admitted stream needs for a moment in order to go on. It grants a little more than the account's
-// share, which idle streams may have used up for good.
+// Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
+// more than the account's share, which idle streams may have used up for good.
 func (h *Hold) Overdraw(n int64) error {
 	b := h.account.budget
 	b.mu.Lock()

@@ -5,6 +5,7 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc"
+	"flotilla/mvcc/watch"
 )
 
 // UseUpPolls acts as if all the waiting calls that n may have were under way.
@@ -32,3 +33,9 @@ func (n *Node) ServeWholeRevisions() {
 
 // Upgraded reports whether n knows that all nodes apply mvccwire.Exact.
 func (n *Node) Upgraded() bool { return n.upgrade.complete() }
+
+// ReadAfter returns the events of a revision that follow its first skip changes.
+func (n *Node) ReadAfter(ctx context.Context, g flotilla.GroupID, revision, skip int64) ([]watch.Event, error) {
+	h, err := (&source{node: n, group: g}).read(ctx, historyRequest{from: revision, skip: skip, maxBytes: historyBytes})
+	return h.Events, err
+}

@@ -125,7 +125,7 @@ func (m *allowance) Stage(total int64) (room bool) {
 	}
 	m.changes.Shrink(total * changeCopies)
 	more := total*changeCopies - m.changes.Size()
-	if room = m.changes.TryTake(more) == nil; !room {
+	if room = m.changes.Overdraw(more) == nil; !room {
 		m.changes.Count(more)
 	}
 	return room

@@ -106,22 +106,18 @@ func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 	w.check(expectKeys(slow, 0, keys, valueBytes))
 }
 
-// A few previous values lie between events that need none. One node has no replica, and at last asks one of version 0.2.
+// A few previous values lie between events that need none. One node has no replica.
 func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 	t.Parallel()
 	const keys, valueBytes = 7000, 100
 	w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	leader := w.Leader(etcd.DefaultKeyspace)
+	w.Leader(etcd.DefaultKeyspace)
 	revision := w.fill(keys, valueBytes)
 	w.deleteAll()
-	for i, node := range []flotilla.NodeID{leader, 3 - leader, 3 - leader} {
-		if memory := w.Node(node).Keyspaces.Tenant(w.group).Memory; i == 2 {
-			w.Node(leader).Keyspaces.ServeWholeRevisions()
-			w.await("the shared slices to expire", func() bool { return memory.Used() < 300<<10 })
-		}
+	for node := range flotilla.NodeID(2) {
 		for _, part := range [][2]int{{0, 1}, {1500, 5500}, {keys - 1, keys}} {
 			r := &pb.WatchCreateRequest{Key: numbered(part[0]), RangeEnd: numbered(part[1]), PrevKv: true, StartRevision: revision + 1}
-			w.check(expectKeys(w.open(node, r), part[0], part[1], valueBytes))
+			w.check(expectKeys(w.open(node+1, r), part[0], part[1], valueBytes))
 		}
 	}
 }
@@ -194,4 +190,17 @@ func TestWatchLeavesAReadThatHangsAtASickReplica(t *testing.T) {
 	<-hung
 	w.Node(1).Host.ReportDamage(w.group, errors.New("the test says so"))
 	expect(revision)
+}
+
+// Version 0.2 cannot begin within a revision, and sends all of it.
+func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	leader := w.Leader(etcd.DefaultKeyspace)
+	w.fill(3, 1)
+	w.Node(leader).Keyspaces.ServeWholeRevisions()
+	events, err := w.Node(3-leader).Keyspaces.ReadAfter(w.ctx, w.group, 2, 2)
+	if w.check(err); len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
+		t.Errorf("after two of three changes come %v", events)
+	}
 }

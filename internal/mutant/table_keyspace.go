@@ -34,8 +34,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "raft/rafttest/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/watch/hub.go",
-			"if !w.stream.admit(e.Revision) {",
-			"if FAULT && !w.stream.admit(e.Revision) {\nw.moveTo(&w.stream.behind)\ncontinue\n}\nif !w.stream.admit(e.Revision) {",
+			"if !w.stream.admit(e.Revision, bytes) {",
+			"if FAULT && !w.stream.admit(e.Revision, bytes) {\nw.moveTo(&w.stream.behind)\ncontinue\n}\nif !w.stream.admit(e.Revision, bytes) {",
 		}},
 	},
 	{

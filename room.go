@@ -20,6 +20,10 @@ const (
 	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of its size.
 	minSaving   = 1 << 20
 	savingShare = 4
+	// A snapshot is awaited for snapshotPatience, and a second for each slowestSnapshot bytes. No further one is begun in a round
+	// that has lasted for snapshotPatience. So a stuck machine, or snapshots that find no room, hold up nothing else for long.
+	snapshotPatience = 2 * time.Second
+	slowestSnapshot  = 8 << 20
 )
 
 // roomKeeper is implemented by the Config.EtcdFiles of package server/keyspaces, which knows what keyspaces need of the disks.
@@ -78,12 +82,18 @@ func (h *Host) dropDead(ctx context.Context) {
 // shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger than its present size, as after
 // a compaction. It does one at a time, because room is kept for one.
 func (h *Host) shrinkKeyspaces(ctx context.Context, sizes map[GroupID]int64) {
-	for id, size := range sizes {
+	began := time.Now()
+	for id, size := range sizes { // in random order, so each gets its turn
+		if ctx.Err() != nil || time.Since(began) > snapshotPatience {
+			return
+		}
 		_, snapshot, _ := h.shelf.Newest(id)
-		if ctx.Err() != nil || snapshot+h.store.LiveBytes(id)-size < max(minSaving, size/savingShare) {
+		if snapshot+h.store.LiveBytes(id)-size < max(minSaving, size/savingShare) {
 			continue
 		}
-		_, _ = h.engine.MakeSnapshot(ctx, id) // the engine logs a failure
+		patient, cancel := context.WithTimeout(ctx, snapshotPatience+time.Duration(size/slowestSnapshot)*time.Second)
+		_, _ = h.engine.MakeSnapshot(patient, id) // the engine logs a failure
+		cancel()
 		h.engine.DropTail(id)
 	}
 }

@@ -13,12 +13,18 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/budget"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 )
 
-// keepAliveWindow is the number of one stream's keep-alives that may be under way.
-const keepAliveWindow = 1024
+const (
+	// keepAliveWindow is the number of one stream's keep-alives that may be under way.
+	keepAliveWindow = 1024
+	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it has a goroutine.
+	renewalMemory  = 512
+	renewingMemory = 8 << 10
+)
 
 // minTTL is the shortest lease in seconds. As in etcd, it outlasts one and a half election timeouts.
 func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
@@ -76,15 +82,19 @@ type renewal struct {
 	done     chan struct{}
 	response encoded
 	err      error
+	// answered is nil if the renewal's memory is paid for. Otherwise it is closed once the response is sent.
+	answered chan struct{}
 }
 
 // leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share writes to the log.
 func (c *call) leaseKeepAlive() error {
 	renewals := make(chan *renewal, keepAliveWindow)
 	var ended error
+	memory := c.keyspace.tenant.Memory.Hold()
+	defer memory.Close()
 	c.server.running.Go(func() {
 		defer close(renewals)
-		ended = c.beginRenewals(renewals)
+		ended = c.beginRenewals(renewals, memory)
 	})
 	for r := range renewals {
 		if <-r.done; r.err != nil {
@@ -93,6 +103,11 @@ func (c *call) leaseKeepAlive() error {
 		if err := c.send(r.response); err != nil {
 			return err
 		}
+		if r.answered != nil {
+			close(r.answered)
+		} else {
+			memory.Split(renewalMemory).Close()
+		}
 	}
 	if errors.Is(ended, io.EOF) {
 		return nil
@@ -100,7 +115,7 @@ func (c *call) leaseKeepAlive() error {
 	return ended
 }
 
-func (c *call) beginRenewals(renewals chan<- *renewal) error {
+func (c *call) beginRenewals(renewals chan<- *renewal, memory *budget.Hold) error {
 	for {
 		var request pb.LeaseKeepAliveRequest
 		message, err := c.recv()
@@ -111,6 +126,9 @@ func (c *call) beginRenewals(renewals chan<- *renewal) error {
 			return err
 		}
 		r, id := &renewal{done: make(chan struct{})}, request.ID
+		if memory.TryTake(renewalMemory) != nil {
+			r.answered = make(chan struct{})
+		}
 		select {
 		case renewals <- r:
 		case <-c.ctx.Done():
@@ -120,16 +138,34 @@ func (c *call) beginRenewals(renewals chan<- *renewal) error {
 			defer close(r.done)
 			r.response, r.err = c.reply(c.renew(id))
 		}
-		// Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
-		if all := &c.keyspace.requests; int(all.amount.Load()) >= all.limit/2 || !all.take(1) {
-			renew() // a busy keyspace slows the stream, because a refusal could cost the lease
+		// Without room the stream slows down, because a refusal could cost the lease.
+		if r.answered == nil && c.inBackground(renew) {
 			continue
 		}
-		c.server.running.Go(func() {
-			defer c.keyspace.requests.add(-1)
-			renew()
-		})
+		if renew(); r.answered != nil {
+			select {
+			case <-r.answered:
+			case <-c.ctx.Done():
+				return context.Cause(c.ctx)
+			}
+		}
 	}
+}
+
+// inBackground starts renew in a goroutine if the keyspace has room for that, and reports whether it has.
+// Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
+func (c *call) inBackground(renew func()) bool {
+	all, memory := &c.keyspace.requests, c.keyspace.tenant.Memory.Hold()
+	if int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
+		memory.Close()
+		return false
+	}
+	c.server.running.Go(func() {
+		defer memory.Close()
+		defer all.add(-1)
+		renew()
+	})
+	return true
 }
 
 // renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be

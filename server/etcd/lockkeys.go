@@ -72,33 +72,31 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 		return err
 	}
 	defer feed.Release()
-	var stream *watch.Stream
-	woken := make(chan struct{}, 1)
-	feed.Do(func(h *watch.Hub) {
-		stream = h.Open(claimQueueBytes, func() { bell.Ring(woken) })
-		stream.Create(r, watch.Position{Revision: r.Start - 1})
-	})
-	defer feed.Do(func(*watch.Hub) { stream.Close() })
-	for c.ctx.Err() == nil {
-		var responses []watch.Response
-		var from int64
-		var behind bool
-		feed.Do(func(*watch.Hub) {
-			responses = stream.Take()
-			from, behind = stream.Behind()
-		})
+	woken, done := make(chan struct{}, 1), false
+	queue := c.openQueue(feed, claimQueueBytes, func() { bell.Ring(woken) })
+	defer queue.hold.Close()
+	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
+	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
+	handleAll := func(responses []watch.Response) (err error) {
 		for _, response := range responses {
-			if response.Canceled {
+			if done = response.Canceled; done {
 				return nil
 			}
 			for e := range response.Events() {
-				if done, err := handle(e); done || err != nil {
+				if done, err = handle(e); done || err != nil {
 					return err
 				}
 			}
 		}
+		return nil
+	}
+	for c.ctx.Err() == nil {
+		from, behind, err := queue.drain(handleAll)
+		if done || err != nil {
+			return err
+		}
 		if behind {
-			_ = feed.CatchUp(c.ctx, stream, from) // fails only with c.ctx
+			_ = feed.CatchUp(c.ctx, queue.stream, from) // fails only with c.ctx
 			continue
 		}
 		select {

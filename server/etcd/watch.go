@@ -15,7 +15,6 @@ import (
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
 	"flotilla/mvcc/watch"
-	"flotilla/server/keyspaces"
 )
 
 const (
@@ -36,8 +35,7 @@ var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch strea
 // does not read cannot pile up answers.
 type watchCall struct {
 	*call
-	feed   *keyspaces.Feed
-	stream *watch.Stream
+	*paidQueue
 	// requests are to be run by change.
 	requests chan func()
 	woken    chan struct{}
@@ -45,9 +43,6 @@ type watchCall struct {
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
-	// queued pays for the queue and for the responses that are being sent. owed is the queue's part, under the feed's lock.
-	queued *budget.Hold
-	owed   int64
 	// watches pays for the watches themselves.
 	watches *budget.Hold
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
@@ -61,15 +56,11 @@ func (c *call) watch() error {
 		return status.Errorf(codes.Unavailable, "flotilla: cannot watch at this node: %v", err)
 	}
 	defer feed.Release()
-	w := &watchCall{call: c, feed: feed, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
+	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.queued, w.watches = c.keyspace.tenant.Memory.Hold(), c.keyspace.tenant.Memory.Hold()
+	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.Hold()
 	defer w.watches.Close()
-	defer w.queued.Close()
-	feed.Do(func(h *watch.Hub) {
-		w.stream = h.Open(watchQueueBytes, w.wake)
-		w.stream.Meter(w.pay)
-	})
+	defer w.hold.Close()
 	defer w.change(w.stream.Close)
 	c.server.running.Go(func() {
 		if err := w.receive(); !errors.Is(err, io.EOF) { // watches outlive the client's last request
@@ -80,17 +71,6 @@ func (c *call) watch() error {
 }
 
 func (w *watchCall) wake() { bell.Ring(w.woken) }
-
-// pay counts bytes of the queue. If the budget has no room, the watches fall behind, where they hold no events.
-func (w *watchCall) pay(bytes int, exist bool) (counted bool) {
-	if exist {
-		w.queued.Count(int64(bytes))
-	} else if !w.queued.TrySpare(int64(bytes)) {
-		return false
-	}
-	w.owed += int64(bytes)
-	return true
-}
 
 // change runs do on the stream, and counts the watches that it has added or removed.
 func (w *watchCall) change(do func()) {
@@ -189,21 +169,7 @@ func (w *watchCall) run() error {
 
 // flush sends the queue. If a watch is behind, it then reads one batch of history and asks for another turn.
 func (w *watchCall) flush() error {
-	var (
-		responses []watch.Response
-		from      int64
-		behind    bool
-		taken     int64
-	)
-	w.feed.Do(func(*watch.Hub) {
-		responses = w.stream.Take()
-		from, behind = w.stream.Behind()
-		taken, w.owed = w.owed, 0
-	})
-	err := w.encoder.Encode(responses)
-	if taken > 0 {
-		w.queued.Split(taken).Close()
-	}
+	from, behind, err := w.drain(w.encoder.Encode)
 	if err != nil || !behind {
 		return err
 	}

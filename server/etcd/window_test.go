@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
+	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -60,4 +62,51 @@ func TestACallOfOneMessageTakesNoSecond(t *testing.T) {
 	if err := stream.RecvMsg(new(pb.RangeResponse)); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("got %v, want a refusal", err)
 	}
+}
+
+func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
+	t.Parallel()
+	const burst = 200
+	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
+	id := c.Create("default")
+	conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(id).Memory
+	stream := sure(idleStream(t.Context(), conn))
+	renew := func(n int, meanwhile func()) {
+		for range n {
+			wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		}
+		meanwhile()
+		for range n {
+			sure(stream.Recv())
+		}
+	}
+	held, resume := holdMachine(c.Node(1), id)
+	go func() { _ = tryPut(t.Context(), conn, "k", "v") }()
+	<-held
+	renew(burst, func() {
+		defer resume()
+		comesTo(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
+	})
+	comesTo(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
+	for memory.Hold().TryTake(256) == nil {
+	}
+	renew(5, func() {})
+}
+
+func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
+	t.Parallel()
+	const value = 500 << 10
+	c := etcdtest.Start(t, etcdtest.Options{})
+	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+	writer, conn := newWatchClient(t, c, 1), c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
+	writer.put("a/1", "")
+	stream := sure(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
+	request := new(emptypb.Empty) // a LeaderRequest
+	request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, 1, []byte("a")))
+	wantError(t, stream.SendMsg(request), nil)
+	wantError(t, stream.RecvMsg(new(emptypb.Empty)), nil)
+	for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
+		writer.put("a/1", strings.Repeat("v", value))
+	}
+	comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
 }

@@ -151,6 +151,9 @@ func (c *call) serveLasting(m *method) error {
 		defer k.led.leave()
 	}
 	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
+	if m.waitsForNews() {
+		defer c.endIfStranded(m, cancel)()
+	}
 	if !c.streams().take(1) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}

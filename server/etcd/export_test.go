@@ -17,3 +17,6 @@ func (s *Server) Held() int64 {
 	u := &s.usage
 	return u.requests.amount.Load() + u.streams.amount.Load() + u.requestBytes.amount.Load() + u.unread.amount.Load() + u.unreadLists.amount.Load()
 }
+
+// EndStranded does what a node does that stays behind the cluster's epoch.
+func (s *Server) EndStranded() { s.endStranded() }

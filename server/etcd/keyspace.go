@@ -25,6 +25,9 @@ type keyspace struct {
 	end    context.CancelCauseFunc
 	led    leaderCheck
 	tenant *keyspaces.Tenant
+	// informed ends when the node is found stranded, and is then nil until the next stream. It is under Server.mu.
+	informed context.Context
+	strand   context.CancelFunc
 	usage
 }
 

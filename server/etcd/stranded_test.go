@@ -1,0 +1,30 @@
+package etcd_test
+
+import (
+	"errors"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	conn, n := c.Dial(1, "default"), c.Node(1)
+	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+	wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+	wantError(t, errOf(stream.Recv()), nil)
+
+	n.Server.EndStranded() // a replica that serves needs no other node
+	wantError(t, tryPut(ctx, conn, "k", "w"), nil)
+	wantError(t, errOf(stream.Recv()), nil)
+
+	id, _ := n.Host.View().Keyspace("default")
+	n.Host.ReportDamage(id, errors.New("a bad read"))
+	n.Server.EndStranded()
+	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
+}

@@ -52,8 +52,10 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
 	}
-	g, found := a.s.cfg.Meta.View().FindGroup(id)
-	if r, _ := a.s.cfg.Engine.Replica(id); r.Closed && found && !g.Deleted {
+	if g, found := a.s.cfg.Meta.View().FindGroup(id); !found || g.Deleted || a.s.cfg.Close == nil {
+		return err
+	}
+	if r, _ := a.s.cfg.Engine.Replica(id); r.Closed {
 		return closedOnly(id, err)
 	}
 	return err

@@ -53,3 +53,47 @@ func TestPreparationFails(t *testing.T) {
 	}
 	before.Check(t)
 }
+
+// If Reclaim cannot make its new file, later commits must not go on copying every file that is alive.
+func TestFailedReclaimLeavesNoDrain(t *testing.T) {
+	files, drains := &fullFiles{}, atomic.Int32{}
+	s, err := Open(Options{Dir: t.TempDir(), RotateBytes: 8 << 20, files: files, Events: func(e Event) {
+		if _, is := e.(Draining); is {
+			drains.Add(1)
+		}
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	commit := func(u wire.LogUpdate) {
+		t.Helper()
+		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	grow := func(id wire.GroupID, at wire.Index) {
+		commit(wire.LogUpdate{
+			Group: id, SetHardState: true, HardState: wire.HardState{Term: 1},
+			Entries: []wire.Entry{{Index: at, Term: 1, Kind: wire.EntryData, Data: make([]byte, 512<<10)}},
+		})
+	}
+	for id := wire.GroupID(1); id <= 2; id++ {
+		commit(wire.LogUpdate{Group: id, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}})
+		grow(id, 1)
+	}
+	grow(1, 2)
+	grow(2, 2)
+	commit(wire.LogUpdate{Group: 1, Drop: true})
+	files.full.Store(true)
+	if s.Reclaim() {
+		t.Fatal("Reclaim goes on without a new file")
+	}
+	files.full.Store(false)
+	for at := wire.Index(3); at < 36; at++ { // past two files, so it rotates however slow the disk is
+		grow(2, at)
+	}
+	if n := drains.Load(); n != 0 {
+		t.Errorf("%d files were drained that are mostly alive", n)
+	}
+}

@@ -29,6 +29,7 @@ func (s *Store) Reclaim() (more bool) {
 			s.house.prepare(s)
 			s.house.renew = true
 			if s.house.collect(s) != nil {
+				w.reclaiming = false
 				return false
 			}
 		}

@@ -3,7 +3,11 @@ package budget
 import (
 	"context"
 	"slices"
+	"time"
 )
+
+// overdrawPause is how long TakeOrOverdraw waits for its turn before it tries to overdraw again.
+const overdrawPause = 250 * time.Millisecond
 
 // Hold is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
 // which closes it. A closed hold is empty and grants nothing, so work that has outlived its caller stops at its next Take.
@@ -64,6 +68,20 @@ func (h *Hold) Overdraw(n int64) error {
 	}
 	h.add(n)
 	h.setOverdrawn(h.overdrawn + n)
+	return nil
+}
+
+// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold the account's whole share for
+// good, so it looks again from time to time whether it can overdraw.
+func (h *Hold) TakeOrOverdraw(ctx context.Context, n int64) error {
+	for h.Overdraw(n) != nil {
+		patient, cancel := context.WithTimeout(ctx, overdrawPause)
+		err := h.Take(patient, n)
+		timedOut := patient.Err() != nil && ctx.Err() == nil
+		if cancel(); err == nil || !timedOut {
+			return err
+		}
+	}
 	return nil
 }
 

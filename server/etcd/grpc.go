@@ -132,7 +132,7 @@ func (t *grpcTransport) awaitMessage(r messageReader) error {
 	if err := r.ReadMessageHeader(t.header[:]); err != nil {
 		return err
 	}
-	return t.window.filling()
+	return t.window.filling(t.stream.Context())
 }
 
 // awaitEnd reads the end of the client's stream, which follows its only message at once. gRPC takes no more bytes then.

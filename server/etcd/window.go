@@ -1,6 +1,17 @@
 package etcd
 
-import "flotilla/internal/budget"
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/budget"
+)
+
+// windowPatience is how long an admitted stream waits for the memory of its window.
+const windowPatience = 5 * time.Second
 
 // window pays for what gRPC may have buffered of a client's stream. gRPC takes up to streamWindow bytes whether anybody reads them
 // or not, and does not tell how many it has. But it has none while the server waits for the next message, or once it has seen the
@@ -23,6 +34,17 @@ func (w *window) open(memory *budget.Account) error {
 func (w *window) drained() { w.hold.Shrink(0) }
 
 // filling pays again. A stream that was admitted must go on when its keyspace's share is in use, or a client would lose its leases.
-func (w *window) filling() error { return w.hold.Overdraw(streamWindow) }
+// So it waits out a shortage, which may be another keyspace's doing. If that lasts, it ends with a code after which clients resume.
+func (w *window) filling(ctx context.Context) error {
+	if w.hold.Overdraw(streamWindow) == nil { // saves a timer
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, windowPatience)
+	defer cancel()
+	if err := w.hold.TakeOrOverdraw(ctx, streamWindow); err != nil {
+		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
+	}
+	return nil
+}
 
 func (w *window) close() { w.hold.Close() }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -109,4 +110,18 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		writer.put("a/1", strings.Repeat("v", value))
 	}
 	comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
+}
+
+// Committed commands of other keyspaces can take the node beyond its budget for a moment.
+func TestStreamOutlastsTheDebtOfANeighbour(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
+	c.Create("default")
+	debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Hold()
+	stream := sure(idleStream(t.Context(), c.Dial(1, "default")))
+	debt.Count(smallNode)
+	wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+	time.AfterFunc(200*time.Millisecond, debt.Close)
+	_, err := stream.Recv()
+	wantError(t, err, nil)
 }

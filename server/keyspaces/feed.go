@@ -25,8 +25,6 @@ const (
 	batchCopies = 3
 	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the least size.
 	feedMemory = 8<<10 + batchCopies*leastBatch
-	// overdrawPause is how long a read of history waits for its turn at memory before it tries to overdraw again.
-	overdrawPause = 250 * time.Millisecond
 	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = time.Second
@@ -184,25 +182,11 @@ func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read rea
 			}
 			q.maxBytes = min(q.maxBytes*batchGrowth, historyBytes)
 			hold.Shrink(0)
-			if err := takeForHistory(ctx, hold, batchCopies*int64(q.maxBytes)); err != nil {
+			if err := hold.TakeOrOverdraw(ctx, batchCopies*int64(q.maxBytes)); err != nil {
 				return true, err
 			}
 		}
 	})
-}
-
-// takeForHistory waits for the memory of a read of history. A keyspace's idle streams may hold its whole share for good, and their
-// watches must not go silent. So the read may overdraw the account, and looks again from time to time whether it can.
-func takeForHistory(ctx context.Context, hold *budget.Hold, bytes int64) error {
-	for hold.Overdraw(bytes) != nil {
-		patient, cancel := context.WithTimeout(ctx, overdrawPause)
-		err := hold.Take(patient, bytes)
-		timedOut := patient.Err() != nil && ctx.Err() == nil
-		if cancel(); err == nil || !timedOut {
-			return err
-		}
-	}
-	return nil
 }
 
 // persist repeats try, which reads the history at a revision, until that neither fails nor asks for it. It fails only if ctx ends.

@@ -194,7 +194,7 @@ func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, ho
 			q.maxBytes += min(q.maxBytes, most-q.maxBytes)
 		}
 		hold.Shrink(0)
-		if err := takeForHistory(patient, hold, batchCopies*int64(q.maxBytes)); err != nil {
+		if err := hold.TakeOrOverdraw(patient, batchCopies*int64(q.maxBytes)); err != nil {
 			return history{}, hold, err
 		}
 	}

@@ -48,7 +48,7 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 		if !w.paid {
 			hold = w.feed.memory.Hold()
 			defer hold.Close()
-			if err = takeForHistory(ctx, hold, w.room()); err != nil {
+			if err = hold.TakeOrOverdraw(ctx, w.room()); err != nil {
 				return false, nil
 			}
 		}

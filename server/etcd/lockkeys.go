@@ -74,7 +74,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	defer feed.Release()
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, claimQueueBytes, func() { bell.Ring(woken) })
-	defer queue.release()
+	defer queue.hold.Close()
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {

@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
 	"flotilla/server/etcd/etcdtest"
 )
@@ -18,6 +20,10 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
 	wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 	wantError(t, errOf(stream.Recv()), nil)
+	requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	led := sure(pb.NewWatchClient(conn).Watch(requiring))
+	wantError(t, led.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
+	wantError(t, errOf(led.Recv()), nil)
 
 	n.Server.EndStranded() // a replica that serves needs no other node
 	wantError(t, tryPut(ctx, conn, "k", "w"), nil)
@@ -27,4 +33,5 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 	n.Host.ReportDamage(id, errors.New("a bad read"))
 	n.Server.EndStranded()
 	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
+	wantError(t, errOf(led.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
 }

@@ -60,7 +60,7 @@ func (c *call) watch() error {
 	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
 	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.Hold()
 	defer w.watches.Close()
-	defer w.release()
+	defer w.hold.Close()
 	defer w.change(w.stream.Close)
 	c.server.running.Go(func() {
 		if err := w.receive(); !errors.Is(err, io.EOF) { // watches outlive the client's last request

@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -13,9 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"flotilla"
 	"flotilla/server/etcd"
@@ -181,24 +178,4 @@ func TestIdleWatchesLetTheirGroupSleep(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// A node whose disk hangs cannot store a new epoch, and the others then refuse its calls.
-func TestWatchEndsAtANodeThatTheClusterHasLeftBehind(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(cfg *flotilla.Config) { cfg.Replication = 1 }})
-	member := c.Leader(etcd.DefaultKeyspace)
-	plain, led := newWatchClient(t, c, 3-member), newWatchClient(t, c, 3-member)
-	requiring := metadata.AppendToOutgoingContext(led.ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	led.stream = sure(pb.NewWatchClient(c.Dial(3-member, etcd.DefaultKeyspace)).Watch(requiring))
-	plain.create(&pb.WatchCreateRequest{Key: []byte("k")})
-	led.create(&pb.WatchCreateRequest{Key: []byte("k")})
-	c.Node(member).Host.Handle("keyspace.history", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
-	})
-	plain.put("other", "ends the call that waits")
-	if err := errOf(plain.stream.Recv()); status.Code(err) != codes.Unavailable || errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-		t.Errorf("the stream ended with %v, want an error after which its client resumes", err)
-	}
-	wantError(t, errOf(led.stream.Recv()), rpctypes.ErrGRPCNoLeader)
 }

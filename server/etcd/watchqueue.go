@@ -1,17 +1,10 @@
 package etcd
 
 import (
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"flotilla/internal/budget"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )
-
-// errCutOff has a code after which clients resume their watches.
-var errCutOff = status.Error(codes.Unavailable, "flotilla: this node cannot follow the cluster, as when its disk hangs or is full: use another")
 
 // paidQueue is a watch.Stream whose queue counts in the memory budget, and so do the responses that were taken from it until they
 // are passed on. If the budget has no room, the watches fall behind, where they hold no events.
@@ -20,30 +13,16 @@ type paidQueue struct {
 	stream *watch.Stream
 	hold   *budget.Hold
 	owed   int64 // the part of hold that is for the queue, under the feed's lock
-	stop   func() bool
 }
 
-// openQueue begins a stream as watch.Hub.Open does. It ends the call, which must be one that lasts, if the node is cut
-// off. The caller must close the stream, and then call release.
+// openQueue begins a stream as watch.Hub.Open does. The caller must close the stream, and then the hold.
 func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *paidQueue {
 	q := &paidQueue{feed: feed, hold: c.keyspace.tenant.Memory.Hold()}
 	feed.Do(func(h *watch.Hub) {
 		q.stream = h.Open(maxBytes, wake)
 		q.stream.Meter(q.pay)
 	})
-	q.stop = feed.AfterCutOff(func() {
-		if c.needsLeader {
-			c.abort(rpctypes.ErrGRPCNoLeader)
-		} else {
-			c.abort(errCutOff)
-		}
-	})
 	return q
-}
-
-func (q *paidQueue) release() {
-	q.stop()
-	q.hold.Close()
 }
 
 func (q *paidQueue) pay(bytes int, exist bool) (counted bool) {

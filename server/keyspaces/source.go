@@ -30,7 +30,6 @@ type source struct {
 	// turn picks the member to ask. It moves on when that member fails or has no news, so one that lags holds nobody up.
 	turn      atomic.Uint32
 	doublings atomic.Int32
-	cutOff    cutOff
 }
 
 // position returns where some replica stands.
@@ -99,7 +98,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	ctx, cancel := context.WithTimeout(ctx, historyWait+answerWait<<doublings)
 	defer cancel()
 	reply, err := s.node.Host().Call(ctx, member, historyService, q.encode())
-	if s.cutOff.note(err); err != nil {
+	if err != nil {
 		if ctx.Err() == context.DeadlineExceeded {
 			s.doublings.Store(min(doublings+1, maxDoublings))
 		}

@@ -163,7 +163,7 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 	memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 	w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
 	forTheWatch := memory.Hold()
-	forTheWatch.Count(16 << 10)
+	forTheWatch.Count(96 << 10) // the stream may still be paying for its window of 64 KiB when the watch is made
 	for memory.Hold().TryTake(1<<10) == nil {
 	}
 	forTheWatch.Close()

@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
+	"flotilla/internal/upgrade"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -29,11 +30,12 @@ func (h *Host) Admin() *Admin { return h.steward.Admin() }
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	h.calls.Handle(closeService, h.serveClose)
+	h.Handle(upgrade.Service, h.serveUpgrade)
 	return steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: loop{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: loop{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace,
+		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Upgraded: h.saysUpgraded,
 	})
 }
 

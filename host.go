@@ -150,7 +150,7 @@ func (h *Host) settle() {
 			checkAddress()
 		}
 	})
-	err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, h.cfg.Version)
+	err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
 	if err == nil {
 		err = h.move.Announce(h.life, h.meta)
 	}
@@ -291,7 +291,8 @@ func (h *Host) openTransport(context.Context) (err error) {
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients,
 		ResetKey:          resetKey, Events: h.transportEvent, Registration: h.registration,
-		Profile:  framing.Profile{Keyspaces: h.cfg.Keyspaces, EtcdAddr: h.cfg.EtcdAddr},
+		Profile:  framing.Profile{Keyspaces: h.cfg.Keyspaces, EtcdAddr: h.cfg.EtcdAddr, Upgraded: true},
+		Upgraded: func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{

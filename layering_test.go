@@ -68,6 +68,7 @@ var storeys = map[string]int{
 	"internal/calls":         1,
 	"internal/testenv":       1,
 
+	"internal/upgrade":  2,
 	"catalog/birth":     2,
 	"catalog/restore":   3,
 	"catalog/steward":   3,

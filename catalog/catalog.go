@@ -194,7 +194,7 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 		return err
 	}
 	assertRises(was, &now)
-	now.Format = currentFormat
+	now.Format = now.formatOr(currentFormat)
 	if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {
 		return err
 	}

@@ -40,6 +40,8 @@ const (
 
 	kindCreateKeyspace = 20
 	kindImportKeyspace = 21
+
+	kindUpgrade = 22
 )
 
 // readers has the function that decodes each kind.
@@ -51,6 +53,7 @@ var readers = map[uint64]func(*wire.Reader, uint64) (Change, int){
 	kindReportMembers: read[ReportMembers], kindReplicaEnded: read[ReplicaEnded], kindReplicaBroken: read[ReplicaBroken],
 	kindPutToken: read[PutToken], kindSpendToken: read[SpendToken],
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
+	kindUpgrade: read[Upgrade],
 }
 
 // Change is one metadata command, a type of this package.
@@ -167,6 +170,8 @@ func fieldsOf(c any) []layout.Field {
 		return fields{hashField(&c.Hash), layout.Number(&c.Now), layout.Number(&c.Node)}
 	case *BeginImport:
 		return fields{text(&c.Kind), layout.Number(&c.Node), layout.Uint(&c.Token), nameField(&c.Name)}
+	case *Upgrade:
+		return fields{layout.Nodes(&c.Seen)}
 	case *EndImport:
 		return fields{layout.Number(&c.ID), layout.Uint(&c.Token), layout.Bool(&c.Made)}
 	}

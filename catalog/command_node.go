@@ -31,8 +31,9 @@ func (c ListNode) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// RegisterNode records a listed node's data directory (Generation), addresses and program version. Version is for display only and
-// must pass ValidVersion. The first generation to register wins; others are refused. Result.Value is the registered generation.
+// RegisterNode records a listed node's data directory (Generation), addresses and program version. Version must pass ValidVersion,
+// and View.Bars must not hold of it. The first generation to register wins; others are refused. Result.Value is the registered
+// generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -48,6 +49,8 @@ func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 	switch {
 	case c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
 		return Result{RefusedInvalid, uint64(c.Generation)}
+	case s.Bars(c.Version):
+		return Result{RefusedVersion, uint64(c.Generation)}
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
 	case n.State == NodeRemoved:
@@ -56,7 +59,8 @@ func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	}
 	was := n
-	n.Generation, n.Addr, n.HTTP, n.Version = c.Generation, c.Addr, c.HTTP, c.Version
+	n.Generation, n.Addr, n.HTTP = c.Generation, c.Addr, c.HTTP
+	n.register(c.Version)
 	if n.State == NodeListed { // a restart does not end a drain
 		n.State = NodeActive
 	}
@@ -117,6 +121,8 @@ func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 	switch {
 	case c.ID == wire.NoNode || c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
 		return Result{RefusedInvalid, uint64(c.Generation)}
+	case s.Bars(c.Version):
+		return Result{RefusedVersion, uint64(c.Generation)}
 	case n.State == NodeRemoved:
 		return Result{RefusedRemoved, uint64(c.ID)}
 	case n.Generation != 0 && n.Generation == c.Generation:
@@ -129,7 +135,8 @@ func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 	if !found || n.State == NodeListed {
 		n.State = NodeActive
 	}
-	n.ID, n.Generation, n.Addr, n.HTTP, n.Version = c.ID, c.Generation, c.Addr, c.HTTP, c.Version
+	n.ID, n.Generation, n.Addr, n.HTTP = c.ID, c.Generation, c.Addr, c.HTTP
+	n.register(c.Version)
 	s.Topology.put(n)
 	s.endReplicas(c.ID)
 	s.endImports(c.ID)

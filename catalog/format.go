@@ -9,6 +9,9 @@ import (
 const (
 	// currentFormat is the version of the records in catalog.db. It has a record for each group.
 	currentFormat = 4
+	// formatUpgraded takes the place of all other formats, in the file and between nodes, once View.Upgraded is set. It is how that
+	// is stored, and makes older versions refuse the state. The records are those of format 4, with or without that of keyspaces.
+	formatUpgraded = 5
 	// sharedFormat has all groups in one record. Nodes send each other group 0's state in it. A file of this format is converted
 	// by its first change. No released version wrote a file of an earlier one.
 	sharedFormat = 3
@@ -19,6 +22,14 @@ const (
 	formatWithoutImports = 2
 )
 
+// formatOr returns formatUpgraded if the cluster has passed that gate, else format.
+func (s *View) formatOr(format uint64) uint64 {
+	if s.Upgraded {
+		return formatUpgraded
+	}
+	return format
+}
+
 // checkFormat refuses records of an unknown format. The format record is read before any other, so its body
 // must stay one uint in every version.
 func checkFormat(r records) error {
@@ -27,8 +38,8 @@ func checkFormat(r records) error {
 	if err := rd.Done(); err != nil || v == 0 {
 		return &CorruptionError{Key: keyFormat, Reason: fmt.Sprintf("format %d", v), Cause: err}
 	}
-	if v != currentFormat && v != sharedFormat {
-		return &FormatError{Found: v, Known: currentFormat}
+	if v < sharedFormat || v > formatUpgraded {
+		return &FormatError{Found: v, Known: formatUpgraded}
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ func (s *View) AppendShared(dst []byte) []byte {
 	if s.UsesKeyspaces {
 		format = formatWithKeyspaces
 	}
-	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), format)
+	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), s.formatOr(format))
 	for _, key := range s.sharedRecords() {
 		dst = s.record(key).Append(dst)
 	}
@@ -28,9 +28,10 @@ func ReadShared(b []byte) (View, error) {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
-	s.UsesKeyspaces = format == formatWithKeyspaces
-	if r.Err() == nil && format != sharedFormat && !s.UsesKeyspaces {
-		return s, &FormatError{Found: format, Known: formatWithKeyspaces}
+	s.Upgraded = format == formatUpgraded
+	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
+	if r.Err() == nil && (format < sharedFormat || format > formatUpgraded) {
+		return s, &FormatError{Found: format, Known: formatUpgraded}
 	}
 	if fields != 1+len(s.sharedRecords()) {
 		r.Fail("shared state", wire.ErrInvalid)

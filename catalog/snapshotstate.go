@@ -20,10 +20,10 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	version, keys := sharedFormat, slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
 		version = formatWithKeyspaces
-	} else if len(s.Imports) == 0 { // released nodes write the same bytes
+	} else if len(s.Imports) == 0 && !s.Upgraded { // released nodes write the same bytes
 		version, keys = formatWithoutImports, slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
-	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), uint64(version))
+	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
 	for _, key := range keys {
 		b = wire.AppendBytes(wire.AppendString(b, key), shared.record(key).Append(nil))
 	}
@@ -103,10 +103,10 @@ func readState(state io.Reader) (records, error) {
 	if format == formatWithoutImports {
 		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
 	}
-	if r.Err() == nil && format > formatWithKeyspaces {
-		return nil, &FormatError{Path: stateName, Found: format, Known: formatWithKeyspaces}
+	if r.Err() == nil && format > formatUpgraded {
+		return nil, &FormatError{Path: stateName, Found: format, Known: formatUpgraded}
 	}
-	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) {
+	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format != formatUpgraded {
 		r.Fail("record of keyspaces", wire.ErrInvalid)
 	}
 	all[keyFormat] = wire.AppendUint(nil, format)

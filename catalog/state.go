@@ -73,7 +73,7 @@ func understand(r records) (*View, error) {
 			return nil, &CorruptionError{Key: key, Reason: "it cannot be understood", Cause: err}
 		}
 	}
-	s.Names = namesOf(s.Groups)
+	s.Names, s.Upgraded = namesOf(s.Groups), s.Format == formatUpgraded
 	return s, nil
 }
 
@@ -107,7 +107,15 @@ func (s *View) record(key string) layout.Field {
 
 func nodeField(n *Node) layout.Field {
 	return layout.Array(layout.Uint(&n.ID), layout.Text(&n.Addr, maxText), layout.Text(&n.HTTP, maxText),
-		layout.Uint(&n.Generation), layout.UpTo(&n.State, 0xff), layout.Text(&n.Version, maxVersion))
+		layout.Uint(&n.Generation), layout.UpTo(&n.State, 0xff), versionField(n))
+}
+
+// versionField holds Version and Upgraded in one text, which all versions read.
+func versionField(n *Node) layout.Field {
+	return layout.Field{
+		Append: func(dst []byte) []byte { return wire.AppendString(dst, n.Registered()) },
+		Read:   func(r *wire.Reader) { n.register(r.String(maxVersion)) },
+	}
 }
 
 func groupField(g *Group) layout.Field {

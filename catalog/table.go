@@ -38,7 +38,7 @@ type update struct {
 // updateTo returns the update from was, which the file holds, to now.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
-	if was.Format != currentFormat || was.Spent != now.Spent {
+	if was.Format < currentFormat || was.Spent != now.Spent {
 		was, u.sum, u.anew = &View{}, 0, true
 	}
 	count := len(was.Groups)
@@ -92,7 +92,7 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 // load reads and checks all of the file. whole has all groups in one record, as parseState reads them.
 func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
-	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() != currentFormat {
+	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() < currentFormat {
 		return s, s.records, err
 	}
 	b := tx.Bucket(tableBucket)

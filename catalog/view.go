@@ -62,6 +62,8 @@ type Node struct {
 	State      NodeState
 	// Version is the program version that the node last registered; may be empty.
 	Version string
+	// Upgraded says that this program is later than version 0.2.
+	Upgraded bool
 }
 
 // Topology is the list of nodes, sorted by id. Version rises by one with each change.
@@ -115,6 +117,8 @@ type View struct {
 	Imports []Import
 	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot read the state from then on.
 	UsesKeyspaces bool
+	// Upgraded is set by Upgrade, and stays set. From then on no node of version 0.2 or older takes part in the cluster.
+	Upgraded bool
 	// Spent says that all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
 	Spent wire.GroupID
 	// Names is derived from Groups, and sorted by name.
@@ -168,6 +172,9 @@ func (s *View) Digest() uint32 {
 	b = wire.AppendUint(wire.AppendUint(b, uint64(s.Epoch)), uint64(s.EpochTerm))
 	if s.UsesKeyspaces {
 		b = s.record(keyKeyspaces).Append(b)
+	}
+	if s.Upgraded {
+		b = wire.AppendUint(b, formatUpgraded)
 	}
 	return crc32.Checksum(b, castagnoli)
 }

@@ -48,6 +48,8 @@ type Config struct {
 	Registration func(wire.NodeID) wire.Registration
 	// Profile is told to every peer.
 	Profile framing.Profile
+	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May be nil.
+	Upgraded func() bool
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start

@@ -10,6 +10,7 @@ import (
 
 // expectation says with which data directory a peer may come.
 type expectation struct {
+	upgraded bool // the peer must have Profile.Upgraded
 	registered, own wire.Generation
 	applied         wire.Index
 }
@@ -20,6 +21,7 @@ func (t *Transport) expect(peer wire.NodeID) expectation {
 	if t.cfg.Generations != nil {
 		e.registered = t.cfg.Generations(peer)
 	}
+	e.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
 	if t.cfg.Registration != nil {
 		e.applied = t.cfg.Registration(peer).Applied
 	}
@@ -28,6 +30,10 @@ func (t *Transport) expect(peer wire.NodeID) expectation {
 
 // refuse returns why the sender of p is not accepted, or nil.
 func (e expectation) refuse(p *framing.Preface) *CloseError {
+	if e.upgraded && !p.Profile.Upgraded {
+		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
+			"the cluster uses what flotilla 0.2 and older do not know: upgrade the program of node %d", p.Node)}
+	}
 	if e.registered == 0 || e.registered == p.Generation || p.Registration.Overrules(e.applied, e.own) {
 		return nil
 	}

@@ -34,7 +34,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
 	return id, catalog.View{
 		Settings: r.Old.Settings, Groups: r.Groups(), Epoch: r.Epoch, EpochTerm: r.Old.EpochTerm, Applied: r.Old.Applied,
-		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent,
+		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent, Upgraded: r.Old.Upgraded,
 		// Both rise, for clients that remember the other ones.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin, Shards: r.Old.Routing.Shards},

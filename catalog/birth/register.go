@@ -28,7 +28,7 @@ type Meta interface {
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
-	if self.Generation == identity.Generation && self.HTTP == httpAddr && self.Version == version {
+	if self.Generation == identity.Generation && self.HTTP == httpAddr && self.Registered() == version {
 		return nil
 	}
 	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr, Version: version}

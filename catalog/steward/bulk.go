@@ -32,6 +32,8 @@ func (s *Steward) Vet(command []byte) error {
 		return s.vetName(c.Name)
 	case catalog.BeginImport:
 		return s.vetName(c.Name)
+	case catalog.Upgrade:
+		return s.vetUpgrade()
 	case catalog.PlaceGroup:
 		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
 			p.mu.Lock()

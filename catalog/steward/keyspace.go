@@ -161,14 +161,7 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
 	}
-	meta, _ := v.FindGroup(wire.MetadataGroup)
-	var doubtful []wire.NodeID
-	for _, n := range v.Topology.Nodes {
-		mustJoin := n.State == catalog.NodeListed && !meta.Members.Contains(n.ID)
-		if n.State != catalog.NodeRemoved && !mustJoin && (s.cfg.Keyspaces == nil || !s.cfg.Keyspaces.HostsKeyspaces(n)) {
-			doubtful = append(doubtful, n.ID)
-		}
-	}
+	doubtful := v.Doubtful(func(n catalog.Node) bool { return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n) })
 	if len(doubtful) == 0 {
 		return nil
 	}

@@ -21,6 +21,9 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 || !known || n.Generation == 0 {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, q.Node)}
 	}
+	if view.Bars(q.Version) {
+		return nil, errNeedsUpgrade
+	}
 	done := wire.AppendString(wire.AppendUint(wire.AppendArray(nil, 2), joinVersion), n.Addr)
 	if n.Generation == q.Generation {
 		return done, nil

@@ -40,6 +40,8 @@ type Config struct {
 	Events func(StepFailed)
 	// Keyspaces is nil if the program has none.
 	Keyspaces KeyspaceHost
+	// Upgraded reports whether a node, which may be this one, said at its last connection that it is later than version 0.2. May be nil.
+	Upgraded func(catalog.Node) bool
 	// EtcdFiles may be nil.
 	EtcdFiles EtcdFiles
 	// Close ends a data group through its own log, so that it acknowledges nothing more. May be nil.

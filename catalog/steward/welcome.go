@@ -43,6 +43,9 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 	if err := dialable(q.Addr); err != nil {
 		return nil, err
 	}
+	if s.cfg.Meta.View().Bars(q.Version) {
+		return nil, errNeedsUpgrade
+	}
 	if s.cfg.Meta.View().UsesKeyspaces && !q.Keyspaces {
 		return nil, errNeedsKeyspaces
 	}
@@ -103,6 +106,8 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	switch {
 	case outcome == catalog.RefusedRemoved:
 		return false, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, and ids do not come back: join under another", id)}
+	case outcome == catalog.RefusedVersion: // the upgrade has overtaken the admission
+		return false, errNeedsUpgrade
 	case outcome == catalog.RefusedGeneration:
 		return false, nil
 	case outcome.Refused():

@@ -44,6 +44,8 @@ type Profile struct {
 	Keyspaces bool
 	// EtcdAddr is where it serves etcd's clients, in up to MaxEtcdAddr bytes.
 	EtcdAddr string
+	// Upgraded says that the program is later than version 0.2.
+	Upgraded bool
 }
 
 // MaxEtcdAddr leaves half of a preface to its other fields.
@@ -67,6 +69,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	if p.Profile != (Profile{}) {
 		fields++
 	}
+	if p.Profile.Upgraded {
+		fields++
+	}
 	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendBytes(dst, p.Cluster[:])
 	dst = wire.AppendUint(dst, uint64(p.Node))
@@ -86,6 +91,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
 	if fields > prefaceFields {
 		dst = wire.AppendString(wire.AppendBool(wire.AppendArray(dst, 2), p.Profile.Keyspaces), p.Profile.EtcdAddr)
+	}
+	if p.Profile.Upgraded {
+		dst = wire.AppendBool(dst, true)
 	}
 	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
 	return dst
@@ -148,6 +156,9 @@ func parsePreface(body []byte) (Preface, error) {
 	if fields > prefaceFields {
 		r.Array(2)
 		p.Profile = Profile{Keyspaces: r.Bool(), EtcdAddr: r.String(MaxEtcdAddr)}
+	}
+	if fields > prefaceFields+1 {
+		p.Profile.Upgraded = r.Bool()
 	}
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)

@@ -31,9 +31,6 @@ func (n *Node) ServeWholeRevisions() {
 	})
 }
 
-// Upgraded reports whether n knows that all nodes apply mvccwire.Exact.
-func (n *Node) Upgraded() bool { return n.upgrade.complete() }
-
 // ReadAfter returns the events of a revision that follow its first skip changes.
 func (n *Node) ReadAfter(ctx context.Context, g flotilla.GroupID, revision, skip int64) ([]watch.Event, error) {
 	h, err := (&source{node: n, group: g}).read(ctx, historyRequest{from: revision, skip: skip, maxBytes: historyBytes})

@@ -40,7 +40,8 @@ type Node struct {
 	meters  *meters
 	tenants *tenants
 	claims  claims
-	upgrade upgrade
+	// nextUpgrade is when a put may next try to pass the upgrade gate; nil before the first failure.
+	nextUpgrade atomic.Pointer[time.Time]
 
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
@@ -128,7 +129,6 @@ func (n *Node) Start(host *flotilla.Host) {
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)
 	host.Handle(claimService, n.claims.serve)
-	n.upgrade.start(n)
 	host.Handle(makeService, n.serveMake)
 	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)

@@ -2,8 +2,10 @@ package keyspaces
 
 import (
 	"context"
+	"time"
 
 	"flotilla"
+	"flotilla/internal/upgrade"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -33,10 +35,30 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{}, mvccwire.ErrNoSpace
 		}
 	}
-	if len(kept) > 0 && n.upgrade.complete() {
+	if len(kept) > 0 && n.upgraded(ctx) {
 		command = mvccwire.Exact(command)
 	}
 	return g.Propose(ctx, command)
+}
+
+// A put waits for the upgrade gate for upgradePatience at most. After a failure, puts leave it alone for upgradeRest times as long
+// as the attempt took, so that a keyspace stays quick while group 0 has no majority.
+const (
+	upgradePatience = time.Second
+	upgradeRest     = 20
+)
+
+// upgraded reports whether the cluster has passed the upgrade gate, and passes it if it can.
+func (n *Node) upgraded(ctx context.Context) bool {
+	began := time.Now()
+	if next := n.nextUpgrade.Load(); !upgrade.Passed(n.host) && (next == nil || began.After(*next)) {
+		ctx, cancel := context.WithTimeout(ctx, upgradePatience)
+		defer cancel()
+		if upgrade.RequireUpgraded(ctx, n.host) != nil {
+			n.nextUpgrade.Store(new(time.Now().Add(upgradeRest * time.Since(began))))
+		}
+	}
+	return upgrade.Passed(n.host)
 }
 
 // AdmitKeyspace fails with CodeConflict while too few nodes have room. The host calls it before it makes or imports a keyspace.

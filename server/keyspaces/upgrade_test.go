@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/upgrade"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -54,13 +54,6 @@ func (k nearlyFull) size() int64 {
 func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	k := startNearlyFull(t)
 	nodes := []flotilla.NodeID{k.replica, k.noReplica}
-	for _, node := range nodes {
-		for began := time.Now(); !k.cluster.Node(node).Keyspaces.Upgraded(); time.Sleep(10 * time.Millisecond) {
-			if time.Since(began) > time.Minute {
-				t.Fatalf("node %d does not learn that all nodes are upgraded", node)
-			}
-		}
-	}
 	var puts errgroup.Group
 	for _, node := range nodes {
 		client := k.client(node)
@@ -81,8 +74,8 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 // A replica of version 0.2 would apply the put, so the others must too, even if the client has marked it.
 func TestNoPutIsMarkedWhileANodeMayBeOld(t *testing.T) {
 	k := startNearlyFull(t)
-	k.cluster.Node(k.replica).Host.Handle("keyspace.exact", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return nil, &flotilla.Error{Code: flotilla.CodeUnreachable} // as from a node without the service
+	k.cluster.Node(k.noReplica).Host.Handle(upgrade.Service, func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+		return nil, &flotilla.Error{Code: flotilla.CodeConflict} // as while a node holds the gate back
 	})
 	message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
 	n := k.cluster.Node(k.noReplica)

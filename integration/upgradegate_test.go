@@ -1,0 +1,97 @@
+package integration
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"flotilla/catalog"
+)
+
+// TestUpgradeGate follows a cluster from version 0.2 through the gate. Before it, a node can go back. After it, the older program
+// is turned away from a directory that has passed the gate, from one that has missed it, and from an empty one.
+func TestUpgradeGate(t *testing.T) {
+	if *oldBinary == "" {
+		t.Skip("needs an older program: run scripts/upgrade.sh")
+	}
+	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
+		t.Skip("the older program has no keyspaces")
+	}
+	c := prepareCluster(t, 3)
+	for _, n := range c.nodes {
+		var err error
+		if n.etcd, err = c.reservePort("tcp"); err != nil {
+			t.Fatal(err)
+		}
+		n.bin = *oldBinary
+	}
+	c.startAll(t)
+	k := c.newKeyspace(t, "gate")
+	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "value": []byte("v")})
+	restart := func(id int, bin string, wantPassed bool) {
+		t.Helper()
+		c.stopAndIdentify(t, id)
+		if v, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), recovery); err != nil || v.Upgraded != wantPassed {
+			t.Fatalf("node %d has passed the gate: want %v, %v", id, wantPassed, err)
+		}
+		c.nodes[id-1].bin = bin
+		c.startNode(t, id)
+	}
+	needGate := func() {
+		c.lead(t, k.group, 1)
+		c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
+	}
+	for id := 1; id <= 3; id++ {
+		restart(id, c.bin, false)
+	}
+	restart(3, *oldBinary, false)
+	needGate()
+	restart(1, c.bin, false)
+	restart(3, c.bin, false)
+	c.stopAndIdentify(t, 3)
+	c.lead(t, 0, 1)
+	needGate()
+	restart(1, c.bin, true)
+
+	c.turnedAway(t, 3, "upgrade the program of node 3")
+	c.startNode(t, 3)
+	c.stopAndIdentify(t, 3)
+	c.turnedAway(t, 3, "has format 5")
+	if err := os.RemoveAll(c.DataDir(3)); err != nil {
+		t.Fatal(err)
+	}
+	c.joins = []int{3}
+	c.turnedAway(t, 3, "upgrade this node's program, then join")
+	c.startNode(t, 3)
+}
+
+// turnedAway runs the older program as node id until its log has the reason, and checks that it has not become ready.
+func (c *testCluster) turnedAway(t *testing.T, id int, reason string) {
+	t.Helper()
+	n := c.nodes[id-1]
+	n.bin = *oldBinary
+	if err := c.Start(id); err != nil {
+		t.Fatal(err)
+	}
+	c.eventually(t, "the older program logs: "+reason, func() error {
+		log, err := os.ReadFile(c.logPath(id))
+		if !strings.Contains(string(log), reason) {
+			return errors.Join(errors.New("not in its log"), err)
+		}
+		return nil
+	})
+	if _, err := c.Get(id, "/readyz"); err == nil {
+		t.Errorf("the older program is ready, although: %s", reason)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	defer cancel()
+	_ = n.proc.Kill() // it may have ended by itself
+	if _, err := c.Exited(ctx, id); err != nil {
+		t.Fatal(err)
+	}
+	n.bin = c.bin
+}

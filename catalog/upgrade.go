@@ -25,10 +25,14 @@ func (n Node) Registered() string {
 	return n.Version
 }
 
-func (n *Node) register(version string) { n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark) }
+func (n *Node) register(version string) {
+	n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark)
+}
 
 // Bars reports whether a node that joins or registers with version is too old for the cluster.
-func (s *View) Bars(version string) bool { return s.Upgraded && !strings.HasSuffix(version, upgradedMark) }
+func (s *View) Bars(version string) bool {
+	return s.Upgraded && !strings.HasSuffix(version, upgradedMark)
+}
 
 // Doubtful returns the nodes that may apply a log and of which fit does not hold. A node that an operator has only announced does not
 // count, because it is checked when it joins.

@@ -10,7 +10,7 @@ import (
 
 // expectation says with which data directory a peer may come.
 type expectation struct {
-	upgraded bool // the peer must have Profile.Upgraded
+	upgraded        bool // the peer must have Profile.Upgraded
 	registered, own wire.Generation
 	applied         wire.Index
 }

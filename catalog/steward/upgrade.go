@@ -46,7 +46,9 @@ func (s *Steward) vetUpgrade() error {
 	return heldBackBy(s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.saysUpgraded(n) }))
 }
 
-func (s *Steward) saysUpgraded(n catalog.Node) bool { return s.cfg.Upgraded != nil && s.cfg.Upgraded(n) }
+func (s *Steward) saysUpgraded(n catalog.Node) bool {
+	return s.cfg.Upgraded != nil && s.cfg.Upgraded(n)
+}
 
 func heldBackBy(old []wire.NodeID) error {
 	if len(old) == 0 {

@@ -62,6 +62,7 @@ func (m *merger) judge() {
 	}
 	m.judgeNodes()
 	m.judgeReplicas()
+	m.judgeMajorities()
 	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
@@ -182,6 +183,28 @@ func (m *merger) judgeReplicas() {
 			text += ": " + reasons[k]
 		}
 		m.find(f.Level, f.Code, text, f.Next)
+	}
+}
+
+// judgeMajorities finds the groups that no waiting mends: only a leader can replace a replica, and too few are left to elect one.
+// The replicas of a failed node do not count, because they return with its restart.
+func (m *merger) judgeMajorities() {
+	var lost []wire.GroupID
+	for _, g := range m.view.Groups {
+		out := 0
+		for _, r := range g.Replicas {
+			if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
+				out++
+			}
+		}
+		if out > 0 && 2*out >= len(g.Voters) {
+			lost = append(lost, g.ID)
+		}
+	}
+	if len(lost) > 0 {
+		m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost),
+			"if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+
+				"stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")")
 	}
 }
 

@@ -108,7 +108,7 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protoc
 	switch {
 	case !m.up[node]:
 		r.State, r.Reason = protocol.ReplicaDown, ""
-	case report != nil && slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool { return f.Code == NodeFailed }):
+	case hasFailed(report):
 		r.State = protocol.ReplicaOutOfService
 	case r.State != "":
 	case report == nil:
@@ -121,6 +121,11 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protoc
 		r.State = protocol.ReplicaOK
 	}
 	return r
+}
+
+// hasFailed reports whether a node says that it has failed. report may be nil.
+func hasFailed(report *protocol.Status) bool {
+	return report != nil && slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool { return f.Code == NodeFailed })
 }
 
 // troubleIn returns what g says of the replica on node. A report lists only replicas in trouble, so others have no state.

@@ -1,0 +1,18 @@
+package survey
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+)
+
+func TestDamagedMajorityIsToldTheWayOut(t *testing.T) {
+	w := healthy(1)
+	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.ail(3, 3, protocol.ReplicaOutOfService)
+	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Text, "group 1") ||
+		!strings.Contains(f.Next, "flotilla offline save") || len(f.Next) > protocol.MaxTextBytes {
+		t.Errorf("the first finding is %+v", f)
+	}
+}

@@ -2,10 +2,15 @@ package server
 
 import (
 	"context"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
+	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
 )
 
 // diskOwner is a landlord that also reports its disk.
@@ -18,6 +23,25 @@ func (d diskOwner) report() *protocol.Status {
 	st := d.landlord.report()
 	st.Nodes[0].Report = &d.disk
 	return st
+}
+
+func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
+	refused := protocol.Finding{Level: protocol.LevelFault, Code: "growth_refused", Text: "short"}
+	s := Over(landlord{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{Findings: func() []protocol.Finding { return []protocol.Finding{refused} }})
+	if st := s.survey(); st.Verdict != protocol.Degraded || !slices.Contains(st.Findings, refused) {
+		t.Errorf("%s, %v", st.Verdict, st.Findings)
+	}
+	orFatal(t, s.Close(context.Background()))
+}
+
+func TestADiskFaultHasANextStep(t *testing.T) {
+	var now time.Time
+	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "joins anew"} {
+		got := findingsOf(1, flotilla.Health{Disk: fault}, 0, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
+		if len(got) != 1 || !strings.Contains(got[0].Next, want) {
+			t.Errorf("%v: %v, want a step with %q", fault, got, want)
+		}
+	}
 }
 
 func TestStatusSaysWhenQuotasExceedTheDisk(t *testing.T) {

@@ -95,7 +95,7 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelFault, survey.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
 	if h.Disk != nil {
-		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), "")
+		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if 0 <= free && free < lowDiskBytes {
 		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
 	}
@@ -115,6 +115,14 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelWarning, "certificate_expiring", warning, renew)
 	}
 	return list
+}
+
+// diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.
+func diskRemedy(fault error) string {
+	if errors.Is(fault, flotilla.ErrReverted) {
+		return survey.Reverted(wire.NoNode).Next
+	}
+	return "if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device"
 }
 
 // httpAddress returns where others find the HTTP listener of the node at the address peer. It is "" if the listener is on loopback

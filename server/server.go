@@ -38,6 +38,9 @@ type Config struct {
 	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and metrics. It must not block.
 	// Node.Figures of package server/keyspaces fits. If it is nil, this node reports none.
 	Keyspaces func() []protocol.KeyspaceStatus
+	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
+	// package server/keyspaces fits.
+	Findings func() []protocol.Finding
 }
 
 // Version is the answer to GET /version.

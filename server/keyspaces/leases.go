@@ -50,6 +50,7 @@ func (l *leases) start() {
 	l.node.every(expireEvery, l.readAll)
 	l.room.scarce.Store(true)
 	l.node.host.Handle(roomService, l.room.serve)
+	l.node.every(shortageEvery, l.room.watchShortage())
 	imports := map[flotilla.GroupID]bool{}
 	l.node.every(expireEvery, func() {
 		for _, g := range append(changes().Take(), slices.Collect(maps.Keys(imports))...) {

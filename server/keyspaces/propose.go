@@ -31,7 +31,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 	if size > 0 {
 		placed, _ := n.host.View().FindGroup(g.ID())
-		if !n.leases.room.admit(ctx, placed.Members.Voters, size) {
+		if !n.leases.room.admit(ctx, g.ID(), placed.Members.Voters, size) {
 			return flotilla.Result{}, mvccwire.ErrNoSpace
 		}
 	}
@@ -63,7 +63,7 @@ func (n *Node) upgraded(ctx context.Context) bool {
 
 // AdmitKeyspace fails with CodeConflict while too few nodes have room. The host calls it before it makes or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
-	if n.leases.room.admit(ctx, n.leases.room.nodes(), 1) {
+	if n.leases.room.admit(ctx, newKeyspace, n.leases.room.nodes(), 1) {
 		return nil
 	}
 	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + makeRoom}

@@ -3,7 +3,6 @@ package keyspaces
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,7 +21,7 @@ import (
 )
 
 const (
-	// roomService answers an empty request with the node's room as a varint.
+	// roomService answers an empty request with the node's offer.
 	roomService = "flotilla.room"
 	// logReserve is the free space below which the log takes no entries. A snapshot leaves leastReserve plus its own size, up to
 	// snapshotReserve.
@@ -33,8 +32,9 @@ const (
 	logFolder, snapshotFolder = "log", "snap"
 	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	slack = 12 << 20
-	// copies is how often a byte of a keyspace may come to be on a disk: in the log, the file, the snapshot, and one more copy.
-	copies = 4
+	// copies is the room that a byte of a keyspace may come to take: in the log, the file and the snapshot, and twice more in what
+	// is kept free for the largest keyspace.
+	copies = 5
 	// shortRoom is the room, beside the size of its largest keyspace, below which a node gives back what it can spare.
 	shortRoom = 192 << 20
 	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
@@ -48,7 +48,7 @@ const (
 
 // room refuses growth while the disks can still take what frees space. A node's room is its free space without the reserves and
 // without what the remedy needs (roomLeft). Each node asks the others for theirs while it has writes, and spends only its share
-// between two surveys.
+// between two surveys. A keyspace must leave the more room the larger it is (offer.roomFor), so the largest are refused first.
 //
 // A keyspace grows as long as a majority of its voters has room: one small or clogged disk is a sick replica, which holds nobody
 // back. That replica fills up to the log's reserve and then falls behind. The majority keeps its room, so deletes still commit.
@@ -58,18 +58,19 @@ type room struct {
 	scarce atomic.Bool
 
 	mu      sync.Mutex
-	shares  map[flotilla.NodeID]int64 // the growth that this node may admit, by the node that stores it
+	offers  map[flotilla.NodeID]offer // of the last survey; the map is replaced, never changed
+	askers  int64                     // the nodes that share each offer
 	spent   int64                     // since the survey began
 	at      time.Time
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
-// enough reports whether voters can go on if only those for which has is true store more. A voter that has not answered is down
-// or of an earlier version. It holds nobody back, but does not stand in for one that lacks room.
-func (r *room) enough(voters []flotilla.NodeID, has func(share int64) bool) bool {
+// enough reports whether voters can go on if only those store more of keyspace g for whose room has is true. A voter that has not
+// answered is down or of an earlier version. It holds nobody back, but does not stand in for one that lacks room.
+func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, voters []flotilla.NodeID, has func(room int64) bool) bool {
 	with, without := 0, 0
 	for _, id := range voters {
-		if share, known := r.shares[id]; known && has(share) {
+		if o, known := offers[id]; known && has(o.roomFor(g)) {
 			with++
 		} else if known {
 			without++
@@ -78,17 +79,20 @@ func (r *room) enough(voters []flotilla.NodeID, has func(share int64) bool) bool
 	return without == 0 || 2*with > len(voters)
 }
 
-// admit reports whether size more bytes fit on enough of nodes. It waits for a survey only if the last one does not allow them.
-func (r *room) admit(ctx context.Context, nodes []flotilla.NodeID, size int64) bool {
+// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not
+// allow them.
+func (r *room) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	share := func(room int64) int64 { return room / copies / r.askers }
 	for waited := false; ; waited = true {
-		// The first command after a survey may exceed a share, so that large and small ones are refused from the same point on.
-		short := !r.enough(nodes, func(share int64) bool { return share > 0 && size <= share+MaxCommand })
-		fits := r.shares != nil && !short && (r.spent == 0 || r.enough(nodes, func(share int64) bool { return r.spent+size <= share }))
-		if r.running == nil && r.node.life.Err() == nil && (time.Since(r.at) > roomAge || !fits && r.spent > 0) {
-			r.running = make(chan struct{})
-			go r.survey(r.shares, r.spent) // it ends within twice roomPatience
+		// The first command after a survey may exceed a share, so that large and small commands are refused from the same point on.
+		short := !enough(r.offers, g, nodes, func(room int64) bool { return room > 0 && size <= share(room)+MaxCommand })
+		fits := r.offers != nil && !short &&
+			(r.spent == 0 || enough(r.offers, g, nodes, func(room int64) bool { return r.spent+size <= share(room) }))
+		// A keyspace that is refused starts no survey early, however often it tries while its neighbours spend.
+		if time.Since(r.at) > roomAge || !fits && !short && r.spent > 0 {
+			r.beginSurvey()
 		}
 		if fits {
 			r.spent += size
@@ -96,7 +100,7 @@ func (r *room) admit(ctx context.Context, nodes []flotilla.NodeID, size int64) b
 		}
 		running := r.running
 		if running == nil || short && waited {
-			return r.shares == nil
+			return r.offers == nil
 		}
 		r.mu.Unlock()
 		select {
@@ -118,19 +122,27 @@ func (r *room) nodes() (ids []flotilla.NodeID) {
 	return ids
 }
 
+// beginSurvey starts a survey unless one is under way. The caller holds r.mu.
+func (r *room) beginSurvey() {
+	if r.running == nil && r.node.life.Err() == nil {
+		r.running = make(chan struct{})
+		go r.survey(r.offers, r.spent) // it ends within twice roomPatience
+	}
+}
+
 // survey asks all nodes. Their answers account for the growth that was spent before.
-func (r *room) survey(before map[flotilla.NodeID]int64, spent int64) {
+func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
 	defer cancel()
-	nodes, shares := r.nodes(), map[flotilla.NodeID]int64{}
-	answers := make(chan map[flotilla.NodeID]int64, len(nodes))
+	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
+	answers := make(chan map[flotilla.NodeID]offer, len(nodes))
 	for _, id := range nodes {
 		go func() {
 			reply, err := r.node.host.Call(ctx, id, roomService, nil)
-			if bytes, n := binary.Varint(reply); n > 0 {
-				answers <- map[flotilla.NodeID]int64{id: bytes / copies / int64(len(nodes))}
-			} else if share, known := before[id]; known && share <= 0 && flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
-				answers <- map[flotilla.NodeID]int64{id: share} // it is slow, and no less short than it was
+			if o, ok := parseOffer(reply); ok {
+				answers <- map[flotilla.NodeID]offer{id: o}
+			} else if o, known := before[id]; known && o.short() && flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
+				answers <- map[flotilla.NodeID]offer{id: o} // it is slow, and no less short than it was
 			} else {
 				answers <- nil
 			}
@@ -141,22 +153,22 @@ func (r *room) survey(before map[flotilla.NodeID]int64, spent int64) {
 	for range nodes {
 		select {
 		case a := <-answers:
-			maps.Copy(shares, a)
+			maps.Copy(offers, a)
 		case <-late.Done():
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	close(r.running)
-	r.shares, r.spent, r.at, r.running = shares, r.spent-spent, time.Now(), nil
+	r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
 }
 
 func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-	left, _, err := r.measure()
+	left, sizes, err := r.measure()
 	if err != nil {
 		return nil, err
 	}
-	return binary.AppendVarint(nil, left), nil
+	return appendOffer(nil, left, sizes), nil
 }
 
 // measure returns this node's room, and the sizes of its keyspaces.
@@ -225,9 +237,9 @@ func (r *room) admitImport(ctx context.Context, size int64) error {
 				need -= size
 			}
 			reply, _ := r.node.host.Call(ctx, id, roomService, nil)
-			if left, n := binary.Varint(reply); n > 0 && left < need {
+			if o, ok := parseOffer(reply); ok && o.room < need {
 				lacks[i] = &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-					"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(left, 0)>>20, need>>20+1, makeRoom)}
+					"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
 			}
 		})
 	}
@@ -270,21 +282,22 @@ func volumesOf(dir string) (volumes []volume, _ error) {
 
 // roomLeft returns the room of v on a node whose keyspaces have these sizes. Their files must be written in full. A rewrite or a
 // snapshot frees what it replaces, and one that finds no room is tried again. So room for one of the largest is enough for all.
+// The same holds for a replica that has fallen behind the log: it must be able to receive a snapshot and build a file from it.
 func (v volume) roomLeft(sum, largest int64, used flotilla.DiskUsage) int64 {
-	left := v.free - slack - logReserve
-	if v.files {
-		left -= max(sum-used.Keyspaces, 0)
+	keep := int64(logReserve)
+	if v.files || v.snapshots {
+		keep = max(logReserve+largest, v.needForReplica(largest))
 	}
 	if v.snapshots {
-		left -= min(largest, snapshotReserve-logReserve)
+		keep = max(keep, min(logReserve+largest, snapshotReserve)+largest)
 	}
-	switch {
-	case v.files && v.snapshots: // a copy that is under way has taken a part of its room already
-		left -= max(largest-used.Unfinished, 0)
-	case v.files || v.snapshots:
-		left -= largest
+	if v.files && v.snapshots { // a copy that is under way has taken a part of its room already
+		keep -= min(used.Unfinished, largest)
 	}
-	return left
+	if v.files {
+		keep += max(sum-used.Keyspaces, 0)
+	}
+	return v.free - slack - keep
 }
 
 // needForReplica returns the free space that v must have for a snapshot of size bytes to be received and restored.

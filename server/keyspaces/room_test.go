@@ -12,29 +12,41 @@ import (
 )
 
 func TestGrowthNeedsAMajorityWithRoom(t *testing.T) {
-	shares := map[flotilla.NodeID]int64{1: 1 << 30, 2: 1 << 30, 3: -1, 4: -1} // nodes 5 and 6 have not answered
+	offers := map[flotilla.NodeID]offer{1: {room: 1 << 30}, 2: {room: 1 << 30}, 3: {room: -1}, 4: {room: -1}} // nodes 5 and 6 have not answered
 	for voters, want := range map[[3]flotilla.NodeID]bool{{1, 2, 3}: true, {1, 3, 4}: false, {1, 3, 5}: false, {1, 2, 5}: true, {1, 5, 6}: true} {
-		r := room{node: &Node{life: context.Background()}, shares: shares, at: time.Now().Add(time.Hour)}
-		if got := r.admit(t.Context(), voters[:], 1<<20); got != want {
+		r := room{node: &Node{life: context.Background()}, offers: offers, askers: 6, at: time.Now().Add(time.Hour)}
+		if got := r.admit(t.Context(), 1, voters[:], 1<<20); got != want {
 			t.Errorf("voters %v: admitted %v, want %v", voters, got, want)
 		}
 	}
 }
 
-func TestRoomIsKeptForOneCopyOfTheLargest(t *testing.T) {
+func TestRoomIsKeptForTheLargestAlone(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
 		free int64
 		used flotilla.DiskUsage
 		room bool
 	}{
-		"no room for the copy":   {gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
-		"one snapshot of each":   {gib + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, true},
-		"the copy is under way":  {gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
-		"a file is not complete": {gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
+		"no room for the copy":   {2 * gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
+		"one snapshot of each":   {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, true},
+		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
+		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
 		if left := (volume{free: c.free, files: true, snapshots: true}).roomLeft(20*gib, gib, c.used); left > 0 != c.room {
 			t.Errorf("%s: %d bytes of room", name, left)
+		}
+	}
+}
+
+// A voter that has fallen behind the log gets its snapshot even if all growth that was admitted has arrived.
+func TestAVoterAtTheMarkCanReceiveASnapshot(t *testing.T) {
+	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
+		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
+			mark := -v.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size})
+			if need := v.needForReplica(size); mark < need+slack {
+				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, mark>>20, size>>20, need>>20)
+			}
 		}
 	}
 }

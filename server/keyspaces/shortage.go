@@ -1,0 +1,92 @@
+package keyspaces
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/server/survey"
+)
+
+const (
+	// A node that has little room surveys the others every shortageEvery. Status relies on a survey for shortageAge.
+	shortageEvery = time.Second
+	shortageAge   = 3 * shortageEvery
+	// A shortage has ended when nothing was refused for shortageCalm. Room comes and goes near the mark, and the log should not follow.
+	shortageCalm = 10 * time.Second
+	// namedLargest is how many of the largest keyspaces a finding names.
+	namedLargest = 3
+)
+
+// Findings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks. It does not block.
+func (n *Node) Findings() []protocol.Finding {
+	r := &n.leases.room
+	r.mu.Lock()
+	offers, at := r.offers, r.at
+	r.mu.Unlock()
+	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
+		return nil
+	}
+	view := n.host.View()
+	var refused []string
+	names, short := map[flotilla.GroupID]string{}, map[flotilla.NodeID]bool{}
+	for _, k := range view.Keyspaces() {
+		names[k.Group] = k.Name
+		placed, _ := view.FindGroup(k.Group)
+		if enough(offers, k.Group, placed.Members.Voters, func(room int64) bool { return room > 0 }) {
+			continue
+		}
+		refused = append(refused, k.Name)
+		for _, id := range placed.Members.Voters {
+			if o, known := offers[id]; known && o.roomFor(k.Group) <= 0 {
+				short[id] = true
+			}
+		}
+	}
+	if refused == nil {
+		return nil
+	}
+	sizes := map[flotilla.GroupID]int64{}
+	for id := range short {
+		for g, size := range offers[id].sizes {
+			if names[g] != "" {
+				sizes[g] = max(sizes[g], size)
+			}
+		}
+	}
+	var most []string
+	for _, g := range largest(sizes, namedLargest) {
+		most = append(most, names[g])
+	}
+	// The text has no figures, so that all nodes say the same and status shows it once. The list that may be cut off comes last.
+	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
+	if most != nil {
+		text += " (largest there: " + survey.Names("keyspace", most) + ")"
+	}
+	text += ": puts and grants are refused in " + survey.Names("keyspace", refused)
+	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: makeRoom}}
+}
+
+// watchShortage returns the work that is due every shortageEvery. It keeps the survey fresh for Findings when no write asks for
+// one, and logs the beginning and the end of a shortage.
+func (r *room) watchShortage() func() {
+	var seen time.Time // when growth was last found refused; zero outside a shortage
+	return func() {
+		if findings := r.node.Findings(); findings != nil {
+			if seen.IsZero() {
+				r.node.log.Warn("keyspaces may not grow", "cause", findings[0].Text, "next", findings[0].Next)
+			}
+			seen = time.Now()
+		} else if !seen.IsZero() && time.Since(seen) > shortageCalm {
+			r.node.log.Info("keyspaces may grow again")
+			seen = time.Time{}
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if (r.scarce.Load() || !seen.IsZero()) && time.Since(r.at) > roomAge {
+			r.beginSurvey()
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package keyspaces_test
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// shortageLog counts the lines that announce a shortage.
+type shortageLog struct{ atomic.Int32 }
+
+func (l *shortageLog) Write(line []byte) (int, error) {
+	l.Add(int32(strings.Count(string(line), "keyspaces may not grow")))
+	return len(line), nil
+}
+
+func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
+	t.Parallel()
+	var logged shortageLog
+	c := etcdtest.Start(t, etcdtest.Options{Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }})
+	a, _, node := c.Create("a"), c.Create("b"), c.Node(1)
+	var room atomic.Int64
+	room.Store(10 << 20)
+	node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+		return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, room.Load()), uint64(a)), 50<<20), nil
+	})
+	kv := map[string]pb.KVClient{"a": pb.NewKVClient(c.Dial(1, "a")), "b": pb.NewKVClient(c.Dial(1, "b"))}
+	put := func(keyspace string) error {
+		_, err := kv[keyspace].Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		return err
+	}
+	await := func(what string, holds func() bool) {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
+			}
+		}
+	}
+	var found []protocol.Finding
+	await("refused, reported and logged", func() bool {
+		err := put("a")
+		found = node.Keyspaces.Findings()
+		return err != nil && strings.Contains(err.Error(), "space exceeded") && found != nil && logged.Load() > 0
+	})
+	const text = "disks are nearly full on node 1 (largest there: keyspace a): puts and grants are refused in keyspace a"
+	if f := found[0]; f.Level != protocol.LevelFault || f.Text != text || f.Next == "" {
+		t.Errorf("%+v", f)
+	}
+	await("a put of the neighbour", func() bool { return put("b") == nil })
+	room.Store(1 << 30)
+	await("over", func() bool { return node.Keyspaces.Findings() == nil && put("a") == nil })
+	if n := logged.Load(); n != 1 {
+		t.Errorf("the shortage was logged %d times", n)
+	}
+}

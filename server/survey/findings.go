@@ -38,17 +38,17 @@ func Reverted(id wire.NodeID) protocol.Finding {
 // groupFindings has the finding for groups in a state. Their names follow the text.
 var groupFindings = []protocol.Finding{
 	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},
-	{Level: protocol.LevelOutage, Code: protocol.GroupStuck, Text: "no progress in "},
-	{Level: protocol.LevelFault, Code: protocol.GroupElecting, Text: "an election is under way in "},
+	{Level: protocol.LevelOutage, Code: protocol.GroupStuck, Text: "no progress in ", Next: "see the leader's log, and check its disk"},
+	{Level: protocol.LevelFault, Code: protocol.GroupElecting, Text: "an election is under way in ", Next: "ask again in a few seconds"},
 	{Level: protocol.LevelFault, Code: protocol.GroupShort, Text: "too few working replicas in ", Next: "stop no further node until this has passed"},
-	{Level: protocol.LevelFault, Code: protocol.GroupUnknown, Text: "no report from any replica of "},
+	{Level: protocol.LevelFault, Code: protocol.GroupUnknown, Text: "no report from any replica of ", Next: "ask a node that has a replica"},
 }
 
 // ailments has the finding for a node's replicas in a state.
 var ailments = map[string]protocol.Finding{
 	protocol.ReplicaOutOfService: {Level: protocol.LevelFault, Code: "replica_out_of_service", Text: "out of service", Next: "see the node's log"},
 	protocol.ReplicaStuck:        {Level: protocol.LevelFault, Code: "replica_stuck", Text: "stuck", Next: "see the node's log"},
-	protocol.ReplicaLagging:      {Level: protocol.LevelWarning, Code: "replica_lagging", Text: "far behind"},
+	protocol.ReplicaLagging:      {Level: protocol.LevelWarning, Code: "replica_lagging", Text: "far behind", Next: "if it does not catch up, check that node's disk and network"},
 }
 
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
@@ -117,11 +117,12 @@ func (m *merger) judgeNodes() {
 		case !n.Reached:
 			down = append(down, n.ID)
 		case errors.As(m.silent[n.ID], &refused): // its old connections outlive its certificate
-			m.find(protocol.LevelFault, "certificate_refused", fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused), "")
+			m.find(protocol.LevelFault, "certificate_refused", fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
+				"check its certificate and its clock; after a renewal, send SIGHUP there")
 		case errors.Is(m.silent[n.ID], ErrNoAnswer):
 			m.find(protocol.LevelFault, "node_silent", fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
 		case m.silent[n.ID] != nil:
-			m.find(protocol.LevelWarning, "no_report", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "")
+			m.find(protocol.LevelWarning, "no_report", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "ask that node itself, or see its log")
 		case m.reports[n.ID] != nil:
 			m.judgeLinks(m.reports[n.ID])
 		}
@@ -137,7 +138,7 @@ func (m *merger) judgeNodes() {
 		m.find(protocol.LevelFault, "node_down", "no contact with "+Names("node", down), next)
 	}
 	if len(listed) > 0 {
-		m.find(protocol.LevelWarning, "node_listed", "listed but never started: "+Names("node", listed), "")
+		m.find(protocol.LevelWarning, "node_listed", "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
 	}
 	if len(versions) > 1 {
 		var parts []string

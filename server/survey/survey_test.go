@@ -115,6 +115,9 @@ func TestMerge(t *testing.T) {
 		got := []string{fmt.Sprintf("%s %s %d %d", view.Verdict, g.State, g.Leader, g.Short)}
 		for _, f := range view.Findings {
 			got = append(got, f.Code)
+			if f.Next == "" && f.Code != NodeFailed { // that one is made up above
+				t.Errorf("%s: %s has no next step", name, f.Code)
+			}
 		}
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)

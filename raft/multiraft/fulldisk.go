@@ -113,7 +113,7 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	return false, nil
 }
 
-// remove takes updates out of the batch by their position. Their turns stay, so workers go on seeing that the disk is behind.
+// remove takes updates out of the batch by their position. Their turns still count, so workers go on seeing that the disk is behind.
 func (l *logWriter) remove(gone func(i int) bool) {
 	b, from, to := &l.writing, 0, 0
 	for n := range b.turns {
@@ -133,6 +133,23 @@ func (l *logWriter) remove(gone func(i int) bool) {
 		}
 	}
 	b.updates, b.marks = slices.Delete(b.updates, to, from), slices.Delete(b.marks, to, from)
+	b.foldEmptyTurns()
+}
+
+// foldEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would pile up while the log is full.
+func (b *logBatch) foldEmptyTurns() {
+	kept, emptyAt := b.turns[:0], map[*worker]int{}
+	for _, t := range b.turns {
+		if t.updates == 0 {
+			if at, found := emptyAt[t.w]; found {
+				kept[at].folded += 1 + t.folded
+				continue
+			}
+			emptyAt[t.w] = len(kept)
+		}
+		kept = append(kept, t)
+	}
+	b.turns = kept
 }
 
 // heedFullLog has the leaders of this worker tick when the log runs full. Those that sleep then see their condition, and hand over

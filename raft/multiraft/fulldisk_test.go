@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -116,6 +117,36 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		if c.leader(1) == full {
 			t.Error("the full node still leads")
+		}
+	})
+}
+
+// What goes ahead into the reserve leaves nothing behind in the queue, and yet the worker hears of all its turns in the end.
+func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0, 1)
+		c.config = func(cfg *Config) { cfg.Workers = 1 }
+		c.startAll()
+		defer c.killAll()
+		c.leader(0)
+		n := c.leader(1)
+		n.log.hook(onlyReserve)
+		_, _ = n.engine.Propose(within(time.Second), 1, []byte("finds no room"))
+		for range 200 {
+			mustPropose(t, n.engine, 0, "goes ahead")
+		}
+		synctest.Wait()
+		n.engine.log.mu.Lock()
+		waiting := len(n.engine.log.mu.queue.turns)
+		n.engine.log.mu.Unlock()
+		if waiting > 5 {
+			t.Errorf("%d turns wait for room", waiting)
+		}
+		n.log.hook(nil)
+		time.Sleep(5 * time.Second)
+		synctest.Wait()
+		if left := n.engine.workers[0].outstanding; left != 0 {
+			t.Errorf("the worker still waits for %d turns", left)
 		}
 	})
 }

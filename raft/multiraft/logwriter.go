@@ -25,6 +25,8 @@ type logBatch struct {
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
+	// folded counts other turns of w that this one stands for, because nothing is left of them.
+	folded int
 }
 
 // add appends the update of rd.
@@ -154,7 +156,7 @@ func (l *logWriter) finish() {
 		l.e.spaceAgain()
 		l.e.stats.commit(l.writing.turns, l.e.cfg.Now().Sub(l.began))
 		for _, t := range l.writing.turns {
-			l.told[t.w.number].turns++
+			l.told[t.w.number].turns += 1 + t.folded
 			l.bytes.Add(int64(-t.bytes))
 		}
 		l.deliver(l.writing.marks)

@@ -36,3 +36,9 @@ func (n *Node) ReadAfter(ctx context.Context, g flotilla.GroupID, revision, skip
 	h, err := (&source{node: n, group: g}).read(ctx, historyRequest{from: revision, skip: skip, maxBytes: historyBytes})
 	return h.Events, err
 }
+
+// CompactedInSlice returns the compact revision that comes with the first slice of a revision.
+func (n *Node) CompactedInSlice(ctx context.Context, g flotilla.GroupID, revision int64) (int64, error) {
+	h, err := n.readHistory(ctx, historyRequest{group: g, from: revision, maxBytes: historyBytes})
+	return h.Compacted, err
+}

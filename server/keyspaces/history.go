@@ -142,6 +142,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		h.Compacted = changes.Compacted
 		return h, err
 	}
+	h.Compacted = m.Summary().Compacted // not the earlier one: a sliceWalk must hear of any compaction that has thinned these events
 	h.Through, h.revision, h.Events = changes.Through, changes.Revision, make([]watch.Event, len(changes.Events))
 	for i, e := range changes.Events {
 		h.Events[i] = watch.Event(e)

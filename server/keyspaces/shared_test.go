@@ -204,3 +204,18 @@ func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 		t.Errorf("after two of three changes come %v", events)
 	}
 }
+
+// A walk counts the events of a slice to know its position, unless the slice tells of a compaction that may have removed some.
+func TestSliceTellsOfACompactionJustBeforeIt(t *testing.T) {
+	t.Parallel()
+	w := startWatched(t, etcdtest.Options{})
+	revision, node := w.fill(10, 1), w.Node(1).Keyspaces
+	node.BeforeSlices(func(mvcc.SliceQuery) {
+		if _, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).Compact(w.ctx, &pb.CompactionRequest{Revision: revision}); err != nil {
+			t.Error(err)
+		}
+	})
+	if got, err := node.CompactedInSlice(w.ctx, w.group, revision); err != nil || got != revision {
+		t.Errorf("got compact revision %d, %v; want %d", got, err, revision)
+	}
+}

@@ -120,6 +120,9 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	}
 	h.warnOfMethods(c.ID, m)
 	c.Machine, c.Vet = m, k.Vet
+	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
+		c.Vet = own.Vet // unlike that of the kind, it knows its group
+	}
 	if d, durable := m.(Durable); durable {
 		return h.callMachine(c.ID, "Applied", func() error { c.Applied = d.Applied(); return nil })
 	}

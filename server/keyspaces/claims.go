@@ -20,8 +20,11 @@ const (
 	// maxLedgerBytes bounds the ledger of one replica, and writeBytes is what a write takes in it besides its key.
 	maxLedgerBytes = 256 << 10
 	writeBytes     = 64
-	// maxBarred is the number of requests that a node keeps out of the logs.
-	maxBarred = 4096
+	// maxBarred is the number of requests that a replica keeps out of its log. Each beyond freeBarred takes barredBytes of the
+	// keyspace's memory.
+	maxBarred   = 4096
+	freeBarred  = 128
+	barredBytes = 16
 )
 
 var errClaimGivenUp = errors.New("the request for this claim was given up")
@@ -37,11 +40,6 @@ var errClaimGivenUp = errors.New("the request for this claim was given up")
 // writes, but what it has is true. A claim counts as abandoned only if a ledger accounts for all of its writes.
 type claims struct {
 	ledgers sync.Map // of *ledger, by group
-
-	mu sync.Mutex
-	// barred has the requests that were given up before their write came, and order has them from the oldest on.
-	barred map[uint64]bool
-	order  []uint64
 }
 
 // ledger has the marked writes of one replica, oldest first.
@@ -51,6 +49,9 @@ type ledger struct {
 	// Once bytes exceeds room, the ledger is tidied. hold covers the room beyond uncounted.
 	bytes, room int64
 	hold        *budget.Hold
+	// barred has the requests that were given up before their write came, oldest first.
+	barred     []uint64
+	barredHold *budget.Hold
 }
 
 type claimWrite struct {
@@ -71,13 +72,13 @@ func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 		}
 		known, found := cs.ledgers.Load(m.group)
 		if !found {
-			known = &ledger{room: uncounted, hold: m.tenant.Memory.Hold()}
+			known = &ledger{room: uncounted, hold: m.tenant.Memory.Hold(), barredHold: m.tenant.Memory.Hold()}
 			cs.ledgers.Store(m.group, known)
 		}
 		l := known.(*ledger)
 		if len(mark.Key) == 0 {
 			if !l.giveUp(mark.Request) {
-				cs.bar(mark.Request)
+				l.bar(mark.Request)
 			}
 		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
 			l.add(m.Machine, claimWrite{request: mark.Request, key: bytes.Clone(mark.Key), revision: answer.Revision})
@@ -89,33 +90,40 @@ func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 func (cs *claims) forget(g flotilla.GroupID) {
 	if l, found := cs.ledgers.LoadAndDelete(g); found {
 		l.(*ledger).hold.Close()
+		l.(*ledger).barredHold.Close()
 	}
 }
 
-func (cs *claims) bar(request uint64) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if cs.barred[request] {
-		return
-	}
-	if len(cs.order) == maxBarred {
-		delete(cs.barred, cs.order[0])
-		cs.order = cs.order[1:]
-	}
-	cs.barred[request], cs.order = true, append(cs.order, request)
-}
-
-// vet is mvcc.Vet, and also refuses the write of a request that was given up while the write was on its way to the leader.
-func (cs *claims) vet(command []byte) error {
-	if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 {
-		cs.mu.Lock()
-		barred := cs.barred[mark.Request]
-		cs.mu.Unlock()
-		if barred {
-			return errClaimGivenUp
-		}
+// Vet is mvcc.Vet, and also refuses the write of a request that was given up while the write was on its way to the leader.
+func (m machine) Vet(command []byte) error {
+	if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 && m.node.claims.bars(m.group, mark.Request) {
+		return errClaimGivenUp
 	}
 	return mvcc.Vet(command)
+}
+
+func (cs *claims) bars(g flotilla.GroupID, request uint64) bool {
+	known, found := cs.ledgers.Load(g)
+	if !found {
+		return false
+	}
+	l := known.(*ledger)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Contains(l.barred, request)
+}
+
+// bar keeps the write of request out of the log. If there is no room for it, the keyspace's oldest barred request gives way.
+func (l *ledger) bar(request uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slices.Contains(l.barred, request) {
+		return
+	}
+	if n := len(l.barred); n == maxBarred || n >= freeBarred && l.barredHold.TryTake(barredBytes) != nil {
+		l.barred = slices.Delete(l.barred, 0, 1)
+	}
+	l.barred = append(l.barred, request)
 }
 
 // giveUp reports whether the ledger has the write of request.

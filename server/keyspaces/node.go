@@ -91,7 +91,6 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.tenants = newTenants(o.Memory)
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
-	n.claims.barred = map[uint64]bool{}
 	n.store.Observe(mvcc.Observer{Ended: n.claims.forget})
 	n.meters = newMeters()
 	n.meters.observe(n.store)
@@ -103,7 +102,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {Vet: n.claims.vet}}
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}} // each machine has its own Vet
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds

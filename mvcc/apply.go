@@ -9,7 +9,7 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Limits on answers, in bytes.
+// Limits on answers, in bytes. The text of mvccwire.ErrAnswerTooLarge names them.
 const (
 	maxQueryAnswer   = 1 << 30
 	maxCommandAnswer = 64 << 20 // a command beyond it is refused, so it is part of the format

@@ -62,7 +62,7 @@ var refusals = [...]struct {
 	ErrLeaseExists:       {failedPrecondition, "etcdserver: lease already exists"},
 	ErrLeaseTTLTooLarge:  {outOfRange, "etcdserver: too large lease TTL"},
 	ErrCorrupt:           {dataLoss, "etcdserver: corrupt cluster"},
-	ErrAnswerTooLarge:    {resourceExhausted, "flotilla: the answer would be too large: ask for fewer keys at a time"},
+	ErrAnswerTooLarge:    {resourceExhausted, "flotilla: the answer would be too large (a write returns 64 MiB at most, a read 1 GiB): take fewer keys at a time, or leave out prev_kv"},
 	ErrTooManyAlarms:     {resourceExhausted, "flotilla: too many alarms: disarm some"},
 	ErrStreamSorted:      {unimplemented, "RangeStream does not support custom sort orders"},
 	ErrStreamFiltered:    {unimplemented, "RangeStream does not support revision filters"},

@@ -75,12 +75,22 @@ func (f *Feed) settle(ctx context.Context, s *watch.Stream, x *watch.Selection, 
 	case gone:
 		f.Do(func(*watch.Hub) { s.Drop(x, int64(compacted), "") })
 	case refused || errors.Is(err, errTooMany):
-		reason := fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %v", x.Revision(), err)
-		f.Do(func(*watch.Hub) { s.Drop(x, 0, reason) })
+		f.Do(func(*watch.Hub) { s.Drop(x, 0, tooLarge(x.Revision(), err)) })
 	default:
 		return err
 	}
 	return nil
+}
+
+// tooLarge tells a client why its watch ends at a revision, and how it can go on.
+func tooLarge(revision int64, err error) string {
+	const mib = 1 << 20
+	why := err.Error()
+	if e, ok := errors.AsType[*budget.Error](err); ok && e.Final() {
+		why = fmt.Sprintf("it needs at least %d MiB of memory, and the node's memory budget (--memory) allows one response %d MiB: "+
+			"watch with fragments, without previous values, or from revision %d on", (e.Needed+mib-1)/mib, e.Most/mib, revision+1)
+	}
+	return fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %s", revision, why)
 }
 
 // sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.

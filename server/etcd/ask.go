@@ -103,7 +103,7 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 // query is read in a given lane.
 func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	group := c.keyspace.group
-	ask := func(ctx context.Context) ([]byte, error) { return group.Query(ctx, query) }
+	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
 	if stale {
 		ask = func(ctx context.Context) ([]byte, error) { return group.QuerySerializable(ctx, query) }
 	}
@@ -142,7 +142,7 @@ func persist[T any](c *call, timeout time.Duration, ask func(context.Context) (T
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
-		if time.Since(began)+delay > patience || c.server.life.Err() != nil || pause.For(ctx, delay) != nil {
+		if time.Since(began)+delay > patience || c.server.life.Err() != nil || c.stranded() || pause.For(ctx, delay) != nil {
 			return out, err
 		}
 	}

@@ -20,3 +20,10 @@ func (s *Server) Held() int64 {
 
 // EndStranded does what a node does that stays behind the cluster's epoch.
 func (s *Server) EndStranded() { s.endStranded() }
+
+// AskForEpoch has the server call f in place of Host.Administrable.
+func (s *Server) AskForEpoch(f func() error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.administrable = f
+}

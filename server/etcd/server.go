@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -39,7 +40,12 @@ type Server struct {
 	running sync.WaitGroup
 	closed  sync.Once
 
+	// stuck says that the node stays behind the cluster's epoch.
+	stuck atomic.Bool
+
 	mu sync.RWMutex
+	// administrable is host.Administrable. Tests replace it to put the node behind.
+	administrable func() error
 	// keyspaces are those that were asked for here.
 	keyspaces map[flotilla.GroupID]*keyspace
 	// roles hold the limits of calls that need no keyspace.
@@ -59,7 +65,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, host: node.Host(), node: node, propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
-		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{},
+		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{}, administrable: node.Host().Administrable,
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())

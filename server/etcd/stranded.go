@@ -2,20 +2,24 @@ package etcd
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla"
+	"flotilla/epoch"
 	"flotilla/internal/pause"
 )
 
 // A node whose replica does not serve gets a keyspace's news from other nodes. But if its disk hangs or is full, it cannot apply
 // a new epoch either, and the fence then refuses all its requests. Such a node is stranded. It still hears the keyspace's leader,
-// so its streams would stay open and silent. They are ended instead, and their clients go on at another node.
+// so its streams would stay open and silent. They are ended instead, requests are refused without the usual retries, and the
+// clients go on at another node.
 
-// errStranded has a code after which clients resume their watches.
+// errStranded has a code after which clients resume their watches and repeat their reads.
 var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and gets no news of the keyspace: use another")
 
 // waitsForNews reports whether a lasting method depends on what its keyspace commits later. A download does not.
@@ -25,8 +29,8 @@ func (m *method) waitsForNews() bool {
 
 // endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller must call stop.
 func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop func() bool) {
-	why := errStranded
-	if c.needsLeader || m.unary != nil { // for Lock and Campaign, claimOutcome turns it into an unknown outcome
+	why := c.whyStranded()
+	if m.unary != nil { // for Lock and Campaign, claimOutcome turns it into an unknown outcome
 		why = rpctypes.ErrGRPCNoLeader
 	}
 	s, k := c.server, c.keyspace
@@ -38,16 +42,55 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 	return context.AfterFunc(k.informed, func() { cancel(why) })
 }
 
-// followEpoch ends the streams of stranded keyspaces. Every node is behind for a moment when the epoch rises, so that counts only
-// if it is found twice in a row.
+// followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed then. Every node is behind for a
+// moment when the epoch rises, so that counts only if it is found twice in a row at the same epoch.
 func (s *Server) followEpoch() {
-	for was := false; pause.For(s.life, s.cfg.ElectionTimeout) == nil; {
-		behind := s.host.Administrable() != nil
-		if behind && was {
+	for was := (*epoch.BehindError)(nil); pause.For(s.life, s.cfg.ElectionTimeout) == nil; {
+		now := s.behind()
+		stuck := now != nil && was != nil && now.Applied == was.Applied
+		if s.stuck.Store(stuck); stuck {
 			s.endStranded()
 		}
-		was = behind
+		was = now
 	}
+}
+
+// behind returns nil if the node has applied the newest epoch that it knows of.
+func (s *Server) behind() *epoch.BehindError {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	e, _ := errors.AsType[*epoch.BehindError](s.administrable())
+	return e
+}
+
+// stranded reports whether the node is stranded for c's keyspace, which it may not even have found yet.
+func (c *call) stranded() bool {
+	if !c.server.stuck.Load() || c.server.behind() == nil {
+		return false
+	}
+	return c.keyspace == nil || c.keyspace.group == nil || !c.keyspace.group.Condition().Serves()
+}
+
+// readLatest is a linearizable read. A stranded replica can still answer if it has missed no write, so it gets a short try.
+func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
+	if c.stranded() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.server.cfg.ElectionTimeout/4)
+		defer cancel()
+	}
+	answer, err := c.keyspace.group.Query(ctx, query)
+	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Retryable() && c.stranded() {
+		return nil, c.whyStranded()
+	}
+	return answer, err
+}
+
+// whyStranded is the error of a read or a stream at a stranded node.
+func (c *call) whyStranded() error {
+	if c.needsLeader {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	return errStranded
 }
 
 func (s *Server) endStranded() {

@@ -121,6 +121,7 @@ func (d *draft) command(c flotilla.Command) error {
 		return mvccwire.ErrCorrupt
 	}
 	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
+		d.exact = isExact(c.Data)
 		return d.writeKeys(op, message)
 	}
 	n, err := parseNumbers(message)
@@ -153,7 +154,6 @@ func (d *draft) command(c flotilla.Command) error {
 }
 
 func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
-	d.exact = mvccwire.IsExact(message)
 	switch op {
 	case mvccwire.OpPut:
 		p, err := parsePut(message)

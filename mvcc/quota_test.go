@@ -1,7 +1,6 @@
 package mvcc_test
 
 import (
-	"bytes"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,8 +31,5 @@ func TestExactCommandsCountTheirRecords(t *testing.T) {
 		}
 		// Version 0.2 applies this command, so every version must.
 		filled(needed-1).expect(nil, command)
-		if forged := mvccwire.Exact(mvccwire.Exact(command)); !bytes.Equal(mvccwire.Inexact(forged), command) {
-			t.Error("a client's own mark stays on its command")
-		}
 	}
 }

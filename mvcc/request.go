@@ -46,11 +46,25 @@ func Vet(command []byte) error {
 	return mvccwire.Decode(message, nil, nil)
 }
 
+// split returns a request's op and message. An exact command has the op of its plain form.
 func split(request []byte) (mvccwire.Op, []byte) {
 	if len(request) == 0 {
 		return 0, nil
 	}
-	return mvccwire.Op(request[0]), request[1:]
+	op := mvccwire.Op(request[0])
+	switch op {
+	case mvccwire.OpExactPut:
+		op = mvccwire.OpPut
+	case mvccwire.OpExactTxn:
+		op = mvccwire.OpTxn
+	}
+	return op, request[1:]
+}
+
+// isExact reports whether a command, which must not be empty, is one of mvccwire.Exact.
+func isExact(command []byte) bool {
+	op := mvccwire.Op(command[0])
+	return op == mvccwire.OpExactPut || op == mvccwire.OpExactTxn
 }
 
 func isCommand(op mvccwire.Op) bool {

@@ -18,7 +18,7 @@ type draft struct {
 
 	changes int64       // made by the current command
 	undo    []tree.Undo // of the current command
-	exact   bool        // whether the current command has the mark of mvccwire.Exact
+	exact   bool        // whether the current command is one of mvccwire.Exact
 	notices []notice
 	answers
 	metering

@@ -3,37 +3,12 @@ package mvccwire
 import (
 	"bytes"
 	"encoding/binary"
-	"slices"
 )
 
-// A mark is a field of flotilla's own at the start of a command's message. etcd's requests have no field of these numbers, and
-// version 0.2 skips them.
-const (
-	claimField = 1000
-	exactField = 1001
-)
-
-var exactMark = AppendBool(nil, exactField, true)
-
-// IsExact reports whether the message of a Put or Txn has the mark of Exact.
-func IsExact(message []byte) bool { return bytes.HasPrefix(message, exactMark) }
-
-// Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace beyond its quota. Without the mark
-// only the request is weighed, which lacks the values that puts with ignore_value store again. Version 0.2 would apply what later
-// ones refuse, so the mark must wait until every node knows it.
-func Exact(command []byte) []byte { return slices.Concat(command[:1], exactMark, command[1:]) }
-
-// Inexact returns command without the mark of Exact, which a client may have put into its request.
-func Inexact(command []byte) []byte {
-	if len(command) == 0 || !IsExact(command[1:]) {
-		return command
-	}
-	message := command[1:]
-	for IsExact(message) {
-		message = message[len(exactMark):]
-	}
-	return Request(Op(command[0]), message)
-}
+// A mark is a field of flotilla's own at the start of a command's message. etcd's requests have no field of its number, and
+// version 0.2 skips it. A client can write one too, and a node of 0.2 would pass that on. So a mark must not change what a command
+// does while such a node may be a member.
+const claimField = 1000
 
 // ClaimMark names the request for a lock or a leadership that a transaction belongs to. It does not change what the transaction does.
 type ClaimMark struct {

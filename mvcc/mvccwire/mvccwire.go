@@ -37,11 +37,22 @@ const (
 	OpSetQuota                  // command; see SetQuota
 	OpSummary                   // query without a message; see ReadSummary
 	OpRangeChunk                // query; a Range that ends after about 1 MiB, and whose count is that of its pairs
+	OpExactPut                  // command; see Exact
+	OpExactTxn                  // command; see Exact
 )
 
 // Request returns the command or query for op and its message.
 func Request(op Op, message []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(message)), byte(op)), message...)
+}
+
+// Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace beyond its quota. Otherwise only
+// the request is weighed, which lacks the values that puts with ignore_value store again. Version 0.2 does not know the result's op.
+func Exact(command []byte) []byte {
+	if Op(command[0]) == OpPut {
+		return Request(OpExactPut, command[1:])
+	}
+	return Request(OpExactTxn, command[1:])
 }
 
 // WithinField is the field that Within adds. etcd's requests have none of this number.

@@ -16,7 +16,6 @@ import (
 // Both are judged before the log, so that replicas of all versions still compute the same from it. That misses concurrent commands,
 // and a node without a replica cannot weigh values. So once all nodes know how, the machine is told to weigh them as well.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-	command = mvccwire.Inexact(command)
 	size, kept := mvcc.Growth(command)
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date

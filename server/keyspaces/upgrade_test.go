@@ -71,8 +71,8 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	}
 }
 
-// A replica of version 0.2 would apply the put, so the others must too, even if the client has marked it.
-func TestNoPutIsMarkedWhileANodeMayBeOld(t *testing.T) {
+// A replica of version 0.2 would apply the put, so the others must too.
+func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
 	k := startNearlyFull(t)
 	k.cluster.Node(k.noReplica).Host.Handle(upgrade.Service, func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 		return nil, &flotilla.Error{Code: flotilla.CodeConflict} // as while a node holds the gate back
@@ -80,7 +80,7 @@ func TestNoPutIsMarkedWhileANodeMayBeOld(t *testing.T) {
 	message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
 	n := k.cluster.Node(k.noReplica)
 	for range 2 {
-		if _, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Exact(mvccwire.Request(mvccwire.OpPut, message))); err != nil {
+		if _, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -21,18 +21,19 @@ type ClaimMark struct {
 // claimTag begins a message that has a ClaimMark.
 var claimTag = binary.AppendUvarint(nil, claimField<<3|typeBytes)
 
-// Append appends m as a field. It must be the first of a TxnRequest.
+// Append appends m as a field. It must be the first of a TxnRequest, to which RequestAs may add a caller.
 func (m ClaimMark) Append(b []byte) []byte {
 	return AppendBytes(b, claimField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
 
 // ReadClaimMark returns the mark of a command, if it has one. Key is part of command.
 func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
-	if len(command) == 0 || Op(command[0]) != OpTxn || !bytes.HasPrefix(command[1:], claimTag) {
+	if len(command) == 0 || Op(command[0]) != OpTxn {
 		return ClaimMark{}, false
 	}
-	f := Fields{Rest: command[1:]}
-	if !f.Next() || len(f.Bytes) < 8 {
+	_, message, _ := cutCallerMark(command[1:])
+	f := Fields{Rest: message}
+	if !bytes.HasPrefix(message, claimTag) || !f.Next() || len(f.Bytes) < 8 {
 		return ClaimMark{}, false
 	}
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true

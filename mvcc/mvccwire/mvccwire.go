@@ -39,6 +39,9 @@ const (
 	OpRangeChunk                // query; a Range that ends after about 1 MiB, and whose count is that of its pairs
 	OpExactPut                  // command; see Exact
 	OpExactTxn                  // command; see Exact
+	OpAuth                      // command or query; see AuthCall. Version 0.2 knows neither this op nor the next two
+	OpCredentials               // query of the owner; see AskCredentials
+	OpPermit                    // query; see Permit
 )
 
 // Request returns the command or query for op and its message.
@@ -95,13 +98,16 @@ func ReadAnswer(b []byte) (Answer, error) {
 type Summary struct {
 	Revision  int64
 	Compacted int64 // 0 before the first compaction
-	Size      int64 // bytes of keys, history and leases; the quota bounds it
+	Size      int64 // bytes of keys, history, leases, users and roles; the quota bounds it
 	SizeInUse int64 // what a compaction at Revision would leave of Size
 	Quota     int64
 	Keys      int64
 	Leases    int64
 	Writes    int64 // requests that have made a revision
 	NoSpace   bool  // whether the alarm NOSPACE is raised
+
+	AuthEnabled  bool
+	AuthRevision int64 // 0 before the first change of users or roles, where etcd has 1
 }
 
 // Append appends s as the message that answers OpSummary.
@@ -109,12 +115,12 @@ func (s Summary) Append(b []byte) []byte {
 	for i, n := range [...]int64{s.Revision, s.Compacted, s.Size, s.SizeInUse, s.Quota, s.Keys, s.Leases, s.Writes} {
 		b = AppendInt(b, i+1, n)
 	}
-	return AppendBool(b, 9, s.NoSpace)
+	return AppendInt(AppendBool(AppendBool(b, 9, s.NoSpace), 10, s.AuthEnabled), 11, s.AuthRevision)
 }
 
 // ReadSummary decodes the Message that answers OpSummary.
 func ReadSummary(message []byte) (Summary, error) {
-	var n [10]int64
+	var n [12]int64
 	err := Decode(message, n[:], nil)
-	return Summary{n[1], n[2], n[3], n[4], n[5], n[6], n[7], n[8], n[9] != 0}, err
+	return Summary{n[1], n[2], n[3], n[4], n[5], n[6], n[7], n[8], n[9] != 0, n[10] != 0, n[11]}, err
 }

@@ -28,6 +28,24 @@ const (
 	ErrStreamFiltered
 	ErrAnswerDropped // the exception: this command has taken effect
 	ErrTooMuchWork
+	ErrRootUserNotFound
+	ErrRootRoleMissing
+	ErrUserExists
+	ErrUserEmpty
+	ErrUserNotFound
+	ErrRoleExists
+	ErrRoleNotFound
+	ErrRoleEmpty
+	ErrAuthFailed
+	ErrPermissionNotGiven
+	ErrPermissionDenied
+	ErrRoleNotGranted
+	ErrPermissionNotGranted
+	ErrAuthNotEnabled
+	ErrInvalidAuthToken
+	ErrInvalidAuthManagement
+	ErrNoPasswordUser
+	ErrAuthTooLarge
 )
 
 // Status codes of gRPC.
@@ -35,12 +53,14 @@ const (
 	unknown            = 2
 	invalidArgument    = 3
 	notFound           = 5
+	permissionDenied   = 7
 	resourceExhausted  = 8
 	failedPrecondition = 9
 	outOfRange         = 11
 	unimplemented      = 12
 	unavailable        = 14
 	dataLoss           = 15
+	unauthenticated    = 16
 )
 
 var refusals = [...]struct {
@@ -68,6 +88,25 @@ var refusals = [...]struct {
 	ErrStreamFiltered:    {unimplemented, "RangeStream does not support revision filters"},
 	ErrAnswerDropped:     {unavailable, "flotilla: the request was applied, but its answer was dropped: too many large answers at a time"},
 	ErrTooMuchWork:       {resourceExhausted, "flotilla: the transaction reads too much: split it, or narrow its ranges"},
+
+	ErrRootUserNotFound:      {failedPrecondition, "etcdserver: root user does not exist"},
+	ErrRootRoleMissing:       {failedPrecondition, "etcdserver: root user does not have root role"},
+	ErrUserExists:            {failedPrecondition, "etcdserver: user name already exists"},
+	ErrUserEmpty:             {invalidArgument, "etcdserver: user name is empty"},
+	ErrUserNotFound:          {failedPrecondition, "etcdserver: user name not found"},
+	ErrRoleExists:            {failedPrecondition, "etcdserver: role name already exists"},
+	ErrRoleNotFound:          {failedPrecondition, "etcdserver: role name not found"},
+	ErrRoleEmpty:             {invalidArgument, "etcdserver: role name is empty"},
+	ErrAuthFailed:            {invalidArgument, "etcdserver: authentication failed, invalid user ID or password"},
+	ErrPermissionNotGiven:    {invalidArgument, "etcdserver: permission not given"},
+	ErrPermissionDenied:      {permissionDenied, "etcdserver: permission denied"},
+	ErrRoleNotGranted:        {failedPrecondition, "etcdserver: role is not granted to the user"},
+	ErrPermissionNotGranted:  {failedPrecondition, "etcdserver: permission is not granted to the role"},
+	ErrAuthNotEnabled:        {failedPrecondition, "etcdserver: authentication is not enabled"},
+	ErrInvalidAuthToken:      {unauthenticated, "etcdserver: invalid auth token"},
+	ErrInvalidAuthManagement: {invalidArgument, "etcdserver: invalid auth management"},
+	ErrNoPasswordUser:        {unknown, "auth: authentication failed, password was given for no password user"},
+	ErrAuthTooLarge:          {resourceExhausted, "flotilla: too many users, roles or permissions (they may take 4 MiB in a keyspace, 64 KiB for one user, 256 KiB for one role and 1 KiB for a name): remove some"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

@@ -1,0 +1,135 @@
+package mvccwire
+
+import (
+	"bytes"
+	"encoding/binary"
+)
+
+// callerField is the number of the mark that names a request's Caller.
+const callerField = 1001
+
+// callerTag begins a message that has a Caller.
+var callerTag = binary.AppendUvarint(nil, callerField<<3|typeBytes)
+
+// callerHead is the length of an encoded Caller before its user: a byte for NeedsAuth, and Login.
+const callerHead = 9
+
+// Caller says on whose behalf a request is made. A request without one is the owner's, and the keyspace does not check it.
+type Caller struct {
+	// User is empty if the caller has not said who it is.
+	User string
+	// Login is the Auth revision at which the user's password was checked, or 0 if a certificate names the user. It no longer
+	// counts once the user was made anew or got a new password, or Auth was switched on.
+	Login uint64
+	// NeedsAuth says that the caller may do nothing while Auth is off.
+	NeedsAuth bool
+}
+
+// RequestAs is Request on behalf of a caller. The caller becomes the first field of the message, and a keyspace takes it from
+// nowhere else. So message may come from a client.
+func RequestAs(op Op, c Caller, message []byte) []byte {
+	b := append(make([]byte, 0, 16+callerHead+len(c.User)+len(message)), byte(op))
+	b = append(AppendLength(b, callerField, callerHead+len(c.User)), 0)
+	if c.NeedsAuth {
+		b[len(b)-1] = 1
+	}
+	return append(append(binary.BigEndian.AppendUint64(b, c.Login), c.User...), message...)
+}
+
+// CutCaller returns the caller that a message begins with, and the rest of it. A caller that cannot be decoded is one without a
+// name and without rights, never the owner.
+func CutCaller(message []byte) (_ Caller, rest []byte, found bool) {
+	mark, rest, found := cutCallerMark(message)
+	if !found || len(mark) < callerHead {
+		return Caller{NeedsAuth: found}, rest, found
+	}
+	return Caller{User: string(mark[callerHead:]), Login: binary.BigEndian.Uint64(mark[1:]), NeedsAuth: mark[0] != 0}, rest, true
+}
+
+func cutCallerMark(message []byte) (mark, rest []byte, found bool) {
+	if !bytes.HasPrefix(message, callerTag) {
+		return nil, message, false
+	}
+	f := Fields{Rest: message}
+	if !f.Next() {
+		return nil, message, true // whoever decodes the rest finds the fault
+	}
+	return f.Bytes, f.Rest, true
+}
+
+// AuthCall is a call of etcd's Auth service. Its number is that of its field in etcd's InternalRaftRequest.
+type AuthCall int
+
+// The calls of OpAuth. Authenticate is none of them: see OpCredentials. The requests of UserAdd and UserChangePassword have the
+// hash in hashedPassword, in base64, and are refused if they have a password.
+const (
+	AuthEnable           AuthCall = 1000
+	AuthDisable          AuthCall = 1011
+	AuthStatus           AuthCall = 1013 // query
+	UserAdd              AuthCall = 1100
+	UserDelete           AuthCall = 1101
+	UserGet              AuthCall = 1102 // query
+	UserChangePassword   AuthCall = 1103
+	UserGrantRole        AuthCall = 1104
+	UserRevokeRole       AuthCall = 1105
+	UserList             AuthCall = 1106 // query
+	RoleList             AuthCall = 1107 // query
+	RoleAdd              AuthCall = 1200
+	RoleDelete           AuthCall = 1201
+	RoleGet              AuthCall = 1202 // query
+	RoleGrantPermission  AuthCall = 1203
+	RoleRevokePermission AuthCall = 1204
+)
+
+// Message returns the message of OpAuth for etcd's request of the call.
+func (c AuthCall) Message(request []byte) []byte { return AppendBytes(nil, int(c), request) }
+
+// Need is what OpPermit asks of its caller.
+type Need int
+
+// The needs.
+const (
+	NeedUser  Need = iota + 1 // to have a name, and a login that still counts if it has one
+	NeedRead                  // to be allowed to read a range
+	NeedWrite                 // to be allowed to write a range
+	NeedAdmin                 // to have the role root
+)
+
+// Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for NeedRead and NeedWrite.
+// The answer is a Refusal, or has the Credentials of no user.
+func Permit(need Need, key, end []byte) []byte {
+	return AppendBytes(AppendBytes(AppendInt(nil, 1, int64(need)), 2, key), 3, end)
+}
+
+// AskCredentials returns the query of OpCredentials for a user, who may be empty.
+func AskCredentials(user string) []byte {
+	return AppendBytes([]byte{byte(OpCredentials)}, 1, []byte(user))
+}
+
+// Credentials has what is needed to check a login.
+type Credentials struct {
+	Enabled  bool   // whether Auth is on
+	Revision uint64 // the Auth revision, at least 1; it becomes Caller.Login
+	HasUsers bool
+
+	Found      bool   // whether the user exists
+	Hash       []byte // bcrypt's, of the user's password
+	NoPassword bool   // whether the user is known only by certificate
+}
+
+// Append appends c as the message that answers OpCredentials.
+func (c Credentials) Append(b []byte) []byte {
+	b = AppendBool(AppendBool(AppendInt(AppendBool(b, 1, c.Enabled), 2, int64(c.Revision)), 3, c.HasUsers), 4, c.Found)
+	if len(c.Hash) > 0 {
+		b = AppendBytes(b, 5, c.Hash)
+	}
+	return AppendBool(b, 6, c.NoPassword)
+}
+
+// ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash is part of message.
+func ReadCredentials(message []byte) (Credentials, error) {
+	var n [7]int64
+	var b [6][]byte
+	err := Decode(message, n[:], b[:])
+	return Credentials{n[1] != 0, uint64(n[2]), n[3] != 0, n[4] != 0, b[5], n[6] != 0}, err
+}

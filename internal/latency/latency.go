@@ -39,6 +39,15 @@ type Counts struct {
 	Seconds float64
 }
 
+// BySeconds returns UpTo by the bounds in seconds, as a histogram of Prometheus wants it.
+func (c *Counts) BySeconds() map[float64]uint64 {
+	buckets := make(map[float64]uint64, Buckets)
+	for i, n := range c.UpTo {
+		buckets[Bound(i).Seconds()] = n
+	}
+	return buckets
+}
+
 // Counts returns what was observed so far.
 func (h *Histogram) Counts() Counts {
 	c := Counts{Seconds: float64(h.micros.Load()) / 1e6}

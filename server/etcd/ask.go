@@ -46,12 +46,14 @@ func (c *call) write(command []byte) ([]byte, error) {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
+	c.keyspace.traffic.proposing.Add(1)
 	answer, err := persist(c, timeout, func(ctx context.Context) ([]byte, error) {
 		if c.takesTurns {
 			return c.proposeInTurn(ctx, command, began.Add(timeout))
 		}
 		return c.proposeNow(ctx, command)
 	})
+	c.keyspace.traffic.proposed(err)
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
 	}

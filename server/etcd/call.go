@@ -87,6 +87,10 @@ func (c *call) serve(m *method) (err error) {
 	} else if c.keyspace, err = c.choose(); err != nil {
 		return statusOf(err)
 	}
+	if !m.ofNode {
+		counted := c.count(m)
+		defer func() { counted.end(err) }()
+	}
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}

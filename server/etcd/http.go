@@ -32,6 +32,7 @@ func (s *Server) newHTTP() *http.Server {
 		writeStatus(w, status.Error(codes.NotFound, http.StatusText(http.StatusNotFound)))
 	})
 	mux.HandleFunc("GET /health", s.health)
+	mux.HandleFunc("GET /metrics", s.metrics)
 	mux.HandleFunc("GET /livez", s.livez)
 	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {

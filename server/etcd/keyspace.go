@@ -21,10 +21,11 @@ type keyspace struct {
 	group     *flotilla.Group
 	clusterID uint64
 	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
-	life   context.Context
-	end    context.CancelCauseFunc
-	led    leaderCheck
-	tenant *keyspaces.Tenant
+	life    context.Context
+	end     context.CancelCauseFunc
+	led     leaderCheck
+	tenant  *keyspaces.Tenant
+	traffic traffic
 	// informed ends when the node is found stranded, and is then nil until the next stream. It is under Server.mu.
 	informed context.Context
 	strand   context.CancelFunc

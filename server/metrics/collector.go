@@ -113,11 +113,7 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 }
 
 func histogram(name, help string, c *latency.Counts) prometheus.Metric {
-	buckets := map[float64]uint64{}
-	for i, n := range c.UpTo {
-		buckets[latency.Bound(i).Seconds()] = n
-	}
-	return prometheus.MustNewConstHistogram(describe(name, help), c.Total, c.Seconds, buckets)
+	return prometheus.MustNewConstHistogram(describe(name, help), c.Total, c.Seconds, c.BySeconds())
 }
 
 func transfers(moving []flotilla.Transfer, gauge sendFunc) {

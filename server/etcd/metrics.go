@@ -1,0 +1,178 @@
+package etcd
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+
+	"flotilla/internal/latency"
+	"flotilla/raft/wire"
+)
+
+// scrapeMemory is about what one answer of /metrics takes while it is built and compressed.
+const scrapeMemory = 2 << 20
+
+// metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts and dashboards made for etcd work.
+// It wakes no sleeping group. docs/keyspaces.md lists the names.
+func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
+	c := s.httpCall(r)
+	c.needsLeader = false
+	if err := c.serveMetrics(w, r); err != nil {
+		writeStatus(w, statusOf(err))
+	}
+}
+
+func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) {
+	if c.keyspace, err = c.choose(); err != nil {
+		return err
+	}
+	if !c.requests().take(1) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	defer c.requests().add(-1)
+	c.memory = c.keyspace.tenant.Memory.Hold()
+	defer c.memory.Close()
+	defer c.dropAnswer()
+	var all series
+	c.addReplica(&all)
+	if err := c.take(scrapeMemory); err != nil {
+		return err
+	}
+	lane := &c.keyspace.tenant.Share.Lists // a tenant that scrapes in a loop gets no more of the processors than one that lists
+	if err := lane.Enter(c.ctx, 1); err != nil {
+		return err
+	}
+	defer lane.Leave(1)
+	c.addNode(&all)
+	c.addTraffic(&all)
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(all)
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	return nil
+}
+
+// addReplica adds what a replica knows: the one here, or else another. If none answers soon, the keyspace has no leader as far as
+// this node can tell, and its sizes are left out. A scrape must succeed then, because that is when its alerts are needed.
+func (c *call) addReplica(all *series) {
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.leaderWait())
+	defer cancel()
+	position, err := c.keyspace.group.Position(ctx)
+	all.gauge("etcd_server_has_leader", "Whether this node knows a leader of the keyspace.", oneIf(position.Leader != wire.NoNode))
+	all.gauge("etcd_server_is_leader", "Whether this node leads the keyspace.", oneIf(position.Leader == c.server.host.NodeID()))
+	if err != nil {
+		return
+	}
+	all.counter("etcd_server_leader_changes_seen_total", "The keyspace's term, which rises with each election.", float64(position.Term))
+	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.", float64(position.Commit))
+	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.", float64(position.Applied))
+	ask := c.under(ctx)
+	defer ask.dropAnswer()
+	summary, err := ask.summary(true)
+	if err != nil {
+		return
+	}
+	all.gauge("etcd_mvcc_db_total_size_in_bytes", "The size of the keyspace, as its quota counts it.", float64(summary.Size))
+	all.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: a keyspace needs no defragmentation.", float64(summary.Size))
+	all.gauge("etcd_server_quota_backend_bytes", "The keyspace's quota.", float64(summary.Quota))
+	all.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", float64(summary.Keys))
+	all.gauge("etcd_debugging_mvcc_current_revision", "The keyspace's revision.", float64(summary.Revision))
+	all.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(summary.Compacted))
+}
+
+// addNode adds what the keyspace has at this node.
+func (c *call) addNode(all *series) {
+	s, k := c.server, c.keyspace
+	all.gauge("etcd_server_id", "This node's id, in hexadecimal.", 1, "server_id", strconv.FormatUint(uint64(s.host.NodeID()), 16))
+	all.gauge("etcd_server_version", "The release of etcd whose API is served.", 1, "server_version", serverVersion)
+	all.gauge("etcd_cluster_version", "The release of etcd whose API is served.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
+	all.gauge("etcd_server_is_learner", "Always 0, because every node takes every request.", 0)
+	all.gauge("etcd_debugging_mvcc_watcher_total", "The keyspace's watches at this node.", float64(s.node.Watches(k.id)))
+	all.gauge("process_resident_memory_bytes", "What the keyspace's connections, requests and watches hold at this node.", float64(k.tenant.Memory.Used()))
+	all.histogram("etcd_disk_wal_fsync_duration_seconds", "Time per durable write of this node's log, which all its keyspaces share.", s.host.Stats().Engine.CommitTimes)
+}
+
+// addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from its first call on, because
+// rate() misses the first error of a series that begins with it.
+func (c *call) addTraffic(all *series) {
+	t := &c.keyspace.traffic
+	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.", float64(t.received.Load()))
+	all.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.", float64(t.sent.Load()))
+	all.gauge("etcd_server_proposals_pending", "Writes of clients that are under way.", float64(t.proposing.Load()))
+	all.counter("etcd_server_proposals_failed_total", "Writes of clients that the keyspace has not answered.", float64(t.failed.Load()))
+	for _, m := range c.server.methods {
+		known, called := t.methods.Load(m)
+		if !called && !m.converses { // the dashboard shows the number of watch and lease streams, also if it is 0
+			continue
+		} else if !called {
+			known = new(methodCounts)
+		}
+		counts := known.(*methodCounts)
+		service, name, _ := strings.Cut(m.name[1:], "/")
+		labels := []string{"grpc_service", service, "grpc_method", name, "grpc_type", m.grpcType()}
+		for code := range counts.handled { // before started, so that their difference is never negative
+			withCode := append(slices.Clip(labels), "grpc_code", codes.Code(code).String())
+			all.counter("grpc_server_handled_total", "Calls that have ended.", float64(counts.handled[code].Load()), withCode...)
+		}
+		all.counter("grpc_server_started_total", "Calls that have begun.", float64(counts.started.Load()), labels...)
+		if !m.lasts() { // the wait for a lock is no slowness
+			all.histogram("grpc_server_handling_seconds", "Time per call.", counts.took.Counts(), labels...)
+		}
+	}
+}
+
+func (m *method) grpcType() string {
+	switch {
+	case m.converses:
+		return "bidi_stream"
+	case m.stream != nil:
+		return "server_stream"
+	}
+	return "unary"
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// series are the values of one scrape. The labels of its methods are pairs of a name and a value.
+type series []prometheus.Metric
+
+func (s *series) gauge(name, help string, value float64, labels ...string) {
+	*s = append(*s, prometheus.MustNewConstMetric(describe(name, help, labels), prometheus.GaugeValue, value))
+}
+
+func (s *series) counter(name, help string, value float64, labels ...string) {
+	*s = append(*s, prometheus.MustNewConstMetric(describe(name, help, labels), prometheus.CounterValue, value))
+}
+
+func (s *series) histogram(name, help string, c latency.Counts, labels ...string) {
+	*s = append(*s, prometheus.MustNewConstHistogram(describe(name, help, labels), c.Total, c.Seconds, c.BySeconds()))
+}
+
+func describe(name, help string, labels []string) *prometheus.Desc {
+	named := prometheus.Labels{}
+	for pair := range slices.Chunk(labels, 2) {
+		named[pair[0]] = pair[1]
+	}
+	return prometheus.NewDesc(name, help, nil, named)
+}
+
+// Describe implements prometheus.Collector. A collector that describes nothing may collect anything.
+func (series) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (s series) Collect(ch chan<- prometheus.Metric) {
+	for _, m := range s {
+		ch <- m
+	}
+}

@@ -1,0 +1,79 @@
+package etcd
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/latency"
+)
+
+// traffic counts what the clients of one keyspace have asked of this node, for the keyspace's /metrics. The zero value is ready.
+type traffic struct {
+	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next to no memory.
+	methods sync.Map
+	// received and sent are the bytes of messages as protobuf, whatever the transport.
+	received, sent atomic.Uint64
+	// proposing is the number of writes under way. failed counts those that the keyspace has not answered.
+	proposing atomic.Int64
+	failed    atomic.Uint64
+}
+
+// methodCounts counts the calls of one method.
+type methodCounts struct {
+	started atomic.Uint64
+	handled [codes.Unauthenticated + 1]atomic.Uint64 // by status code
+	took    latency.Histogram
+}
+
+// tally is the transport of a call whose keyspace is known. It counts the call and its messages.
+type tally struct {
+	transport
+	traffic *traffic
+	counts  *methodCounts
+	began   time.Time
+}
+
+// count begins to count c as a call of m. The caller must call end.
+func (c *call) count(m *method) *tally {
+	all := &c.keyspace.traffic
+	counts, found := all.methods.Load(m)
+	if !found {
+		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
+	}
+	t := &tally{transport: c.transport, traffic: all, counts: counts.(*methodCounts), began: time.Now()}
+	t.counts.started.Add(1)
+	c.transport = t
+	return t
+}
+
+// end counts the outcome of the call, which is nil or a gRPC status.
+func (t *tally) end(err error) {
+	code := status.Code(err)
+	if int(code) >= len(t.counts.handled) {
+		code = codes.Unknown
+	}
+	t.counts.handled[code].Add(1)
+	t.counts.took.Observe(time.Since(t.began))
+}
+
+func (t *tally) recv(admit admitFunc) ([]byte, error) {
+	message, err := t.transport.recv(admit)
+	t.traffic.received.Add(uint64(len(message)))
+	return message, err
+}
+
+func (t *tally) send(message encoded, gone func()) error {
+	t.traffic.sent.Add(uint64(message.size()))
+	return t.transport.send(message, gone)
+}
+
+// proposed counts the end of a write.
+func (t *traffic) proposed(err error) {
+	if t.proposing.Add(-1); err != nil {
+		t.failed.Add(1)
+	}
+}

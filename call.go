@@ -121,7 +121,11 @@ func (g *Group) Position(ctx context.Context) (Position, error) {
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
 		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
 	}
-	reply, err := g.Call(ctx, positionService, wire.AppendUint(nil, uint64(g.id)))
+	return g.readPosition(g.Call(ctx, positionService, wire.AppendUint(nil, uint64(g.id))))
+}
+
+// readPosition decodes the outcome of a call of positionService.
+func (g *Group) readPosition(reply []byte, err error) (Position, error) {
 	if err != nil {
 		return Position{}, err
 	}
@@ -131,6 +135,7 @@ func (g *Group) Position(ctx context.Context) (Position, error) {
 	if err := r.Done(); err != nil {
 		return Position{}, &Error{Code: CodeInternal, Group: g.id, Cause: err}
 	}
+	g.seen.note(0, p.Term)
 	return p, nil
 }
 

@@ -40,6 +40,7 @@ func (g *Group) filling() bool {
 //   - If the replica here has stopped applying, the leader answers. Without one, the replica does.
 //   - If it still replays after a start, the call is Query. An older state than before the start is never shown.
 //   - If there is no replica here, or one that is new or out of service, the call is Query. Without a leader, any voter answers.
+//   - On a handle from Monotonic, no replica answers that is behind what the handle has seen.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
 	c := g.Condition()
 	if !c.HasState() {
@@ -50,10 +51,16 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	}
 	if !c.Serves() {
 		if s, _ := g.host.engine.GroupStatus(g.id); s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
-			if answer, err := g.host.engine.QueryStaleAt(ctx, s.Leader, g.id, request); !worthAnotherMember(err) {
+			if answer, err := g.queryAt(ctx, s.Leader, request, true); !worthAnotherMember(err) {
 				return answer, err
 			}
 		}
+	}
+	if !g.reachedFloor(ctx) {
+		if !c.Serves() { // Query would wait for the replica here
+			return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no replica in reach has what this node has shown"})
+		}
+		return g.queryAnywhere(ctx, request)
 	}
 	return g.QueryStale(ctx, request)
 }
@@ -64,14 +71,19 @@ func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, erro
 	if !worthAnotherMember(err) || ctx.Err() != nil {
 		return answer, err
 	}
+	return g.queryVoters(ctx, request, err)
+}
+
+// queryVoters returns the first answer of another voter, however old its state is. If none answers, it returns failure.
+func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) ([]byte, error) {
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
 	for _, voter := range placed.Members.Voters { // a learner may still be empty
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if answer, err := g.host.engine.QueryStaleAt(ctx, voter, g.id, request); !worthAnotherMember(err) {
+		if answer, err := g.queryAt(ctx, voter, request, true); !worthAnotherMember(err) {
 			return answer, err
 		}
 	}
-	return nil, err
+	return nil, failure
 }

@@ -17,6 +17,7 @@ import (
 type Group struct {
 	host *Host
 	id   GroupID
+	seen *seen // nil unless the handle is monotonic
 }
 
 // Group returns a handle on group id. It does not check that the group exists.
@@ -56,7 +57,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	} else {
 		result, err = g.proposeElsewhere(ctx, data)
 	}
-	return result, g.proposed(ctx, began, err)
+	return result, g.proposed(ctx, began, result, err)
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
@@ -85,9 +86,10 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 }
 
 // proposed counts the outcome of a proposal and returns the error for its caller.
-func (g *Group) proposed(ctx context.Context, began time.Time, err error) error {
+func (g *Group) proposed(ctx context.Context, began time.Time, result Result, err error) error {
 	switch {
 	case err == nil:
+		g.seen.note(result.Index, result.Term)
 		g.host.applied.Add(1)
 		g.host.commitTimes.Observe(time.Since(began))
 	case CodeOf(err) == CodeUnknownOutcome:
@@ -108,9 +110,10 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
+		g.seen.note(s.Applied, s.Term)
 		return g.host.engine.Query(ctx, g.id, request)
 	}
-	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.host.engine.QueryAt(ctx, to, g.id, request) })
+	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
 }
 
 // QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
@@ -239,7 +242,7 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	go func() {
 		defer close(p.done)
 		result, err := wait()
-		p.result, p.err = result, g.proposed(ctx, began, err)
+		p.result, p.err = result, g.proposed(ctx, began, result, err)
 	}()
 	return p
 }

@@ -12,7 +12,7 @@ type operation uint8
 
 const (
 	opPropose    operation = 1 // data is a command; reply [index, term, value]
-	opQuery      operation = 2 // data is a request; reply [0, 0, answer]
+	opQuery      operation = 2 // data is a request; reply [applied index, term, answer], where version 0.2 has zeros
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
@@ -116,14 +116,25 @@ func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID,
 
 // QueryAt is Query with the machine of node to, which must hold a replica.
 func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
-	res, err := e.forward(ctx, e.life, to, forwardRequest{group: id, op: opQuery, data: request})
-	return res.Value, readOnly(err)
+	res, err := e.ReadAt(ctx, to, id, request, false)
+	return res.Value, err
 }
 
 // QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has a state to show.
 func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
-	res, err := e.forward(ctx, e.life, to, forwardRequest{group: id, op: opQueryStale, data: request})
-	return res.Value, readOnly(err)
+	res, err := e.ReadAt(ctx, to, id, request, true)
+	return res.Value, err
+}
+
+// ReadAt is QueryAt, or with stale QueryStaleAt, and also tells where that replica stood: the result has its term, and an index
+// that it had applied. A stale answer has everything up to that index. Version 0.2 leaves both 0.
+func (e *Engine) ReadAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte, stale bool) (Result, error) {
+	req := forwardRequest{group: id, op: opQuery, data: request}
+	if stale {
+		req.op = opQueryStale
+	}
+	res, err := e.forward(ctx, e.life, to, req)
+	return res, readOnly(err)
 }
 
 // LeadsAt returns nil if node at takes itself for the leader of group id. If it knows another leader, the error names that one.
@@ -234,7 +245,7 @@ func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
 			return request{}, e.failed(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", e.cfg.Self, c))
 		}
 	}
-	r := request{group: g.id, g: g, op: req.op, fromPeer: true}
+	r := request{group: g.id, g: g, op: req.op, fromPeer: true, applied: wire.Index(g.applied.Load())}
 	err = r.readData(req.data)
 	return r, err
 }
@@ -243,6 +254,12 @@ func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
 func (r *request) reply(res Result, err error) ([]byte, error) {
 	if err != nil {
 		return nil, r.g.typed(err)
+	}
+	switch r.op {
+	case opQuery:
+		res.Index, res.Term = wire.Index(r.g.applied.Load()), r.g.view.Load().term
+	case opQueryStale:
+		res.Index, res.Term = r.applied, r.g.view.Load().term
 	}
 	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
 }

@@ -26,6 +26,7 @@ type request struct {
 	change   *wire.ChangeSet // for opChange
 	target   wire.NodeID     // for opTransfer
 	index    wire.Index      // for opWait
+	applied  wire.Index      // for an opQueryStale from a peer: how far the replica was before it
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
 	tell     func(outcome)   // the callback of a Call or a guest for the local answer; nil if wait is used

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,9 +50,6 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		_ = t.control.EnableFullDuplex() // HTTP/1 has it
 		_ = t.control.SetReadDeadline(time.Time{})
 		t.decoder = json.NewDecoder(&t.body)
-	}
-	if m.lasts() {
-		w.Header().Set("Connection", "close") // ending a blocked read spoils the connection
 	}
 	c := s.httpCall(r)
 	c.transport, t.call, t.declared = t, c, r.ContentLength
@@ -131,6 +129,8 @@ type admittedReader struct {
 	free    int          // bytes that may still be read without asking
 	admit   func() error // nil once it was asked
 	refusal error
+	// ended says that the body was read to its end.
+	ended atomic.Bool
 }
 
 // begin is called before each message.
@@ -145,6 +145,9 @@ func (r *admittedReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.from.Read(p)
 	r.free -= n
+	if errors.Is(err, io.EOF) {
+		r.ended.Store(true)
+	}
 	return n, err
 }
 
@@ -230,8 +233,11 @@ func (t *jsonTransport) write(text []byte) error {
 // finish ends blocked reads and writes, and tells the client of err.
 func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
-	if t.method.lasts() {
+	unread := t.method.lasts() && !t.arriving.ended.Load()
+	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
+	}
+	if t.method.lasts() {
 		_ = t.control.SetWriteDeadline(time.Now().Add(lastWriteTimeout))
 	}
 	t.reading.Lock()
@@ -239,16 +245,26 @@ func (t *jsonTransport) finish(err error) {
 	t.writing.Lock()
 	defer t.writing.Unlock()
 	_ = t.control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if unread { // ending a blocked read spoils the connection
+		closeAfterReply(t.w)
+	}
 	switch {
 	case err == nil:
 	case t.method.stream != nil:
 		if !t.sent {
 			t.w.WriteHeader(gateway.HTTPStatusFromCode(status.Code(err)))
 		}
-		_ = json.NewEncoder(t.w).Encode(map[string]errorBody{"error": errorBodyOf(err)})
+		_ = json.NewEncoder(t.w).Encode(map[string]streamError{"error": streamErrorOf(err)})
 	case !t.sent:
 		writeStatus(t.w, err)
 	}
+}
+
+// closeAfterReply ends the connection with the response, even if its header has left. "Connection: close" would have to be sent
+// in advance with every stream, and Python's client then lets go of the socket, so that nobody can shut it down to leave a watch.
+// net/http offers this only to a reader that passes its limit.
+func closeAfterReply(w http.ResponseWriter) {
+	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
 
 // errorBody is a gRPC status in JSON.
@@ -262,6 +278,21 @@ type errorBody struct {
 func errorBodyOf(err error) errorBody {
 	s := status.Convert(err)
 	return errorBody{Code: s.Code(), Message: s.Message()}
+}
+
+// streamError is the last message of a stream that fails. Clients that were written for etcd 3.4 or 3.5 decide by the added fields
+// whether to try again.
+type streamError struct {
+	errorBody
+	GRPCCode   codes.Code `json:"grpc_code"`
+	HTTPCode   int        `json:"http_code"`
+	HTTPStatus string     `json:"http_status"`
+}
+
+func streamErrorOf(err error) streamError {
+	body := errorBodyOf(err)
+	code := gateway.HTTPStatusFromCode(body.Code)
+	return streamError{errorBody: body, GRPCCode: body.Code, HTTPCode: code, HTTPStatus: http.StatusText(code)}
 }
 
 func writeStatus(w http.ResponseWriter, err error) {

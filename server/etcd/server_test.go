@@ -195,7 +195,8 @@ func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	defer watch.Body.Close()
 	wantError(t, c.Node(1).Server.Close(ctx), nil)
 	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCStopped)
-	if body := string(sure(io.ReadAll(watch.Body))); !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped"}}`+"\n") {
+	if body := string(sure(io.ReadAll(watch.Body))); !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped",`+
+		`"grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}}`+"\n") {
 		t.Errorf("the watch got %s", body)
 	}
 	wantError(t, conn.Close(), nil)

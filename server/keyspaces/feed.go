@@ -42,12 +42,14 @@ type feeds struct {
 // All watch streams of the keyspace share it and its one goroutine. Its methods are safe for concurrent use.
 type Feed struct {
 	*source
-	users    int // under feeds.mu
-	stop     context.CancelFunc
-	running  sync.WaitGroup
-	memory   *budget.Account
-	shared   sharedBatches
-	asked    sharedPosition
+	users   int // under feeds.mu
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	memory  *budget.Account
+	shared  sharedBatches
+	asked   sharedPosition
+	// replicas is a monotonic handle, so it learns the term from the reads for asked.
+	replicas *flotilla.Group
 	catchUps *semaphore.Weighted
 	// watches and wantsPrev mirror the hub.
 	watches   atomic.Int64
@@ -71,6 +73,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 		life, stop := context.WithCancel(context.Background())
 		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
 		f.memory, f.shared.of, f.asked.turn = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
+		f.replicas = n.Host().Group(g).Monotonic()
 		f.running.Go(func() { f.follow(life, now.Revision) })
 		n.feeds.of[g] = f
 	}

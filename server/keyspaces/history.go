@@ -169,6 +169,7 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, request []by
 	if err != nil {
 		return nil, err
 	}
+	h.term = n.Host().Group(q.group).Term()
 	return h.encode(), nil
 }
 

@@ -34,7 +34,9 @@ func decodeHistoryRequest(b []byte) (historyRequest, error) {
 // history answers a historyRequest.
 type history struct {
 	watch.Batch
-	revision int64 // of the replica
+	// revision and term are those of the replica. Only other nodes are told the term, and not by version 0.2.
+	revision int64
+	term     flotilla.Term
 	// skip repeats that of the request. rest and need are those of an mvcc.Slice.
 	skip, rest int64
 	need       int
@@ -66,6 +68,7 @@ const (
 	historySkip
 	historyRest
 	historyNeed
+	historyTerm
 )
 
 func (h history) encode() []byte {
@@ -74,6 +77,7 @@ func (h history) encode() []byte {
 	b = mvccwire.AppendInt(b, historyRevision, h.revision)
 	b = mvccwire.AppendInt(mvccwire.AppendInt(b, historySkip, h.skip), historyRest, h.rest)
 	b = mvccwire.AppendInt(b, historyNeed, int64(h.need))
+	b = mvccwire.AppendInt(b, historyTerm, int64(h.term))
 	for _, e := range h.Events {
 		field := historyPut
 		if e.Deleted {
@@ -88,12 +92,13 @@ func (h history) encode() []byte {
 
 // decodeHistory refuses events that are out of order or outside the batch. The events are parts of b.
 func decodeHistory(from int64, b []byte) (history, error) {
-	var n [historyNeed + 1]int64
+	var n [historyTerm + 1]int64
 	if err := mvccwire.Decode(b, n[:], nil); err != nil {
 		return history{}, err
 	}
 	h := history{Batch: watch.Batch{From: from, Through: n[historyThrough], Compacted: n[historyCompacted]}, revision: n[historyRevision]}
 	h.skip, h.rest, h.need = n[historySkip], n[historyRest], int(n[historyNeed])
+	h.term = flotilla.Term(n[historyTerm])
 	last := h.Through
 	if h.rest > 0 {
 		last = from

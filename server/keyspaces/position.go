@@ -58,8 +58,7 @@ func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (wat
 // Position returns where the keyspace stands. A node may acknowledge a forwarded write before its own replica applies it, so
 // a node that does not lead asks the leader. Without a quorum the answer is that of LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
-	host := f.node.Host()
-	group := host.Group(f.group)
+	host, group := f.node.Host(), f.replicas
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
 		return f.LocalPosition()
 	}
@@ -68,6 +67,9 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	}
 	return f.LocalPosition()
 }
+
+// Term returns the highest term of the replicas that have supplied the feed with events or positions.
+func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Term(f.term.Load())) }
 
 // LocalPosition returns where the replica here stands. It is zero if none serves.
 func (f *Feed) LocalPosition() watch.Position {

@@ -30,6 +30,8 @@ type source struct {
 	// turn picks the member to ask. It moves on when that member fails or has no news, so one that lags holds nobody up.
 	turn      atomic.Uint32
 	doublings atomic.Int32
+	// term is the highest that another member has answered with.
+	term atomic.Uint64
 }
 
 // position returns where some replica stands.
@@ -106,6 +108,9 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	}
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
+	for was := s.term.Load(); was < uint64(h.term) && !s.term.CompareAndSwap(was, uint64(h.term)); {
+		was = s.term.Load()
+	}
 	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}

@@ -1,0 +1,91 @@
+package flotilla
+
+import (
+	"context"
+	"sync/atomic"
+
+	"flotilla/raft/wire"
+)
+
+// A node tells the outcome of a forwarded command before its own replica has applied it, and it may answer one query from another
+// node's replica and the next from its own. So a query that accepts an old state can show less than its caller has seen already.
+//
+// A monotonic handle remembers the highest index and term behind its results. Commands pay nothing for that. Only a query that
+// would fall below the index waits for the replica, or becomes linearizable.
+
+// seen is the memory of a monotonic handle. Other handles have a nil one, which remembers nothing.
+type seen struct{ index, term atomic.Uint64 }
+
+func (s *seen) note(index Index, term Term) {
+	if s != nil {
+		raise(&s.index, uint64(index))
+		raise(&s.term, uint64(term))
+	}
+}
+
+func raise(n *atomic.Uint64, to uint64) {
+	for was := n.Load(); was < to && !n.CompareAndSwap(was, to); {
+		was = n.Load()
+	}
+}
+
+// floor is the index that a replica must have applied to answer.
+func (s *seen) floor() Index {
+	if s == nil {
+		return 0
+	}
+	return Index(s.index.Load())
+}
+
+// Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was applied through it. That
+// query also avoids replicas that are behind one that has answered the handle before. If it reaches no replica that has come
+// so far, it fails as Query does.
+func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(seen)} }
+
+// Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the terms of the other replicas
+// that have answered it, and returns the highest. Term asks no other node and does not wake the group.
+func (g *Group) Term() Term {
+	s, _ := g.host.engine.GroupStatus(g.id)
+	if g.seen == nil {
+		return s.Term
+	}
+	g.seen.note(0, s.Term)
+	return Term(g.seen.term.Load())
+}
+
+// reachedFloor reports whether the replica here has applied all that the handle has seen. It waits a moment for one that serves,
+// since the news of a commit is usually under way.
+func (g *Group) reachedFloor(ctx context.Context) bool {
+	floor := g.seen.floor()
+	s, _ := g.host.engine.GroupStatus(g.id)
+	if s.Applied >= floor {
+		return true
+	}
+	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.host.cfg.Heartbeat)
+	defer cancel()
+	return g.Wait(ctx, floor) == nil
+}
+
+// queryAt has the replica of another node answer. If stale is set, it refuses a state below the handle's floor.
+func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
+	floor := g.seen.floor()
+	result, err := g.host.engine.ReadAt(ctx, at, g.id, request, stale)
+	if err != nil || g.seen == nil {
+		return result.Value, err
+	}
+	if result.Term == 0 { // version 0.2 does not tell where it stands unless it is asked
+		p, err := g.readPosition(g.host.Call(ctx, at, positionService, wire.AppendUint(nil, uint64(g.id))))
+		if err != nil {
+			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}
+		}
+		result.Index, result.Term = p.Applied, p.Term
+	}
+	if stale && result.Index < floor {
+		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has shown"}
+	}
+	g.seen.note(result.Index, result.Term)
+	return result.Value, nil
+}

@@ -63,6 +63,9 @@ func (c *call) write(command []byte) ([]byte, error) {
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	return c.holdingAnswer(ctx, func(ctx context.Context) ([]byte, error) {
 		result, err := c.server.propose(ctx, c.keyspace.group, command)
+		if err == nil {
+			c.noteWritten(result.Value)
+		}
 		return result.Value, err
 	})
 }
@@ -104,10 +107,9 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 
 // query is read in a given lane.
 func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Duration) ([]byte, error) {
-	group := c.keyspace.group
 	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
 	if stale {
-		ask = func(ctx context.Context) ([]byte, error) { return group.QuerySerializable(ctx, query) }
+		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }
 	}
 	if stale && c.needsLeader {
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {

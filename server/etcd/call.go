@@ -39,6 +39,8 @@ type call struct {
 	readOnly bool
 	// takesTurns says that the method's writes line up in the keyspace's lane.
 	takesTurns bool
+	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
+	diagnoses bool
 	// received is the size of the request that recvRequest has counted.
 	received int
 	// memory has the call itself and the client's current message. answer has what the latest read or write has returned.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -14,7 +13,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// memberList names the keyspace's voters and the nodes that serve etcd's API. None is called a learner, because all take every request.
+// memberList names the nodes that serve etcd's API. None is called a learner, because all take every request. A voter that does not
+// serve it is left out: clients rely on a client URL for every started member.
 func (c *call) memberList(message []byte) (encoded, error) {
 	var request pb.MemberListRequest
 	if err := decode(message, &request); err != nil {
@@ -24,13 +24,17 @@ func (c *call) memberList(message []byte) (encoded, error) {
 		if _, err := c.summary(false); err != nil {
 			return nil, err
 		}
+	} else {
+		c.learnTerm()
 	}
 	view := c.server.host.View()
-	placed, _ := view.FindGroup(c.keyspace.id)
 	response := &pb.MemberListResponse{Header: c.header(0)}
 	for _, n := range view.Topology.Nodes {
 		urls := c.clientURLs(n.ID)
-		if n.State != catalog.NodeRemoved && (urls != nil || n.ID == c.server.host.NodeID() || slices.Contains(placed.Members.Voters, n.ID)) {
+		if urls == nil && n.ID == c.server.host.NodeID() {
+			urls = []string{c.dialledURL()}
+		}
+		if n.State != catalog.NodeRemoved && urls != nil {
 			response.Members = append(response.Members, &pb.Member{
 				ID: uint64(n.ID), Name: fmt.Sprintf("node-%d", n.ID), PeerURLs: []string{"quic://" + n.Addr}, ClientURLs: urls,
 			})
@@ -58,6 +62,19 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		u.Host = net.JoinHostPort(dialled, port)
 	}
 	return []string{u.String()}
+}
+
+// dialledURL is how the client has reached this node, for one that advertises no URL.
+func (c *call) dialledURL() string {
+	u := url.URL{Scheme: "https", Host: c.authority}
+	if c.server.cfg.Plain {
+		u.Scheme = "http"
+	}
+	if _, _, err := net.SplitHostPort(u.Host); err != nil {
+		_, port, _ := net.SplitHostPort(c.conn.raw.LocalAddr().String())
+		u.Host = net.JoinHostPort(c.dialled(), port)
+	}
+	return u.String()
 }
 
 // advertised returns the URL in a node's Config.EtcdAddr, or the zero URL.

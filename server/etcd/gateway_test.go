@@ -2,7 +2,9 @@ package etcd_test
 
 import (
 	"bufio"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -93,4 +95,25 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	wantError(t, errOf(idleStream(t.Context(), conn)), rpctypes.ErrGRPCRequestTooManyRequests)
 	wantError(t, response.Body.Close(), nil)
 	comesTo(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
+}
+
+func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	conn := sure(net.Dial("tcp", c.Node(1).Addr))
+	defer conn.Close()
+	answers := bufio.NewReader(conn)
+	keepAlive := func(body string, missing int, want string) {
+		t.Helper()
+		sure(fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+missing, body))
+		response := sure(http.ReadResponse(answers, nil))
+		if text := string(sure(io.ReadAll(response.Body))); !strings.Contains(text, want) || response.Close && missing == 0 {
+			t.Fatalf("got %s, want %s; the answer closes the connection: %v", text, want, response.Close)
+		}
+	}
+	for range 3 {
+		keepAlive(`{"ID":7}`, 0, `"ID":"7"`)
+	}
+	keepAlive(`{"ID":7} {"ID":[]}`, 100, `"grpc_code":3,"http_code":400`)
+	wantError(t, errOf(answers.ReadByte()), io.EOF) // the rest of the body must not be taken for a request
 }

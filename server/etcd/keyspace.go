@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/encoding/protowire"
+	"sync/atomic"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -20,6 +18,8 @@ type keyspace struct {
 	id        flotilla.GroupID
 	group     *flotilla.Group
 	clusterID uint64
+	// written is the highest revision with which this node has answered a write.
+	written atomic.Int64
 	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
 	life    context.Context
 	end     context.CancelCauseFunc
@@ -44,7 +44,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	if k == nil {
 		cluster := view.Identity.ClusterID
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
-		k = &keyspace{name: name, id: id, group: s.host.Group(id), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
+		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
 		k.tenant = s.node.Tenant(id)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
@@ -75,24 +75,4 @@ func (s *Server) followDeletions(was *catalog.View) {
 		}
 		was = view
 	}
-}
-
-// headerTerm is the raft_term of every header. Clients such as Patroni leave a member whose term is below one that they have seen.
-// A node that lags or has no replica cannot know the newest term, so only a constant never falls. Status has the real term.
-const headerTerm = 1
-
-func (c *call) header(revision int64) *pb.ResponseHeader {
-	return &pb.ResponseHeader{ClusterId: c.keyspace.clusterID, MemberId: uint64(c.server.host.NodeID()), Revision: revision, RaftTerm: headerTerm}
-}
-
-// maxResponseHeader is the most that appendHeader appends.
-const maxResponseHeader = 2 + 4*(1+binary.MaxVarintLen64)
-
-// appendHeader appends the header as field 1 of a response.
-func (c *call) appendHeader(dst []byte, revision int64) []byte {
-	fields := make([]byte, 0, maxResponseHeader)
-	for i, value := range [...]uint64{c.keyspace.clusterID, uint64(c.server.host.NodeID()), uint64(revision), headerTerm} {
-		fields = protowire.AppendVarint(protowire.AppendTag(fields, protowire.Number(i+1), protowire.VarintType), value)
-	}
-	return protowire.AppendBytes(protowire.AppendTag(dst, 1, protowire.BytesType), fields)
 }

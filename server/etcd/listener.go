@@ -211,6 +211,8 @@ type conn struct {
 	cut     context.CancelFunc
 	// chosen is the keyspace of the latest request.
 	chosen atomic.Pointer[choice]
+	// wrote says that a write was answered on this connection.
+	wrote  atomic.Bool
 	usage  usage
 	memory *budget.Hold
 }

@@ -18,6 +18,7 @@ func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 
 // status answers without a leader too, if a replica has a state to show.
 func (c *call) status([]byte) (encoded, error) {
+	c.diagnoses = true
 	summary, err := c.summary(true)
 	if err != nil {
 		return nil, err
@@ -49,8 +50,10 @@ func (c *call) status([]byte) (encoded, error) {
 	return encode(response)
 }
 
+func summaryQuery() []byte { return mvccwire.Request(mvccwire.OpSummary, nil) }
+
 func (c *call) summary(stale bool) (mvccwire.Summary, error) {
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), stale, 0))
+	answer, err := answerOf(c.read(summaryQuery(), stale, 0))
 	if err != nil {
 		return mvccwire.Summary{}, err
 	}

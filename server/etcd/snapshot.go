@@ -11,10 +11,11 @@ func (c *call) snapshot() error {
 	if err != nil {
 		return err
 	}
+	c.learnTerm()
 	left := file.Size
 	return file.Send(c.ctx, func(piece []byte) error {
 		left = max(left-int64(len(piece)), 0)
-		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: piece})
+		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: piece, Version: clusterVersion})
 		if err != nil {
 			return err
 		}

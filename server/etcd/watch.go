@@ -57,7 +57,7 @@ func (c *call) watch() error {
 	}
 	defer feed.Release()
 	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
-	w.encoder = watch.Encoder{AppendHeader: c.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
+	w.encoder = watch.Encoder{AppendHeader: w.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
 	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.Hold()
 	defer w.watches.Close()
 	defer w.hold.Close()
@@ -68,6 +68,11 @@ func (c *call) watch() error {
 		}
 	})
 	return w.run()
+}
+
+// appendHeader also knows the term of the replicas that the events come from.
+func (w *watchCall) appendHeader(dst []byte, revision int64) []byte {
+	return w.appendHeaderOf(dst, revision, max(w.keyspace.group.Term(), w.feed.Term()))
 }
 
 func (w *watchCall) wake() { bell.Ring(w.woken) }
@@ -108,10 +113,10 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 		now := w.positionFor(wanted)
 		return func() { w.create(wanted, now) }
 	case *pb.WatchRequest_CancelRequest:
-		now := w.feed.LocalPosition()
+		now := w.afterOwnWrites(w.feed.LocalPosition())
 		return func() { w.stream.Cancel(r.CancelRequest.WatchId, now) }
 	case *pb.WatchRequest_ProgressRequest:
-		now := w.feed.Position(w.ctx)
+		now := w.afterOwnWrites(w.feed.Position(w.ctx))
 		return func() { w.stream.RequestProgress(now) }
 	}
 	return func() {}
@@ -125,7 +130,13 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 		w.askedAt = time.Now()
 	}
 	here := w.feed.LocalPosition()
-	return watch.Position{Revision: max(here.Revision, w.asked.Revision), Compacted: max(here.Compacted, w.asked.Compacted)}
+	return w.afterOwnWrites(watch.Position{Revision: max(here.Revision, w.asked.Revision), Compacted: max(here.Compacted, w.asked.Compacted)})
+}
+
+// afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node without one, may have yet to apply them.
+func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
+	p.Revision = max(p.Revision, w.keyspace.written.Load())
+	return p
 }
 
 func watchRequest(r *pb.WatchCreateRequest) watch.Request {

@@ -1,0 +1,47 @@
+package etcd
+
+import (
+	"context"
+	"encoding/binary"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"flotilla"
+)
+
+// Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a header must name the real term:
+// that of the replica here, or of the one that answered for it. The keyspace's monotonic handle knows both.
+
+func (c *call) header(revision int64) *pb.ResponseHeader {
+	return &pb.ResponseHeader{
+		ClusterId: c.keyspace.clusterID, MemberId: uint64(c.server.host.NodeID()), Revision: revision, RaftTerm: uint64(c.keyspace.group.Term()),
+	}
+}
+
+// learnTerm is for answers that come from no replica. Unless the one here serves, it asks another, so that their header does not
+// make this node look stale. If none answers in time, the node is stale.
+func (c *call) learnTerm() {
+	if c.keyspace.group.Condition().Serves() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
+	defer cancel()
+	_, _ = c.keyspace.group.QuerySerializable(ctx, summaryQuery())
+}
+
+// maxResponseHeader is the most that appendHeader appends.
+const maxResponseHeader = 2 + 4*(1+binary.MaxVarintLen64)
+
+// appendHeader appends the header as field 1 of a response.
+func (c *call) appendHeader(dst []byte, revision int64) []byte {
+	return c.appendHeaderOf(dst, revision, c.keyspace.group.Term())
+}
+
+func (c *call) appendHeaderOf(dst []byte, revision int64, term flotilla.Term) []byte {
+	fields := make([]byte, 0, maxResponseHeader)
+	for i, value := range [...]uint64{c.keyspace.clusterID, uint64(c.server.host.NodeID()), uint64(revision), uint64(term)} {
+		fields = protowire.AppendVarint(protowire.AppendTag(fields, protowire.Number(i+1), protowire.VarintType), value)
+	}
+	return protowire.AppendBytes(protowire.AppendTag(dst, 1, protowire.BytesType), fields)
+}

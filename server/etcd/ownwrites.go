@@ -1,0 +1,35 @@
+package etcd
+
+import (
+	"context"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// A member of etcd answers a write only after it has applied it, so whatever a client asks there next includes the write. Here the
+// leader's answer is passed on at once, and it is the next read that waits: the keyspace's handle is monotonic, and watches begin
+// no earlier than keyspace.written.
+//
+// A node can be cut off between such an answer and the write's arrival at its replica. It then refuses the serializable reads of
+// connections that have written. Others get what the replica has, because these reads are what is left without a majority.
+
+// noteWritten records the answer to a write.
+func (c *call) noteWritten(reply []byte) {
+	c.conn.wrote.Store(true)
+	answer, _ := mvccwire.ReadAnswer(reply) // the caller sees to a refusal
+	for was := c.keyspace.written.Load(); was < answer.Revision && !c.keyspace.written.CompareAndSwap(was, answer.Revision); {
+		was = c.keyspace.written.Load()
+	}
+}
+
+// readSerializable is a read that needs no majority.
+func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
+	k := c.keyspace
+	if c.diagnoses || !c.conn.wrote.Load() {
+		if r, _ := c.server.host.Replica(k.id); r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {
+			return c.server.host.Group(k.id).QuerySerializable(ctx, query)
+		}
+	}
+	return k.group.QuerySerializable(ctx, query)
+}

@@ -42,6 +42,10 @@ const (
 	kindImportKeyspace = 21
 
 	kindUpgrade = 22
+
+	kindTrust    = 23
+	kindDistrust = 24
+	kindSetOpen  = 25
 )
 
 // readers has the function that decodes each kind.
@@ -53,7 +57,7 @@ var readers = map[uint64]func(*wire.Reader, uint64) (Change, int){
 	kindReportMembers: read[ReportMembers], kindReplicaEnded: read[ReplicaEnded], kindReplicaBroken: read[ReplicaBroken],
 	kindPutToken: read[PutToken], kindSpendToken: read[SpendToken],
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
-	kindUpgrade: read[Upgrade],
+	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
 }
 
 // Change is one metadata command, a type of this package.
@@ -172,6 +176,12 @@ func fieldsOf(c any) []layout.Field {
 		return fields{text(&c.Kind), layout.Number(&c.Node), layout.Uint(&c.Token), nameField(&c.Name)}
 	case *Upgrade:
 		return fields{layout.Nodes(&c.Seen)}
+	case *Trust:
+		return fields{layout.Number(&c.ID), layout.List(&c.Authorities, MaxAuthorities, authorityField)}
+	case *Distrust:
+		return fields{layout.Number(&c.ID), layout.List(&c.Fingerprints, MaxAuthorities, hashField)}
+	case *SetOpen:
+		return fields{layout.Number(&c.ID), layout.Bool(&c.Open)}
 	case *EndImport:
 		return fields{layout.Number(&c.ID), layout.Uint(&c.Token), layout.Bool(&c.Made)}
 	}

@@ -36,6 +36,8 @@ type Group struct {
 	Deleted bool
 	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
 	Spreading bool
+	// Access is who else may come into a keyspace.
+	Access Access
 }
 
 // Since says that Node became a member not after Index.

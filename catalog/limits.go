@@ -30,6 +30,12 @@ const (
 	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
 	// that every snapshot can be restored.
 	MaxState = 64 << 20
+	// MaxAuthorities bounds the authorities that one keyspace trusts: two chains during a rotation, with room to spare.
+	MaxAuthorities = 16
+	// MaxAuthorityBytes bounds the certificate of one. That of an RSA key of 4096 bits has 1.4 KiB.
+	MaxAuthorityBytes = 8 << 10
+	// MaxTrustBytes bounds the authorities of all keyspaces together, so that the state stays within maxShared.
+	MaxTrustBytes = 4 << 20
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 

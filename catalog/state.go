@@ -124,7 +124,7 @@ func groupField(g *Group) layout.Field {
 		layout.Number(&g.ID), layout.Text(&g.Kind, maxKind), layout.Nodes(&g.Voters), layout.Nodes(&g.Learners), layout.Number(&g.Leader),
 		layout.Members(&g.Origin), layout.Members(&g.Members),
 		layout.List(&g.Since, wire.MaxMembers, since), layout.Nodes(&g.Lost), layout.List(&g.Left, maxNodes, since), layout.Bool(&g.Deleted),
-		nameField(&g.Name), layout.Bool(&g.Spreading).Optional("spreading", func() bool { return g.Spreading }),
+		nameField(&g.Name), layout.Bool(&g.Spreading).Optional("spreading", func() bool { return g.Spreading }), accessField(&g.Access),
 	)
 }
 

@@ -18,6 +18,8 @@ type Field struct {
 	Append func(dst []byte) []byte
 	Read   func(*wire.Reader)
 	absent func() bool // nil unless the field is Optional
+	// inner reads an Optional field that is followed by another, and so may have any value.
+	inner func(*wire.Reader)
 }
 
 // Parse reads all of b.
@@ -90,9 +92,11 @@ func (f Field) Checked(what string, valid func() bool) Field {
 	}}
 }
 
-// Optional is f at the end of an Array, which leaves it out unless present holds. A value that should have been left out is refused.
+// Optional is f at the end of an Array, which leaves it out unless present holds or a later field is there. A value that should
+// have been left out is refused.
 func (f Field) Optional(what string, present func() bool) Field {
-	f = f.Checked(what, present)
+	f.inner = f.Read
+	f.Read = f.Checked(what, present).Read
 	f.absent = func() bool { return !present() }
 	return f
 }
@@ -118,8 +122,12 @@ func Array(fields ...Field) Field {
 			} else if n = r.ArrayLen(n); n < len(fields) && fields[n].absent == nil {
 				r.Fail("array of fixed length", wire.ErrInvalid)
 			}
-			for _, f := range fields[:n] {
-				f.Read(r)
+			for i, f := range fields[:n] {
+				if f.inner != nil && i < n-1 {
+					f.inner(r)
+				} else {
+					f.Read(r)
+				}
 			}
 		},
 	}

@@ -1,0 +1,155 @@
+package catalog
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"flotilla/catalog/internal/layout"
+	"flotilla/raft/wire"
+)
+
+// Access says who may come into a keyspace besides the holders of the cluster's own certificates. The zero value lets nobody in.
+// It is part of the keyspace's group, so it ends with the keyspace, and a later one of the same name starts without it.
+type Access struct {
+	// Open lets callers without a certificate in while the keyspace has Auth off.
+	Open bool
+	// Authorities are those whose client certificates the keyspace accepts, sorted and distinct.
+	Authorities []Authority
+}
+
+// Authority is the certificate of an authority, in DER. The catalog never parses it, because replicas that were built with different
+// versions of Go must agree on what a command does.
+type Authority string
+
+// Fingerprint returns the SHA-256 of the certificate.
+func (a Authority) Fingerprint() [32]byte { return sha256.Sum256([]byte(a)) }
+
+// IsZero reports whether a lets nobody in.
+func (a Access) IsZero() bool { return !a.Open && len(a.Authorities) == 0 }
+
+// Equal reports whether a and b let the same callers in.
+func (a Access) Equal(b Access) bool {
+	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities)
+}
+
+// IsOpen reports whether group id is a keyspace that is marked as open.
+func (s *View) IsOpen(id wire.GroupID) bool {
+	i, found := s.searchGroup(id)
+	return found && s.Groups[i].Access.Open
+}
+
+// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
+// They name the keyspace by its group, so one that is delayed never reaches a later keyspace of the same name.
+
+// Trust adds authorities to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and Result.Value is that
+// limit: MaxAuthorities or MaxTrustBytes.
+type Trust struct {
+	ID          wire.GroupID
+	Authorities []Authority
+}
+
+// Distrust takes the authorities with these fingerprints from a keyspace. Without a fingerprint it takes all.
+type Distrust struct {
+	ID           wire.GroupID
+	Fingerprints [][32]byte
+}
+
+// SetOpen sets Access.Open of a keyspace.
+type SetOpen struct {
+	ID   wire.GroupID
+	Open bool
+}
+
+// Append implements Change.
+func (c Trust) Append(dst []byte) []byte { return appendChange(dst, kindTrust, &c) }
+
+// Append implements Change.
+func (c Distrust) Append(dst []byte) []byte { return appendChange(dst, kindDistrust, &c) }
+
+// Append implements Change.
+func (c SetOpen) Append(dst []byte) []byte { return appendChange(dst, kindSetOpen, &c) }
+
+func (c Trust) apply(s *draft, _ wire.Term) Result {
+	return s.changeAccess(c.ID, func(a *Access) {
+		a.Authorities = slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Authorities, c.Authorities))))
+	})
+}
+
+func (c Distrust) apply(s *draft, _ wire.Term) Result {
+	return s.changeAccess(c.ID, func(a *Access) {
+		var kept []Authority
+		for _, authority := range a.Authorities {
+			if len(c.Fingerprints) > 0 && !slices.Contains(c.Fingerprints, authority.Fingerprint()) {
+				kept = append(kept, authority)
+			}
+		}
+		a.Authorities = kept
+	})
+}
+
+func (c SetOpen) apply(s *draft, _ wire.Term) Result {
+	return s.changeAccess(c.ID, func(a *Access) { a.Open = c.Open })
+}
+
+// changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within the limits.
+func (s *draft) changeAccess(id wire.GroupID, edit func(*Access)) Result {
+	g, _ := s.FindGroup(id)
+	if g.Name == "" {
+		return Result{RefusedUnknown, uint64(id)}
+	}
+	was := g.Access
+	edit(&g.Access)
+	switch {
+	case !s.Upgraded:
+		return Result{RefusedInvalid, 0}
+	case g.Access.Equal(was):
+		return Result{Unchanged, s.Topology.Version}
+	case len(g.Access.Authorities) > MaxAuthorities:
+		return Result{RefusedInvalid, MaxAuthorities}
+	case s.trustBytes()-was.bytes()+g.Access.bytes() > MaxTrustBytes:
+		return Result{RefusedInvalid, MaxTrustBytes}
+	}
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+func (a Access) bytes() (n int) {
+	for _, authority := range a.Authorities {
+		n += len(authority)
+	}
+	return n
+}
+
+func (s *View) trustBytes() (n int) {
+	for i := range s.Groups {
+		n += s.Groups[i].Access.bytes()
+	}
+	return n
+}
+
+// validAccess checks that only keyspaces have an Access, and only in a state that older versions refuse.
+func validAccess(s *View) error {
+	for i := range s.Groups {
+		switch g := &s.Groups[i]; {
+		case g.Access.IsZero():
+		case g.Name == "" || !s.Upgraded:
+			return fmt.Errorf("group %d lets callers in, but is no keyspace of an upgraded cluster", g.ID)
+		case !slices.IsSorted(g.Access.Authorities):
+			return fmt.Errorf("group %d: its authorities are out of order", g.ID)
+		}
+	}
+	return nil
+}
+
+func accessField(a *Access) layout.Field {
+	return layout.Array(layout.Bool(&a.Open), layout.List(&a.Authorities, MaxAuthorities, authorityField)).
+		Optional("access", func() bool { return !a.IsZero() })
+}
+
+func authorityField(a *Authority) layout.Field {
+	return layout.Field{
+		Append: func(dst []byte) []byte { return wire.AppendBytes(dst, []byte(*a)) },
+		Read:   func(r *wire.Reader) { *a = Authority(r.Bytes()) },
+	}.Checked("certificate of an authority", func() bool { return *a != "" && len(*a) <= MaxAuthorityBytes })
+}

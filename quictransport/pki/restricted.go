@@ -30,13 +30,22 @@ func (s *Source) HTTPConfigWithRights() *tls.Config {
 
 // EtcdConfig returns the configuration of the listener for etcd's API. It requires a certificate of this cluster, restricted or not.
 // The caller must enforce PeerRights. The protocols are in order of preference, by default h2 and http/1.1.
+// It is the only configuration that also speaks TLS 1.2, at which many of etcd's clients stop.
 func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
 	if len(protocols) == 0 {
 		protocols = []string{"h2", "http/1.1"}
 	}
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return s.Current().rightsConfig(tls.RequireAnyClientCert, protocols...), nil
+		conf := s.Current().rightsConfig(tls.RequireAnyClientCert, protocols...)
+		conf.MinVersion, conf.CipherSuites = tls.VersionTLS12, soundCiphers
+		return conf, nil
 	})
+}
+
+// soundCiphers are the suites of TLS 1.2 that have forward secrecy and authenticated encryption.
+var soundCiphers = []uint16{
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
 func perHandshake(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.Config {

@@ -62,7 +62,7 @@ func (s *Server) keyspaceIn(host string) (name string, orDefault bool) {
 	}
 	name, _, _ = strings.Cut(host, ".")
 	listed := func(name string) bool {
-		return slices.ContainsFunc(s.host.TLS().Current().Certificate.Leaf.DNSNames, func(n string) bool { return strings.EqualFold(n, name) })
+		return slices.ContainsFunc(s.certifiedNames(), func(n string) bool { return strings.EqualFold(n, name) })
 	}
 	if listed(host) && listed("*."+host) { // the keyspaces are below this name
 		return DefaultKeyspace, false
@@ -84,7 +84,7 @@ func (c *call) find(name string) (*keyspace, error) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}
 	defer lookups.add(-1)
-	if err := c.window.open(c.conn.memory.Account()); err != nil {
+	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return nil, statusOf(err)
 	}
 	g, err := persist(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/resources"
+	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
 
@@ -21,6 +22,13 @@ const DefaultProgressInterval = 10 * time.Minute
 type Config struct {
 	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It needs a loopback listener.
 	Plain bool
+	// UnsafePlain serves without TLS on any listener. Keys, passwords and tokens cross the network in the clear. Its callers count as
+	// having no certificate, so they reach only keyspaces that have Auth on or are marked as open.
+	UnsafePlain bool
+	// Passwords lets clients connect over TLS without a certificate. They too reach only such keyspaces.
+	Passwords bool
+	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that only the node's covers.
+	Certificate *pki.ServerCertificate
 	// Limits bound what clients may ask for.
 	Limits Limits
 	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an outcome follow from it.
@@ -50,7 +58,7 @@ type Limits struct {
 	Calls int
 	// Bytes is the size of all requests under way, and again of all unread answers.
 	Bytes int
-	// KeyspaceConnections is the number of connections with certificates for one keyspace.
+	// KeyspaceConnections is the number of connections of one keyspace: those with its certificates, and those that it has let in otherwise.
 	KeyspaceConnections int
 	// KeyspaceRequests is the number of one keyspace's requests under way.
 	KeyspaceRequests int
@@ -93,6 +101,9 @@ func (c *Config) complete() error {
 	if most := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > most {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, most)
 	}
+	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && c.Certificate != nil {
+		return errors.New("etcd: a Certificate needs TLS")
+	}
 	l.fitFiles(resources.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
@@ -103,7 +114,7 @@ func (c *Config) complete() error {
 }
 
 // fitFiles lowers the limits on connections for a process that may open that many files. Connections get three eighths of them,
-// and handshakes one. The rest is for the keyspaces' files, the log, snapshots and health checks.
+// handshakes one, and strangers a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
 	if most := max(files/8*3, 2); l.Connections > most {
 		l.Connections, l.KeyspaceConnections = most, min(l.KeyspaceConnections, most/2)

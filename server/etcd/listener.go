@@ -1,13 +1,12 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/budget"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
@@ -39,23 +40,35 @@ type listener struct {
 	grpc, http   *connQueue
 	warnings     rate.Sometimes
 	maxGreetings int
-	// memory returns the account in which a connection with these rights counts.
-	memory func(pki.Rights) *budget.Account
+	maxStrangers int
+	// refused has the connections that are turned away.
+	refused *connQueue
+	// memory returns the account in which the connections of a keyspace count. It may be nil.
+	memory func(flotilla.GroupID) *budget.Account
+	// view returns the node's catalog. catchUp waits until that has all acknowledged changes, and catchUps bounds how often.
+	view     func() *catalog.View
+	catchUp  func(context.Context)
+	catchUps *rate.Limiter
+	trust    trust
 
 	mu sync.Mutex
 	// greeting are the connections that are not yet admitted, oldest first.
 	greeting []net.Conn
-	admitted map[*conn]struct{}
-	// restricted counts the admitted connections with restricted certificates, by the keyspace in these.
+	admitted map[*conn]place
+	// restricted counts the admitted connections that share a limit, by their keyspace.
 	restricted map[string]int
+	// strangers are not among admitted. The oldest is first.
+	strangers []stranger
 }
 
 func newListener(life context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
+	addr, files := socket.Addr(), resources.OpenFiles()
 	return &listener{
-		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(socket.Addr()), http: newConnQueue(socket.Addr()),
+		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
 		tls:      source.EtcdConfig("http/1.1", "h2"), // gRPC offers only h2; curl offers both and wants the gateway
-		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]struct{}{}, restricted: map[string]int{},
-		maxGreetings: min(maxGreetings, max(resources.OpenFiles()/8, 1)),
+		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]place{}, restricted: map[string]int{},
+		maxGreetings: min(maxGreetings, max(files/8, 1)), maxStrangers: min(maxStrangers, max(files/16, 1)),
+		view: func() *catalog.View { return &catalog.View{} }, catchUps: rate.NewLimiter(20, 100),
 	}
 }
 
@@ -91,7 +104,9 @@ func (l *listener) warn(addr net.Addr, err error) {
 
 // route queues a new connection, or closes it.
 func (l *listener) route(raw net.Conn) {
-	c, err := l.greet(raw)
+	c := &conn{Conn: raw, raw: raw, listener: l, unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
+	c.life, c.cut = context.WithCancel(context.Background())
+	err := l.greet(c)
 	l.mu.Lock()
 	l.greeting = slices.DeleteFunc(l.greeting, func(other net.Conn) bool { return other == raw })
 	if err == nil {
@@ -101,7 +116,10 @@ func (l *listener) route(raw net.Conn) {
 	switch {
 	case err != nil:
 		l.warn(raw.RemoteAddr(), err)
+		c.cut()
 		_ = raw.Close()
+	case c.refusal != nil:
+		l.refused.put(c)
 	case string(c.unread) == http2Start:
 		l.grpc.put(c)
 	default:
@@ -110,90 +128,25 @@ func (l *listener) route(raw net.Conn) {
 }
 
 // greet authenticates a connection and reads its first bytes.
-func (l *listener) greet(raw net.Conn) (c *conn, err error) {
+func (l *listener) greet(c *conn) error {
 	ctx, cancel := context.WithTimeout(l.life, greetingTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	c = &conn{Conn: raw, raw: raw, rights: pki.AllRights(), unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
-	if !l.cfg.Plain {
-		secure := tls.Server(raw, l.tls)
-		if err := secure.Handshake(); err != nil {
-			if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
-				refusePlainHTTP(raw)
-			}
-			return nil, err
-		}
-		state := secure.ConnectionState()
-		if _, c.rights, err = pki.RightsOf(state.PeerCertificates[0]); err != nil {
-			return nil, err
-		}
-		c.Conn, c.serverName, c.expires = secure, state.ServerName, state.PeerCertificates[0].NotAfter
-	}
-	_, err = io.ReadFull(c.Conn, c.unread)
-	return c, err
-}
-
-// httpStart matches the first five bytes of an HTTP/1 request.
-var httpStart = regexp.MustCompile(`^(GET |HEAD |POST |PUT |DELET|OPTIO|PATCH)`)
-
-// refusePlainHTTP answers a request that came without TLS.
-func refusePlainHTTP(raw net.Conn) {
-	const cause = "This port takes HTTPS, not HTTP: use https:// and a client certificate.\n"
-	_ = raw.SetDeadline(time.Now().Add(time.Second))
-	fmt.Fprintf(raw, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(cause), cause)
-	_, _ = io.CopyN(io.Discard, raw, 1<<20) // a close with unread bytes resets the connection, which can lose the answer
-}
-
-// admit counts c if the limits leave room. l.mu is held.
-func (l *listener) admit(c *conn) error {
-	switch limits := l.cfg.Limits; {
-	case l.life.Err() != nil:
-		return net.ErrClosed
-	case len(l.admitted) >= limits.Connections:
-		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
-	case c.rights.All():
-	case l.restricted[c.rights.Keyspace] >= limits.KeyspaceConnections:
-		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
-	}
-	if l.memory != nil {
-		c.memory = l.memory(c.rights).Hold()
-		if err := c.memory.TryTake(connMemory); err != nil {
+	defer context.AfterFunc(ctx, func() { _ = c.raw.Close() })()
+	switch {
+	case l.cfg.UnsafePlain:
+	case l.cfg.Plain:
+		c.credential.kind, c.rights = plainLoopback, pki.AllRights()
+	default:
+		if err := l.handshake(ctx, c); err != nil {
 			return err
 		}
 	}
-	if !c.rights.All() {
-		l.restricted[c.rights.Keyspace]++
+	_, err := io.ReadFull(c.Conn, c.unread)
+	if c.refusal != nil {
+		l.warn(c.raw.RemoteAddr(), cmp.Or(err, c.refusal))
+		c.expires = time.Now().Add(refusalTime)
 	}
-	l.admitted[c] = struct{}{}
-	if c.expires.IsZero() {
-		c.life, c.cut = context.WithCancel(context.Background())
-	} else {
-		c.life, c.cut = context.WithDeadline(context.Background(), c.expires)
-	}
-	context.AfterFunc(c.life, func() { l.drop(c) })
-	return nil
-}
-
-// drop frees the place of c and closes it. It sends no TLS alert, which could block.
-func (l *listener) drop(c *conn) {
-	l.mu.Lock()
-	delete(l.admitted, c)
-	if name := c.rights.Keyspace; !c.rights.All() {
-		if l.restricted[name]--; l.restricted[name] == 0 {
-			delete(l.restricted, name)
-		}
-	}
-	l.mu.Unlock()
-	c.memory.Close()
-	_ = c.raw.Close()
-}
-
-func (l *listener) cutAll() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for c := range l.admitted {
-		c.cut()
-	}
+	return err
 }
 
 // conn is an authenticated connection.
@@ -203,7 +156,12 @@ type conn struct {
 	raw net.Conn
 	// unread are the bytes that greet has taken.
 	unread     []byte
-	rights     pki.Rights
+	listener   *listener
+	credential credential
+	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
+	rights pki.Rights
+	// refusal is why the client is turned away. Only the refuser sees such a connection.
+	refusal    error
 	serverName string
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
@@ -214,7 +172,14 @@ type conn struct {
 	// wrote says that a write was answered on this connection.
 	wrote  atomic.Bool
 	usage  usage
-	memory *budget.Hold
+	// account is where the connection's memory counts. settled says that it has moved to its keyspace.
+	account atomic.Pointer[budget.Account]
+	settled atomic.Bool
+
+	// mu is held to replace verdict, and guards entered, the keyspaces that have let the client in by being open.
+	mu      sync.Mutex
+	verdict atomic.Pointer[verdict]
+	entered []flotilla.GroupID
 }
 
 func (c *conn) Read(p []byte) (int, error) {

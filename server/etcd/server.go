@@ -56,7 +56,7 @@ type Server struct {
 // The server owns l, and closes it also if Serve fails. TLS uses the host's current certificates.
 func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	err := cfg.complete()
-	if addr, ok := l.Addr().(*net.TCPAddr); cfg.Plain && (!ok || !addr.IP.IsLoopback()) {
+	if addr, ok := l.Addr().(*net.TCPAddr); cfg.Plain && !cfg.UnsafePlain && (!ok || !addr.IP.IsLoopback()) {
 		err = fmt.Errorf("etcd: %s is not a loopback address, so it needs TLS", l.Addr())
 	}
 	if err != nil {
@@ -69,10 +69,13 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	}
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
-	s.listener.memory = func(rights pki.Rights) *budget.Account {
-		id, _ := s.host.View().Keyspace(rights.Keyspace) // group 0 if the certificate is not for one keyspace
-		return node.Tenant(id).Memory
-	}
+	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
+	s.listener.view = s.host.View
+	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
+	refuser := newRefuser()
+	context.AfterFunc(s.life, func() { _ = refuser.Close() })
+	s.running.Go(func() { _ = refuser.Serve(s.listener.refused) })
+	s.running.Go(s.followAccess)
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })

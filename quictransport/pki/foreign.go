@@ -1,0 +1,119 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"flotilla/internal/abspath"
+)
+
+// This file reads certificates that were not issued here, and so carry no flotilla name.
+
+// ParseAuthorities returns the authorities in a file of PEM or DER. A file may also hold keys, and certificates that cannot sign or
+// have expired. Those are left out, and skipped says why for each certificate. It is an error if none is left, or if a block is damaged.
+func ParseAuthorities(file []byte) (authorities []*x509.Certificate, skipped []error, err error) {
+	if len(file) > maxFile {
+		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
+	}
+	certs, err := x509.ParseCertificates(file)
+	if err != nil || len(certs) == 0 {
+		if _, damage := pemBlocks(file); damage != nil {
+			return nil, nil, damage
+		}
+		if certs, err = parseCertificates(file); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, c := range certs {
+		if err := CheckAuthority(c); err != nil {
+			skipped = append(skipped, err)
+		} else if !slices.ContainsFunc(authorities, c.Equal) {
+			authorities = append(authorities, c)
+		}
+	}
+	if len(authorities) == 0 {
+		return nil, nil, errors.Join(skipped...)
+	}
+	return authorities, skipped, nil
+}
+
+// CheckAuthority returns an error if c may not sign certificates or has expired. One whose time has yet to come passes, so that
+// it can be trusted ahead of a rotation.
+func CheckAuthority(c *x509.Certificate) error {
+	switch e, failed := errors.AsType[*Error](checkAuthority(c, "")); {
+	case !failed || e.Fault == FaultNotYetValid:
+		return nil
+	case e.Fault == FaultExpired:
+		return fmt.Errorf("the certificate of %q expired %s", c.Subject, e.Detail)
+	}
+	return fmt.Errorf("the certificate of %q is no authority's: use that of its issuer, %q", c.Subject, c.Issuer)
+}
+
+// ServerCertificate is a server's certificate of any authority, with its key. It is safe for concurrent use.
+type ServerCertificate struct {
+	certFile, keyFile string
+	current           atomic.Pointer[tls.Certificate]
+	mu                sync.Mutex // serializes Reload
+}
+
+// OpenServerCertificate reads and checks a certificate, followed by its intermediates, and its key. One file may hold both.
+func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error) {
+	s := &ServerCertificate{certFile: certFile, keyFile: keyFile}
+	if err := errors.Join(abspath.Pin(&s.certFile), abspath.Pin(&s.keyFile)); err != nil {
+		return nil, err
+	}
+	if err := s.Reload(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Current returns the certificate in force. Its Leaf is set.
+func (s *ServerCertificate) Current() *tls.Certificate { return s.current.Load() }
+
+// Reload reads and checks the files again, for new handshakes. On an error the old certificate stays in force.
+func (s *ServerCertificate) Reload() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	cert, err := s.load()
+	if err == nil {
+		s.current.Store(cert)
+	} else if e, ok := errors.AsType[*Error](err); ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
+		e.next = "give a valid server certificate and its key, both in PEM" // the usual step is `flotilla cert`, which made neither
+	}
+	return err
+}
+
+func (s *ServerCertificate) load() (*tls.Certificate, error) {
+	chain, err := readCertificates(s.certFile)
+	if err != nil {
+		return nil, err
+	}
+	key, err := readKey(s.keyFile)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
+	if i < 0 {
+		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: s.keyFile}, s.certFile)
+	}
+	slices.Reverse(chain[:i+1]) // some tools write the root first
+	leaf := chain[0]
+	if err := checkTime(leaf, s.certFile); err != nil {
+		return nil, err
+	}
+	serves := func(u x509.ExtKeyUsage) bool { return u == x509.ExtKeyUsageServerAuth || u == x509.ExtKeyUsageAny }
+	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
+		return nil, &Error{Fault: FaultWrongRole, Path: s.certFile, Detail: "its extended key usage lacks serverAuth"}
+	}
+	cert := &tls.Certificate{PrivateKey: key, Leaf: leaf}
+	for _, c := range chain {
+		cert.Certificate = append(cert.Certificate, c.Raw)
+	}
+	return cert, nil
+}

@@ -1,0 +1,204 @@
+package etcd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/internal/budget"
+	"flotilla/raft/wire"
+)
+
+// Every connection has a place. One that belongs to a role or a keyspace counts in the limits on connections, and keeps its place.
+// A stranger is one that has yet to show that it belongs anywhere: it has no certificate, or is being turned away. Anyone can open
+// those, so they have a room and a memory account of their own, and a new one always gets in by pushing another out.
+const (
+	// maxStrangers is the size of that room, unless files or memory are short.
+	maxStrangers = 1024
+	// strangersGroup is the id under which the memory of strangers is counted. No group has it.
+	strangersGroup flotilla.GroupID = wire.MaxNumber
+)
+
+// place is where a connection counts. It is under listener.mu.
+type place struct {
+	// shares says that it counts in Limits.KeyspaceConnections, with all others of the same keyspace.
+	shares   bool
+	keyspace string
+	memory   *budget.Hold
+}
+
+// admit gives c a place, if the limits leave room. l.mu is held.
+func (l *listener) admit(c *conn) (err error) {
+	switch kind := c.credential.kind; {
+	case l.life.Err() != nil:
+		err = net.ErrClosed
+	case c.refusal != nil || kind == noCertificate:
+		err = l.admitStranger(c)
+	case kind == foreignCertificate: // if several keyspaces trust it, it moves with its first call
+		var g flotilla.GroupID
+		if groups := c.verdict.Load().groups; len(groups) > 0 {
+			g = groups[0]
+		}
+		first, _ := l.view().FindGroup(g)
+		err = l.seat(c, place{shares: true, keyspace: first.Name})
+	default:
+		err = l.seat(c, place{shares: !c.rights.All(), keyspace: c.rights.Keyspace})
+	}
+	if err != nil {
+		return err
+	}
+	stop := func() bool { return false }
+	if !c.expires.IsZero() {
+		stop = time.AfterFunc(time.Until(c.expires), c.cut).Stop
+	}
+	context.AfterFunc(c.life, func() {
+		stop()
+		l.mu.Lock()
+		l.unseat(c)
+		l.mu.Unlock()
+		_ = c.raw.Close() // without a TLS alert, which could block
+	})
+	return nil
+}
+
+// seat moves c to p, if the limits leave room. l.mu is held.
+func (l *listener) seat(c *conn, p place) (err error) {
+	was, seated := l.admitted[c]
+	switch limits := l.cfg.Limits; {
+	case seated && was.keyspace == p.keyspace:
+		return nil
+	case !seated && len(l.admitted) >= limits.Connections:
+		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
+	case !p.shares || l.restricted[p.keyspace] < limits.KeyspaceConnections:
+	case c.credential.kind == ownCertificate:
+		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
+	default:
+		return fmt.Errorf("keyspace %s is at its limit of %d connections", p.keyspace, limits.KeyspaceConnections)
+	}
+	id, _ := l.view().Keyspace(p.keyspace) // group 0 if the connection is not for one keyspace
+	if p.memory, err = l.holdMemory(c, id); err != nil {
+		return err
+	}
+	l.unseat(c)
+	if l.admitted[c] = p; p.shares {
+		l.restricted[p.keyspace]++
+	}
+	return nil
+}
+
+// holdMemory counts a connection in the account of a group, which becomes that of the connection.
+func (l *listener) holdMemory(c *conn, id flotilla.GroupID) (*budget.Hold, error) {
+	if l.memory == nil {
+		return nil, nil
+	}
+	hold := l.memory(id).Hold()
+	if err := hold.TryTake(connMemory); err != nil {
+		return nil, err
+	}
+	c.account.Store(hold.Account())
+	return hold, nil
+}
+
+// unseat frees the place of c, if it has one. l.mu is held.
+func (l *listener) unseat(c *conn) {
+	if p, seated := l.admitted[c]; seated {
+		delete(l.admitted, c)
+		p.memory.Close()
+		if p.shares {
+			if l.restricted[p.keyspace]--; l.restricted[p.keyspace] == 0 {
+				delete(l.restricted, p.keyspace)
+			}
+		}
+	} else if i := slices.IndexFunc(l.strangers, func(s stranger) bool { return s.conn == c }); i >= 0 {
+		l.strangers[i].memory.Close()
+		l.strangers = slices.Delete(l.strangers, i, i+1)
+	}
+}
+
+// stranger is a connection in the room for strangers.
+type stranger struct {
+	conn   *conn
+	from   netip.Prefix
+	memory *budget.Hold
+}
+
+// admitStranger puts c into the room for strangers. l.mu is held.
+func (l *listener) admitStranger(c *conn) error {
+	if len(l.strangers) >= l.maxStrangers {
+		l.pushOutStranger()
+	}
+	hold, err := l.holdMemory(c, strangersGroup)
+	if err != nil && len(l.strangers) > 0 {
+		l.pushOutStranger()
+		hold, err = l.holdMemory(c, strangersGroup)
+	}
+	if err == nil {
+		l.strangers = append(l.strangers, stranger{c, originOf(c.raw), hold})
+	}
+	return err
+}
+
+// pushOutStranger cuts the oldest stranger of the machine that has most. So a flood from one does not reach a login from another.
+func (l *listener) pushOutStranger() {
+	counts, most := map[netip.Prefix]int{}, 0
+	for _, s := range l.strangers {
+		counts[s.from]++
+		most = max(most, counts[s.from])
+	}
+	c := l.strangers[slices.IndexFunc(l.strangers, func(s stranger) bool { return counts[s.from] == most })].conn
+	l.unseat(c)
+	c.cut()
+}
+
+// originOf returns the addresses of the client's machine: one of IPv4, or a network of IPv6.
+func originOf(raw net.Conn) (origin netip.Prefix) {
+	if tcp, ok := raw.RemoteAddr().(*net.TCPAddr); ok {
+		addr := tcp.AddrPort().Addr().Unmap()
+		origin, _ = addr.Prefix(min(addr.BitLen(), 64)) // fails only for too many bits
+	}
+	return origin
+}
+
+// settle makes a connection without rights count in the limits of the first keyspace that lets it in, by token, by trust or by being
+// open. It is then no stranger any more. The error is a gRPC status.
+func (c *conn) settle(k *keyspace) error {
+	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.settled.Load() {
+		return nil
+	}
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.settled.Load() || c.life.Err() != nil { // a place would never be freed
+		return nil
+	}
+	if err := l.seat(c, place{shares: true, keyspace: k.name}); err != nil {
+		return status.Error(codes.ResourceExhausted, "flotilla: "+err.Error())
+	}
+	c.settled.Store(true)
+	return nil
+}
+
+// connections returns all that have a place.
+func (l *listener) connections() []*conn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := slices.Collect(maps.Keys(l.admitted))
+	for _, s := range l.strangers {
+		all = append(all, s.conn)
+	}
+	return all
+}
+
+func (l *listener) cutAll() {
+	for _, c := range l.connections() {
+		c.cut()
+	}
+}

@@ -1,0 +1,203 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"regexp"
+	"slices"
+	"time"
+
+	"flotilla/quictransport/pki"
+)
+
+// credentialKind is what a connection has shown. The zero value opens nothing.
+type credentialKind uint8
+
+const (
+	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It has no rights.
+	noCertificate credentialKind = iota
+	// foreignCertificate is a certificate of an authority that a keyspace trusts. It has no rights; see conn.trustedBy.
+	foreignCertificate
+	// ownCertificate is a certificate of this cluster. conn.rights are those that it names.
+	ownCertificate
+	// plainLoopback is a caller on a plain loopback port. It has all rights.
+	plainLoopback
+)
+
+// credential is what a connection has shown. It never changes.
+type credential struct {
+	kind credentialKind
+	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain begins with the holder's certificate.
+	commonName string
+	chain      []*x509.Certificate
+}
+
+// maxChain bounds the certificates that a client may show, because each costs checks of signatures.
+const maxChain = 8
+
+// Why a caller is turned away. No text tells which keyspaces exist.
+var (
+	errNoCertificate = errors.New("no client certificate was shown, and this port needs one: " +
+		"use one of `flotilla cert client` or of an authority that the keyspace trusts, or have the operator set --etcd-passwords")
+	errLongChain = fmt.Errorf("the client's certificate comes with more than %d others", maxChain-1)
+)
+
+// handshake runs TLS on c, and sets its credential. A client that completes the handshake but may not come in gets c.refusal.
+func (l *listener) handshake(ctx context.Context, c *conn) error {
+	secure := tls.Server(c.raw, &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, c) },
+	})
+	if err := secure.Handshake(); err != nil {
+		if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
+			refusePlainHTTP(c.raw)
+		} else if c.refusal != nil {
+			linger(c.raw)
+		}
+		return err
+	}
+	state := secure.ConnectionState()
+	c.Conn, c.serverName = secure, state.ServerName
+	switch chain := state.PeerCertificates; {
+	case c.refusal != nil:
+	case len(chain) == 0 && !l.cfg.Passwords:
+		c.refusal = errNoCertificate
+	case c.credential.kind == foreignCertificate:
+		c.expires, c.refusal = l.awaitTrust(ctx, c)
+	case c.credential.kind == ownCertificate:
+		c.expires = chain[0].NotAfter
+	}
+	return nil
+}
+
+// configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify judge the client.
+func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, error) {
+	conf, err := l.tls.GetConfigForClient(hello)
+	if err != nil {
+		return nil, err
+	}
+	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell strangers who the tenants are.
+	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
+	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection
+	conf.Certificates = []tls.Certificate{*l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0])}
+	conf.VerifyConnection = func(state tls.ConnectionState) error {
+		if len(state.PeerCertificates) == 0 {
+			return nil
+		}
+		return c.identify(state, node, verifyOwn)
+	}
+	return conf, nil
+}
+
+// identify sets the credential of a client that shows a certificate. An error fails the handshake.
+//
+// Only verifyOwn grants rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
+// authority has issued with a flotilla name is never foreign, so trust in that authority or its parent widens no role.
+func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
+	chain := state.PeerCertificates
+	if len(chain) > maxChain {
+		c.refusal = errLongChain
+		return nil
+	}
+	name, rights, err := pki.RightsOf(chain[0])
+	if err == nil {
+		if err = verifyOwn(state); err == nil {
+			c.credential.kind, c.rights = ownCertificate, rights
+			return nil
+		}
+		if !errors.Is(err, &pki.Error{Fault: pki.FaultUnknownCA}) {
+			c.refusal = unusable(chain[0], err)
+			return nil
+		}
+	}
+	c.credential = credential{kind: foreignCertificate, commonName: chain[0].Subject.CommonName, chain: chain}
+	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
+		// While the cluster's authority is rotated, other nodes may accept it. Clients go on to those only after a failed handshake.
+		c.refusal = err
+		return err
+	}
+	return nil
+}
+
+// unusable explains why a certificate has failed its verification.
+func unusable(leaf *x509.Certificate, err error) error {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Cert != nil {
+		switch at := invalid.Cert; {
+		case invalid.Reason == x509.IncompatibleUsage:
+			return fmt.Errorf("the certificate of %.100q is not for clients: its extended key usage lacks clientAuth", leaf.Subject)
+		case invalid.Reason == x509.Expired && time.Now().Before(at.NotBefore):
+			return fmt.Errorf("the certificate of %.100q is not valid before %s", at.Subject, at.NotBefore.UTC().Format(time.RFC3339))
+		case invalid.Reason == x509.Expired:
+			return fmt.Errorf("the certificate of %.100q expired on %s", at.Subject, at.NotAfter.UTC().Format(time.RFC3339))
+		}
+	}
+	return fmt.Errorf("the certificate of %.100q is refused: %w", leaf.Subject, err)
+}
+
+// certificateFor returns the certificate that a client is shown. That is the operator's, if there is one, unless only the node's
+// can satisfy the client. A client that dials an address sends no name.
+func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
+	if c.Certificate == nil {
+		return node
+	}
+	own := c.Certificate.Current()
+	if serverName == "" && len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 ||
+		serverName != "" && own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
+		return node
+	}
+	return own
+}
+
+// certifiedNames returns the host names in the certificates that clients are shown.
+func (s *Server) certifiedNames() []string {
+	names := s.host.TLS().Current().Certificate.Leaf.DNSNames
+	if s.cfg.Certificate == nil {
+		return names
+	}
+	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
+}
+
+// CheckCertificate returns an error if clients that dial the node's advertised host cannot verify the certificate that they get.
+// MemberList hands that host to them.
+func (s *Server) CheckCertificate() error {
+	advertised := s.advertised(s.host.NodeID())
+	host := advertised.Hostname()
+	if s.cfg.Plain || host == "" {
+		return nil
+	}
+	serverName := host
+	if isAddress(host) {
+		serverName = ""
+	}
+	leaf := s.cfg.certificateFor(serverName, &s.host.TLS().Current().Certificate).Leaf
+	if err := leaf.VerifyHostname(host); err != nil {
+		return fmt.Errorf("etcd clients are told to dial %s, which the certificate lacks: %w", host, err)
+	}
+	return nil
+}
+
+// selfSigned reports whether c names itself as its issuer.
+func selfSigned(c *x509.Certificate) bool { return bytes.Equal(c.RawSubject, c.RawIssuer) }
+
+// httpStart matches the first five bytes of an HTTP/1 request.
+var httpStart = regexp.MustCompile(`^(GET |HEAD |POST |PUT |DELET|OPTIO|PATCH)`)
+
+// refusePlainHTTP answers a request that came without TLS.
+func refusePlainHTTP(raw net.Conn) {
+	const cause = "This port takes HTTPS, not HTTP: use https://.\n"
+	_ = raw.SetDeadline(time.Now().Add(time.Second))
+	fmt.Fprintf(raw, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(cause), cause)
+	linger(raw)
+}
+
+// linger reads what the client still sends, because a close with unread bytes resets the connection, which can lose the answer.
+func linger(raw net.Conn) {
+	_ = raw.SetDeadline(time.Now().Add(time.Second))
+	_, _ = io.CopyN(io.Discard, raw, 1<<20)
+}

@@ -1,0 +1,274 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+)
+
+const (
+	// trustWait bounds how long a handshake waits for the catalog, in case an authority has only just been trusted at another node.
+	trustWait = time.Second
+	// manyCandidates is the number of authorities from which a certificate's search for its own waits for other such searches.
+	manyCandidates = 16
+)
+
+// authority is one that keyspaces trust. Its serial is above that of all which this node has met before.
+type authority struct {
+	cert   *x509.Certificate
+	serial uint64
+}
+
+// trustIndex has the authorities of one state of the catalog. It is immutable.
+type trustIndex struct {
+	byDER     map[catalog.Authority]*authority
+	bySubject map[string][]*authority
+	// groups are the keyspaces that trust each authority.
+	groups map[*authority][]flotilla.GroupID
+	serial uint64
+}
+
+// trustState is the newest view that anyone has asked about, and its index. Views that differ in no Access share one index.
+type trustState struct {
+	view  *catalog.View
+	index *trustIndex
+}
+
+// trust finds the keyspaces that accept a foreign certificate.
+//
+// Every call asks, so a connection keeps its answer for as long as the index is the same. When the index changes, the connection
+// checks signatures only against the authorities that are new, which it tells by their serials.
+type trust struct {
+	state atomic.Pointer[trustState]
+	// mu is held while the state is replaced, and searching during a search among many authorities.
+	mu, searching sync.Mutex
+}
+
+// at returns the state for view, or for a newer one. It never goes back, so a caller with an old view cannot revive a trust.
+func (t *trust) at(view *catalog.View) *trustState {
+	if s := t.state.Load(); s != nil && s.view.Topology.Version >= view.Topology.Version {
+		return s
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	was := t.state.Load()
+	if was == nil {
+		was = &trustState{&catalog.View{}, &trustIndex{}}
+	} else if was.view.Topology.Version >= view.Topology.Version {
+		return was
+	}
+	now := &trustState{view, was.index}
+	for g := range view.ChangedSince(was.view) {
+		if old, _ := was.view.FindGroup(g.ID); !old.Access.Equal(g.Access) {
+			now.index = was.index.next(view)
+			break
+		}
+	}
+	t.state.Store(now)
+	return now
+}
+
+// next returns the index of view. It parses only the authorities that x lacks.
+func (x *trustIndex) next(view *catalog.View) *trustIndex {
+	n := &trustIndex{
+		byDER: map[catalog.Authority]*authority{}, bySubject: map[string][]*authority{},
+		groups: map[*authority][]flotilla.GroupID{}, serial: x.serial,
+	}
+	for g := range view.Live() {
+		for _, der := range g.Access.Authorities {
+			a := n.byDER[der]
+			if a == nil {
+				if a = x.byDER[der]; a == nil {
+					cert, err := x509.ParseCertificate([]byte(der))
+					if err != nil { // a node of another version could read it; here it lets nobody in
+						continue
+					}
+					n.serial++
+					a = &authority{cert, n.serial}
+				}
+				n.byDER[der] = a
+				n.bySubject[string(a.cert.RawSubject)] = append(n.bySubject[string(a.cert.RawSubject)], a)
+			}
+			n.groups[a] = append(n.groups[a], g.ID)
+		}
+	}
+	return n
+}
+
+// verdict is what an index says of one certificate. It is immutable.
+type verdict struct {
+	index *trustIndex
+	// signers are the authorities to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
+	signers []*authority
+	groups  []flotilla.GroupID
+	// ends is when the first of those chains expires.
+	ends time.Time
+	// fault is why a chain to an authority was not valid.
+	fault error
+}
+
+// judge returns the verdict of x on a chain. was is that of an earlier index.
+func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *verdict {
+	v := &verdict{index: x, ends: was.ends, fault: was.fault}
+	for _, a := range was.signers {
+		if x.groups[a] != nil {
+			v.signers = append(v.signers, a)
+		}
+	}
+	candidates := x.candidates(chain, was.index.serial)
+	if len(candidates) > manyCandidates { // tenants can share a name such as etcd-ca; strangers get one processor for that
+		t.searching.Lock()
+		defer t.searching.Unlock()
+	}
+	for _, c := range candidates {
+		if !slices.Contains(v.signers, c.signer) {
+			v.try(c, chain)
+		}
+	}
+	for _, a := range v.signers {
+		v.groups = append(v.groups, x.groups[a]...)
+	}
+	slices.Sort(v.groups)
+	v.groups = slices.Compact(v.groups)
+	return v
+}
+
+// candidate is an authority that may have signed one certificate of a chain.
+type candidate struct {
+	signer *authority
+	signed *x509.Certificate
+}
+
+// candidates returns those for a chain whose serial is above after.
+func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found []candidate) {
+	for i, cert := range chain {
+		if i > 0 && selfSigned(cert) { // a root that the client sends along: it is also the issuer of another
+			continue
+		}
+		for _, a := range x.bySubject[string(cert.RawIssuer)] {
+			wanted, has := cert.AuthorityKeyId, a.cert.SubjectKeyId
+			if a.serial > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
+				found = append(found, candidate{a, cert})
+			}
+		}
+	}
+	return found
+}
+
+// try adds the candidate to the signers if the chain is valid with it as the root.
+func (v *verdict) try(c candidate, chain []*x509.Certificate) {
+	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
+		if _, weak := err.(x509.InsecureAlgorithmError); weak { //nolint:errorlint // it is returned bare
+			v.fault = err
+		}
+		return
+	}
+	options := x509.VerifyOptions{
+		Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	options.Roots.AddCert(c.signer.cert)
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	paths, err := chain[0].Verify(options)
+	if err != nil {
+		v.fault = err
+		return
+	}
+	v.signers = append(v.signers, c.signer)
+	for _, cert := range paths[0] {
+		if v.ends.IsZero() || cert.NotAfter.Before(v.ends) {
+			v.ends = cert.NotAfter
+		}
+	}
+}
+
+// trustedBy returns the keyspaces that trust the connection's foreign certificate, as of view or later. They are sorted, and must
+// not be changed. If a keyspace has taken its trust back, it also cuts the connection, which ends the streams that it had let in.
+func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
+	if c.credential.kind != foreignCertificate {
+		return nil
+	}
+	t := &c.listener.trust
+	if v := c.verdict.Load(); v != nil && v.index == t.at(view).index {
+		return v.groups
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now, was := t.at(view), c.verdict.Load()
+	if was == nil {
+		was = &verdict{index: &trustIndex{}}
+	}
+	v := t.judge(now.index, c.credential.chain, was)
+	c.verdict.Store(v)
+	for _, id := range was.groups {
+		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same authority keep their clients.
+		_, still := slices.BinarySearch(v.groups, id)
+		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(v.groups) == 0) {
+			c.cut()
+		}
+	}
+	return v.groups
+}
+
+// awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace accepts it.
+func (l *listener) awaitTrust(ctx context.Context, c *conn) (ends time.Time, _ error) {
+	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
+		ctx, cancel := context.WithTimeout(ctx, trustWait)
+		defer cancel()
+		l.catchUp(ctx)
+		c.trustedBy(l.view())
+	}
+	switch v, leaf := c.verdict.Load(), c.credential.chain[0]; {
+	case len(v.groups) > 0:
+		return v.ends, nil
+	case v.fault != nil:
+		return ends, unusable(leaf, v.fault)
+	default:
+		return ends, fmt.Errorf("no keyspace trusts %.100q, the issuer of the client's certificate: "+
+			"send its intermediate certificates too, or have the operator run `flotilla keyspace trust NAME ca.crt`", leaf.Issuer)
+	}
+}
+
+// entersOpen reports whether a keyspace is open to callers without a certificate. If so, the connection is cut when that ends.
+func (c *conn) entersOpen(id flotilla.GroupID) bool {
+	c.mu.Lock() // before the view is read, so that recheck misses nothing
+	defer c.mu.Unlock()
+	open := c.listener.view().IsOpen(id)
+	if open && !slices.Contains(c.entered, id) {
+		c.entered = append(c.entered, id)
+	}
+	return open
+}
+
+// recheck cuts the connection if a keyspace that has let it in no longer would.
+func (c *conn) recheck() {
+	c.trustedBy(c.listener.view())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	view := c.listener.view()
+	if slices.ContainsFunc(c.entered, func(id flotilla.GroupID) bool { g, _ := view.FindGroup(id); return !g.Deleted && !g.Access.Open }) {
+		c.cut()
+	}
+}
+
+// followAccess has all connections checked again whenever a keyspace's Access has changed.
+func (s *Server) followAccess() {
+	var checked *trustIndex
+	for view := range s.host.Topology(s.life) {
+		if index := s.listener.trust.at(view).index; index != checked {
+			checked = index
+			for _, c := range s.listener.connections() {
+				c.recheck()
+			}
+		}
+	}
+}

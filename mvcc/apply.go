@@ -117,6 +117,12 @@ func (d *draft) command(c flotilla.Command) error {
 	if !isCommand(op) {
 		return mvccwire.ErrMalformed
 	}
+	if err := d.identify(op, message); err != nil {
+		return err
+	}
+	if op == mvccwire.OpAuth { // neither an alarm nor the quota keeps anybody from changing rights
+		return d.serveAuth(message)
+	}
 	if d.alarmed(alarmCorrupt) && op != mvccwire.OpAlarm && op != mvccwire.OpLeaseRenew && op != mvccwire.OpSetQuota {
 		return mvccwire.ErrCorrupt
 	}
@@ -126,6 +132,9 @@ func (d *draft) command(c flotilla.Command) error {
 	}
 	n, err := parseNumbers(message)
 	if err != nil {
+		return err
+	}
+	if err := d.permitOther(op, n); err != nil {
 		return err
 	}
 	switch op {
@@ -160,7 +169,7 @@ func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(d.admit(p.cost()), d.checkPut(&p)); err != nil {
+		if err := cmp.Or(d.permitPut(&p), d.admit(p.cost()), d.checkPut(&p)); err != nil {
 			return err
 		}
 		return d.put(&p)
@@ -169,10 +178,16 @@ func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 		if err != nil {
 			return err
 		}
+		if err := d.permitDelete(&r); err != nil {
+			return err
+		}
 		return d.deleteRange(&r)
 	}
 	t, err := parseTxn(message, MaxTxnOps)
-	if err = cmp.Or(err, d.admit(t.cost)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(d.permitTxn(&t), d.admit(t.cost)); err != nil {
 		return err
 	}
 	return d.txn(&t)

@@ -91,12 +91,20 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 	if first {
 		return m.install(next, h, s, adopt)
 	}
-	if err := next.Commit(appendNote(nil, h, s)); err != nil {
+	if err := commitWithNote(next, h, s); err != nil {
 		return err
 	}
 	m.stored = h
 	m.mirror(changes, l.Bytes)
 	return m.revise(adopt)
+}
+
+// commitWithNote makes v durable. Once a keyspace has had users or roles, its file is one that version 0.2 refuses.
+func commitWithNote(v tree.Version, h head, s sweep) error {
+	if h.Auth.Revision != 0 {
+		return v.CommitNewer(appendNote(nil, h, s))
+	}
+	return v.Commit(appendNote(nil, h, s))
 }
 
 // create makes the file that is to replace the machine's. The caller must discard it, even after install.
@@ -130,7 +138,7 @@ func (m *Machine) discard(f *tree.File) {
 
 // install commits a version of a new file, gives that the machine's path, and publishes the view that adopt makes.
 func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view)) error {
-	if err := next.Commit(appendNote(nil, h, s)); err != nil {
+	if err := commitWithNote(next, h, s); err != nil {
 		return err
 	}
 	if err := m.rename(next.File, adopt); err != nil {

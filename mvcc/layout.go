@@ -11,11 +11,14 @@ import (
 
 // The first byte of a key in the map names its table.
 const (
-	tableAttached = 'a' // lease, key: nothing
-	tableHistory  = 'h' // key, falling position: a version that a later one has replaced
-	tableKeys     = 'k' // key: its latest version
-	tableLeases   = 'l' // lease: TTL and stamp
-	tableRecords  = 'r' // position: record
+	tableAttached  = 'a' // lease, key: nothing
+	tableHistory   = 'h' // key, falling position: a version that a later one has replaced
+	tableKeys      = 'k' // key: its latest version
+	tableLeases    = 'l' // lease: TTL and stamp
+	tableUsers     = 'm' // name: user
+	tableRoles     = 'o' // name: role
+	tableIntervals = 'p' // role, access, end: the first key of an interval that the role allows
+	tableRecords   = 'r' // position: record
 )
 
 // What a record and a lease add to the size of a keyspace, besides the record's pair. The quota makes them part of the format.
@@ -136,6 +139,7 @@ type head struct {
 	applied      int64
 	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
+	authBytes    int64 // the size of all users and roles
 	name         *name // nil in the header of a file from an earlier version
 
 	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.

@@ -16,13 +16,15 @@ type name struct {
 
 // The fields that a file's note has after those of state.Head. A version that does not know them skips them.
 const (
-	noteTerm    = 13
-	noteGroup   = 14
-	noteCluster = 15
+	noteAuthBytes = 12
+	noteTerm      = 13
+	noteGroup     = 14
+	noteCluster   = 15
 )
 
-// appendOrigin appends the term and the name of h.
+// appendOrigin appends the size of the users and roles, the term and the name of h.
 func (h *head) appendOrigin(b []byte) []byte {
+	b = mvccwire.AppendInt(b, noteAuthBytes, h.authBytes)
 	if b = mvccwire.AppendInt(b, noteTerm, h.term); h.name == nil {
 		return b
 	}
@@ -34,7 +36,7 @@ func (h *head) readOrigin(b []byte) error {
 	var n [noteGroup + 1]int64
 	var blobs [noteCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
-	if h.term = n[noteTerm]; blobs[noteCluster] != nil {
+	if h.authBytes, h.term = n[noteAuthBytes], n[noteTerm]; blobs[noteCluster] != nil {
 		h.name = &name{group: wire.GroupID(n[noteGroup])}
 		copy(h.name.cluster[:], blobs[noteCluster])
 	}

@@ -64,7 +64,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 // commitLarge makes d durable, or sets d.data.Err.
 func (m *Machine) commitLarge(d *draft) {
 	if d.spillLayer(); d.data.Err == nil {
-		d.data.Err = d.data.Stored.Commit(appendNote(nil, d.head, d.sweep))
+		d.data.Err = commitWithNote(d.data.Stored, d.head, d.sweep)
 	}
 	if d.data.Err != nil {
 		d.data.Stored.File.Revert()
@@ -72,6 +72,13 @@ func (m *Machine) commitLarge(d *draft) {
 	}
 	m.stored = d.head
 	m.oweSweep(d.overflow.written)
+}
+
+// spillIfFull is called after a change, and outside of any scan.
+func (d *draft) spillIfFull() {
+	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.short {
+		d.spillLayer()
+	}
 }
 
 // spillLayer moves the draft's layer to the file without a commit, or sets d.data.Err.

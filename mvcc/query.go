@@ -65,9 +65,21 @@ func answerLimit(op mvccwire.Op, message []byte) int {
 }
 
 func (d *draft) query(op mvccwire.Op, message []byte) error {
+	if err := d.identify(op, message); err != nil {
+		return err
+	}
 	switch op {
+	case mvccwire.OpAuth:
+		return d.serveAuth(message)
+	case mvccwire.OpCredentials:
+		return d.answerCredentials(message)
+	case mvccwire.OpPermit:
+		return d.answerPermit(message)
 	case mvccwire.OpRange, mvccwire.OpRangeChunk:
 		r, err := parseRange(message)
+		if err == nil {
+			err = d.permit(reading, r.span)
+		}
 		if err != nil {
 			return err
 		} else if op == mvccwire.OpRangeChunk {
@@ -80,10 +92,15 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 			return err
 		} else if t.writes > 0 {
 			return mvccwire.ErrMalformed
+		} else if err := d.permitTxn(&t); err != nil {
+			return err
 		}
 		return d.txn(&t)
 	}
 	n, err := parseNumbers(message)
+	if err == nil {
+		err = d.permitOther(op, n)
+	}
 	switch {
 	case err != nil:
 		return err

@@ -25,7 +25,7 @@ const (
 // ownAlarm is the one that a keyspace raises and clears itself.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
-func (h *head) size() int64  { return h.written - h.reclaimed + h.leases*leaseOverhead }
+func (h *head) size() int64  { return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes }
 func (h *head) quota() int64 { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
 func (h *head) room() int64  { return h.quota() - h.size() }
 
@@ -33,6 +33,7 @@ func (h *head) summary() mvccwire.Summary {
 	return mvccwire.Summary{
 		Revision: h.Revision, Compacted: max(h.Compacted, 0), Size: h.size(), SizeInUse: h.size() - (h.obsolete - h.reclaimed),
 		Quota: h.quota(), Keys: h.keys, Leases: h.leases, Writes: h.Revision - 1, NoSpace: h.alarmed(alarmNoSpace),
+		AuthEnabled: h.Auth.Enabled, AuthRevision: int64(h.Auth.Revision),
 	}
 }
 

@@ -29,6 +29,9 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 	case mvccwire.OpTxn:
 		t, err := parseTxn(message, min(maxTxnOps, MaxTxnOps))
 		return t.traits, err
+	case mvccwire.OpAuth:
+		r, err := parseAuth(message)
+		return Traits{ReadOnly: r.isQuery()}, err
 	}
 	if !isCommand(op) && !isQuery(op) {
 		return Traits{}, mvccwire.ErrMalformed
@@ -42,6 +45,11 @@ func Vet(command []byte) error {
 	op, message := split(command)
 	if !isCommand(op) {
 		return fmt.Errorf("%w: op %d is no command of a keyspace", mvccwire.ErrMalformed, op)
+	}
+	if op == mvccwire.OpAuth {
+		if r, err := parseAuth(message); err != nil || r.isQuery() {
+			return fmt.Errorf("%w: it is no change of users or roles, or has a password that is not hashed", mvccwire.ErrMalformed)
+		}
 	}
 	return mvccwire.Decode(message, nil, nil)
 }
@@ -68,11 +76,12 @@ func isExact(command []byte) bool {
 }
 
 func isCommand(op mvccwire.Op) bool {
-	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota
+	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth
 }
 
 func isQuery(op mvccwire.Op) bool {
-	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
+	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpAuth && op <= mvccwire.OpPermit ||
+		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 
 // parseNumbers decodes a message of up to three numbers, by field.

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"io"
 
 	"flotilla"
@@ -37,7 +38,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	l := loader{store: m.store}
 	l.head, l.data.Stored = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}, empty
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
-	if err = r.Each(l.addLease, l.addRecord); err == nil {
+	if err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord}); err == nil {
 		err = l.spill(0)
 	}
 	if err == nil {
@@ -66,6 +67,14 @@ const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128
 )
+
+func (l *loader) addUser(u state.User) error {
+	return cmp.Or(l.setUser(u.Name, &u), l.spill(l.store.options.FlushBytes))
+}
+
+func (l *loader) addRole(r state.Role) error {
+	return cmp.Or(l.setRole(r.Name, &r), l.spill(l.store.options.FlushBytes))
+}
 
 func (l *loader) addLease(lease Lease) error {
 	l.leases++

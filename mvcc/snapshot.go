@@ -65,6 +65,9 @@ func (w *countingWriter) Write(b []byte) (int, error) {
 func (d *draft) writeState(to io.Writer) (err error) {
 	d.data.Once = true
 	w := state.NewWriter(to, d.Head)
+	if err := d.writeAuth(w); err != nil {
+		return err
+	}
 	for l := range d.eachLease {
 		if err := w.Lease(l); err != nil {
 			return err

@@ -102,7 +102,9 @@ func Open(dir string, o Options) (*Store, error) {
 	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(resources.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
-	s.pool.Hot = func(key []byte) bool { return key[0] == tableKeys } // every write reads this table
+	s.pool.Hot = func(key []byte) bool { // every write reads these tables
+		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals
+	}
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}

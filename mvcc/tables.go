@@ -20,6 +20,7 @@ type draft struct {
 	undo    []tree.Undo // of the current command
 	exact   bool        // whether the current command is one of mvccwire.Exact
 	notices []notice
+	caller  caller // of the current request
 	answers
 	metering
 
@@ -213,9 +214,7 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	r := d.index(kv.Key, old, v, d.pair)
 	d.value = r.append(d.value[:0])
 	d.set(recordKey(d.key[:0], r.position), d.value)
-	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.short {
-		d.spillLayer()
-	}
+	d.spillIfFull()
 }
 
 // now returns the revision that includes the current command's changes.

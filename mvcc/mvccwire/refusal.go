@@ -106,7 +106,7 @@ var refusals = [...]struct {
 	ErrInvalidAuthToken:      {unauthenticated, "etcdserver: invalid auth token"},
 	ErrInvalidAuthManagement: {invalidArgument, "etcdserver: invalid auth management"},
 	ErrNoPasswordUser:        {unknown, "auth: authentication failed, password was given for no password user"},
-	ErrAuthTooLarge:          {resourceExhausted, "flotilla: too many users, roles or permissions (they may take 4 MiB in a keyspace, 64 KiB for one user, 256 KiB for one role and 1 KiB for a name): remove some"},
+	ErrAuthTooLarge:          {resourceExhausted, "flotilla: too many users, roles or permissions (they may take 16 MiB in a keyspace, 64 KiB for one user, 1 MiB for one role and 1 KiB for a name): remove some"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

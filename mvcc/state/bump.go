@@ -24,7 +24,7 @@ func Bump(to io.Writer, from io.Reader, n int64) error {
 	// The compaction may have made room. If not, the next put raises the alarm again.
 	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool { return a == Alarm{Type: alarmNoSpace} })
 	w := NewWriter(to, h)
-	if err := r.Each(w.Lease, w.Record); err != nil {
+	if err := r.Visit(Visitor{w.User, w.Role, w.Lease, w.Record}); err != nil {
 		return err
 	}
 	return w.Close()

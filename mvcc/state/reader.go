@@ -22,8 +22,9 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if err := r.fill(len(magic)); err != nil {
 		return nil, err
 	}
-	if string(r.body) != magic {
-		return nil, invalid("it begins with %q, and this program reads %q", r.body, magic)
+	format := string(r.body)
+	if format != magic && format != magicAuth {
+		return nil, invalid("it begins with %q, and this program reads %q and %q", format, magic, magicAuth)
 	}
 	kind, err := r.frame()
 	if err != nil {
@@ -35,14 +36,31 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if r.rules.head, err = ReadHead(r.body); err != nil {
 		return nil, err
 	}
+	if format != r.rules.head.magic() {
+		return nil, invalid("its head does not belong to format %q", format)
+	}
 	return r, nil
 }
 
 // Head returns the stream's head.
 func (r *Reader) Head() Head { return r.rules.head }
 
-// Each reads the rest, up to io.EOF, and stops at the first error. A Record's KV is valid during the call that gets it.
+// Visitor has a function for each kind of item in a stream. The bytes in an item are valid during the call that gets it.
+// Items without a function are skipped.
+type Visitor struct {
+	User   func(User) error
+	Role   func(Role) error
+	Lease  func(Lease) error
+	Record func(Record) error
+}
+
+// Each is Visit for leases and records alone.
 func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error {
+	return r.Visit(Visitor{Lease: lease, Record: record})
+}
+
+// Visit reads the rest, up to io.EOF, and stops at the first error.
+func (r *Reader) Visit(v Visitor) error {
 	for {
 		kind, err := r.frame()
 		if err != nil {
@@ -54,19 +72,25 @@ func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error 
 			return invalid("malformed frame")
 		}
 		switch kind {
+		case frameUser:
+			var u User
+			if u, err = ReadUser(r.body); err == nil {
+				err = pass(u, r.rules.admitUser(u), v.User)
+			}
+		case frameRole:
+			var role Role
+			if role, err = ReadRole(r.body); err == nil {
+				err = pass(role, r.rules.admitRole(role), v.Role)
+			}
 		case frameLease:
 			l := Lease{n[1], n[2], uint64(n[3])}
-			if err = r.rules.admitLease(l); err == nil {
-				err = lease(l)
-			}
+			err = pass(l, r.rules.admitLease(l), v.Lease)
 		case frameRecord:
 			c := Record{n[1], n[2], n[3] != 0, b[4]}
-			if err = r.rules.admitRecord(c); err == nil {
-				err = record(c)
-			}
+			err = pass(c, r.rules.admitRecord(c), v.Record)
 		case frameEnd:
 			if _, err = r.r.ReadByte(); err == io.EOF {
-				return nil
+				return r.rules.admitEnd()
 			} else if err == nil {
 				err = invalid("bytes after its end")
 			}
@@ -77,6 +101,14 @@ func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error 
 			return err
 		}
 	}
+}
+
+// pass gives an item to use, unless it has a fault.
+func pass[T any](item T, fault error, use func(T) error) error {
+	if fault != nil || use == nil {
+		return fault
+	}
+	return use(item)
 }
 
 func (r *Reader) frame() (kind byte, err error) {

@@ -1,4 +1,5 @@
-// Package state writes and reads the snapshot of a keyspace: a head, the leases by rising id, and the records by rising revision.
+// Package state writes and reads the snapshot of a keyspace: a head, the users and then the roles by rising name, the leases by
+// rising id, and the records by rising revision.
 //
 // Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was written can be restored. The
 // stream has no checksum, because snapshot files and archives have their own.
@@ -11,8 +12,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// magic begins a stream. Its last byte is the format.
-const magic = "FLKS\x01"
+// A stream begins with one of these. The last byte is the format. Only a keyspace whose users or roles have ever changed has the
+// second, so version 0.2 reads all others, and refuses this one instead of dropping its users.
+const (
+	magic     = "FLKS\x01"
+	magicAuth = "FLKS\x02"
+)
 
 // The types of frames.
 const (
@@ -20,6 +25,8 @@ const (
 	frameLease
 	frameRecord
 	frameEnd
+	frameUser
+	frameRole
 )
 
 // Limits of a state.
@@ -41,13 +48,21 @@ const (
 // ErrInvalid says that a stream breaks the rules of the format.
 var ErrInvalid = errors.New("invalid state of a keyspace")
 
-// Head is what a keyspace has besides leases and records.
+// Head is what a keyspace has besides users, roles, leases and records.
 type Head struct {
 	Revision  int64  // at least 1
 	Compacted int64  // -1 before the first compaction, as in etcd
 	Quota     int64  // 0 for the default
 	Stamp     uint64 // the last one given to a lease
 	Alarms    []Alarm
+	Auth      Auth
+}
+
+func (h Head) magic() string {
+	if h.Auth.Revision != 0 {
+		return magicAuth
+	}
+	return magic
 }
 
 // Alarm is a raised alarm. Member is 0 if the keyspace has raised it itself.
@@ -78,7 +93,8 @@ func (h Head) Append(b []byte) []byte {
 	for _, a := range h.Alarms {
 		b = mvccwire.AppendBytes(b, 5, a.Append(nil))
 	}
-	return b
+	b = mvccwire.AppendBool(mvccwire.AppendInt(b, 6, int64(h.Auth.Revision)), 7, h.Auth.Enabled)
+	return mvccwire.AppendInt(b, 8, int64(h.Auth.EnabledAt))
 }
 
 // Append appends a as etcd's AlarmMember.
@@ -88,11 +104,11 @@ func (a Alarm) Append(b []byte) []byte {
 
 // ReadHead decodes what Head.Append wrote.
 func ReadHead(b []byte) (Head, error) {
-	var n [5]int64
+	var n [9]int64
 	if mvccwire.Decode(b, n[:], nil) != nil {
 		return Head{}, invalid("malformed head")
 	}
-	h := Head{Revision: n[1], Compacted: n[2], Quota: n[3], Stamp: uint64(n[4])}
+	h := Head{Revision: n[1], Compacted: n[2], Quota: n[3], Stamp: uint64(n[4]), Auth: Auth{uint64(n[6]), n[7] != 0, uint64(n[8])}}
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
 		if f.Number != 5 {
 			continue
@@ -114,13 +130,17 @@ func (h Head) check() error {
 	if h.Revision < 1 || h.Revision > maxRevision || h.Compacted < -1 || h.Compacted > h.Revision || h.Quota < 0 || len(h.Alarms) > MaxAlarms {
 		return invalid("revision %d, compacted at %d, quota %d, %d alarms", h.Revision, h.Compacted, h.Quota, len(h.Alarms))
 	}
+	if !h.Auth.valid() {
+		return invalid("Auth revision %d, switched on at %d", h.Auth.Revision, h.Auth.EnabledAt)
+	}
 	return nil
 }
 
-// rules checks each lease and record against the head and its predecessor.
+// rules checks each user, role, lease and record against the head and its predecessor.
 type rules struct {
 	head                 Head
 	lease, revision, sub int64 // the last seen
+	authRules
 }
 
 func (r *rules) admitLease(l Lease) error {

@@ -21,9 +21,21 @@ type Writer struct {
 // NewWriter begins a stream with its head.
 func NewWriter(to io.Writer, h Head) *Writer {
 	w := &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, body: h.Append(nil)}
-	w.write([]byte(magic))
+	w.write([]byte(h.magic()))
 	w.err = w.frame(frameHead, nil, h.check())
 	return w
+}
+
+// User writes the next user. Names rise.
+func (w *Writer) User(u User) error {
+	w.body = u.Append(w.body)
+	return w.frame(frameUser, nil, w.rules.admitUser(u))
+}
+
+// Role writes the next role. Names rise.
+func (w *Writer) Role(r Role) error {
+	w.body = r.Append(w.body)
+	return w.frame(frameRole, nil, w.rules.admitRole(r))
 }
 
 // Lease writes the next lease. Ids rise as signed numbers.
@@ -41,7 +53,7 @@ func (w *Writer) Record(r Record) error {
 
 // Close ends the stream. It leaves the underlying writer open.
 func (w *Writer) Close() error {
-	if w.frame(frameEnd, nil, nil) == nil {
+	if w.frame(frameEnd, nil, w.rules.admitEnd()) == nil {
 		w.err = w.w.Flush()
 	}
 	return w.err

@@ -18,6 +18,7 @@ import (
 // A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
+	magicNewer  = "FLKT\x02" // see CommitNewer
 	pageBytes   = 4096
 	headerBytes = pageBytes
 	firstNode   = 2 * headerBytes
@@ -91,7 +92,10 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		}
 		body, ok := bytes.CutPrefix(h[4:], []byte(magic))
 		if !ok {
-			return v, nil, fmt.Errorf("%s has format %q, and this program reads %q: start a newer one", path, string(h[4:4+len(magic)]), magic)
+			body, ok = bytes.CutPrefix(h[4:], []byte(magicNewer))
+		}
+		if !ok {
+			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one", path, string(h[4:4+len(magic)]), magicNewer)
 		}
 		if n, rest := order.Uint64(body), body[34:]; n > f.commits {
 			f.commits, v = n, Version{File: f, root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}
@@ -105,7 +109,12 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 }
 
 // Commit makes v the durable content of its file, together with a note of up to 4,000 bytes.
-func (v Version) Commit(note []byte) error {
+func (v Version) Commit(note []byte) error { return v.commit(magic, note) }
+
+// CommitNewer is Commit for content that version 0.2 would misread. The file gets format 2, which differs only in that 0.2 refuses it.
+func (v Version) CommitNewer(note []byte) error { return v.commit(magicNewer, note) }
+
+func (v Version) commit(magic string, note []byte) error {
 	f := v.File
 	if err := f.Sync(); err != nil {
 		return err

@@ -1,0 +1,272 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"slices"
+	"unicode/utf8"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// authRequest is a request of etcd's Auth service.
+type authRequest struct {
+	call       mvccwire.AuthCall
+	name       string            // of the user or role that it is about
+	role       string            // that a user gets or loses
+	hash       []byte            // in base64
+	noPassword bool              // for a new user
+	permission *state.Permission // that a role gets or loses
+}
+
+// parseAuth decodes the message of OpAuth, which must have exactly one call.
+func parseAuth(message []byte) (r authRequest, err error) {
+	_, message, _ = mvccwire.CutCaller(message)
+	f := mvccwire.Fields{Rest: message}
+	var b [5][]byte
+	if !f.Next() || f.Bytes == nil || len(f.Rest) > 0 || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
+		return r, mvccwire.ErrMalformed
+	}
+	r.call, r.name = mvccwire.AuthCall(f.Number), string(b[1])
+	var password []byte
+	switch r.call {
+	case mvccwire.UserAdd:
+		var options [2]int64
+		err = mvccwire.Decode(b[3], options[:], nil)
+		password, r.hash, r.noPassword = b[2], b[4], options[1] != 0
+	case mvccwire.UserChangePassword:
+		password, r.hash = b[2], b[3]
+	case mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
+		r.role = string(b[2])
+	case mvccwire.RoleGrantPermission:
+		if b[2] != nil {
+			r.permission = new(state.Permission)
+			*r.permission, err = state.ReadPermission(b[2])
+		}
+	case mvccwire.RoleRevokePermission:
+		r.permission = &state.Permission{Key: b[2], End: b[3]}
+	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
+	default:
+		if !r.isQuery() {
+			err = mvccwire.ErrMalformed
+		}
+	}
+	// A password must stay out of the log. A name that is not UTF-8 would make the list of names unreadable for clients.
+	if len(password) > 0 || (r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd) && !utf8.ValidString(r.name) {
+		err = mvccwire.ErrMalformed
+	}
+	return r, err
+}
+
+func (r *authRequest) isQuery() bool {
+	switch r.call {
+	case mvccwire.AuthStatus, mvccwire.UserGet, mvccwire.UserList, mvccwire.RoleGet, mvccwire.RoleList:
+		return true
+	}
+	return false
+}
+
+// authRevision returns the Auth revision as etcd counts it.
+func (h *head) authRevision() uint64 { return max(h.Auth.Revision, 1) }
+
+// serveAuth carries out a command or answers a query of OpAuth.
+func (d *draft) serveAuth(message []byte) error {
+	r, err := parseAuth(message)
+	if err != nil || r.isQuery() != d.isQuery {
+		return mvccwire.ErrMalformed
+	}
+	// Everybody may ask whether Auth is on, and a user may read itself and its roles.
+	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name || r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
+	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
+		return err
+	}
+	switch r.call {
+	case mvccwire.AuthEnable:
+		return d.enableAuth()
+	case mvccwire.AuthDisable:
+		if d.Auth.Enabled {
+			d.Auth.Enabled, d.Auth.Revision = false, d.Auth.Revision+1
+		}
+		return nil
+	case mvccwire.UserAdd, mvccwire.UserDelete, mvccwire.UserChangePassword, mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
+		err = d.changeUser(&r)
+	case mvccwire.RoleAdd, mvccwire.RoleDelete, mvccwire.RoleGrantPermission, mvccwire.RoleRevokePermission:
+		err = d.changeRole(&r)
+	default:
+		return d.describeAuth(&r)
+	}
+	d.spillIfFull()
+	return err
+}
+
+// enableAuth leaves the Auth revision as it is, like etcd.
+func (d *draft) enableAuth() error {
+	switch root, found := d.user(state.Root); {
+	case d.Auth.Enabled:
+	case !found:
+		return mvccwire.ErrRootUserNotFound
+	case !slices.Contains(root.Roles, state.Root):
+		return mvccwire.ErrRootRoleMissing
+	default:
+		d.Auth.Enabled, d.Auth.EnabledAt = true, d.Auth.Revision
+	}
+	return nil
+}
+
+// changeUser and changeRole count the change first. A refusal takes that back with the rest of the head.
+func (d *draft) changeUser(r *authRequest) error {
+	u, found := d.user(r.name)
+	at, isMember := slices.BinarySearch(u.Roles, r.role)
+	if r.call == mvccwire.UserGrantRole && isMember && (r.role == state.Root || d.hasRole(r.role)) {
+		return nil
+	}
+	d.Auth.Revision = d.authRevision() + 1
+	switch keepsRoot := d.Auth.Enabled && r.name == state.Root; {
+	case r.call == mvccwire.UserAdd && r.name == "":
+		return mvccwire.ErrUserEmpty
+	case r.call == mvccwire.UserAdd && found:
+		return mvccwire.ErrUserExists
+	case r.call == mvccwire.UserAdd:
+		return d.setPassword(&state.User{Name: r.name, NoPassword: r.noPassword}, r.hash)
+	case keepsRoot && (r.call == mvccwire.UserDelete || r.call == mvccwire.UserRevokeRole && r.role == state.Root):
+		return mvccwire.ErrInvalidAuthManagement
+	case !found:
+		return mvccwire.ErrUserNotFound
+	case r.call == mvccwire.UserDelete:
+		return d.setUser(r.name, nil)
+	case r.call == mvccwire.UserChangePassword:
+		return d.setPassword(&u, r.hash)
+	case r.call == mvccwire.UserGrantRole && r.role != state.Root && !d.hasRole(r.role): // root can be granted without being added
+		return mvccwire.ErrRoleNotFound
+	case r.call == mvccwire.UserGrantRole:
+		u.Roles = slices.Insert(u.Roles, at, r.role)
+	case !isMember:
+		return mvccwire.ErrRoleNotGranted
+	default:
+		u.Roles = slices.Delete(u.Roles, at, at+1)
+	}
+	return d.setUser(r.name, &u)
+}
+
+func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
+
+// setPassword stores u with a new password, which ends its logins. A user without a password stays so.
+func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
+	if u.Hash, u.Since = nil, d.Auth.Revision; !u.NoPassword {
+		if u.Hash, err = base64.StdEncoding.AppendDecode(nil, hash); err != nil {
+			return mvccwire.ErrNoPasswordUser // etcd's answer
+		}
+	}
+	return d.setUser(u.Name, u)
+}
+
+func (d *draft) changeRole(r *authRequest) error {
+	role, found := d.role(r.name)
+	d.Auth.Revision = d.authRevision() + 1
+	switch grants := r.call == mvccwire.RoleGrantPermission; {
+	case r.call == mvccwire.RoleAdd && r.name == "":
+		return mvccwire.ErrRoleEmpty
+	case r.call == mvccwire.RoleAdd && found:
+		return mvccwire.ErrRoleExists
+	case r.call == mvccwire.RoleAdd:
+		role.Name = r.name
+	case grants && r.permission == nil:
+		return mvccwire.ErrPermissionNotGiven
+	case grants && !validRange(*r.permission), r.call == mvccwire.RoleDelete && d.Auth.Enabled && r.name == state.Root:
+		return mvccwire.ErrInvalidAuthManagement
+	case !found:
+		return mvccwire.ErrRoleNotFound
+	case r.call == mvccwire.RoleDelete:
+		return cmp.Or(d.setRole(r.name, nil), d.revokeFromAll(r.name))
+	case grants:
+		role.Permissions = withPermission(role.Permissions, *r.permission)
+	default:
+		count := len(role.Permissions)
+		role.Permissions = slices.DeleteFunc(role.Permissions, func(p state.Permission) bool { return sameRange(p, *r.permission) })
+		if len(role.Permissions) == count {
+			return mvccwire.ErrPermissionNotGranted
+		}
+	}
+	return d.setRole(r.name, &role)
+}
+
+func sameRange(a, b state.Permission) bool {
+	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.End, b.End)
+}
+
+// withPermission adds p to a list that is sorted by key. As in etcd, p replaces a permission for the same range only if that is the
+// first one with its key.
+func withPermission(list []state.Permission, p state.Permission) []state.Permission {
+	at, _ := slices.BinarySearchFunc(list, p, func(a, b state.Permission) int { return bytes.Compare(a.Key, b.Key) })
+	if at < len(list) && sameRange(list[at], p) {
+		list[at] = p
+		return list
+	}
+	for at < len(list) && bytes.Equal(list[at].Key, p.Key) {
+		at++
+	}
+	return slices.Insert(list, at, p)
+}
+
+// revokeFromAll takes a role from its users. It finds one at a time, because the tables must not change during a scan.
+func (d *draft) revokeFromAll(role string) error {
+	for from := ""; ; {
+		var u state.User
+		at, isMember := 0, false
+		d.eachEntry(tableUsers, from, func(_, value []byte) bool {
+			u, _ = state.ReadUser(value)
+			at, isMember = slices.BinarySearch(u.Roles, role)
+			return !isMember
+		})
+		if !isMember || d.data.Err != nil {
+			return nil
+		}
+		u.Roles, from = slices.Delete(u.Roles, at, at+1), u.Name+"\x00"
+		d.stage(int(u.Size()))
+		if err := d.setUser(u.Name, &u); err != nil {
+			return err
+		}
+		d.spillIfFull()
+	}
+}
+
+// describeAuth answers a query. Each response has its list, if any, as field 2.
+func (d *draft) describeAuth(r *authRequest) error {
+	var items [][]byte
+	switch r.call {
+	case mvccwire.AuthStatus:
+		d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 2, d.Auth.Enabled), 3, int64(d.authRevision()))
+		return nil
+	case mvccwire.UserList:
+		return d.listNames(tableUsers)
+	case mvccwire.RoleList:
+		return d.listNames(tableRoles)
+	case mvccwire.UserGet:
+		u, found := d.user(r.name)
+		if !found {
+			return mvccwire.ErrUserNotFound
+		}
+		for _, role := range u.Roles {
+			items = append(items, []byte(role))
+		}
+	case mvccwire.RoleGet:
+		role, found := d.role(r.name)
+		if !found {
+			return mvccwire.ErrRoleNotFound
+		} else if r.name == state.Root {
+			role.Permissions = []state.Permission{{Type: readWrite, End: []byte{0}}}
+		}
+		for _, p := range role.Permissions {
+			items = append(items, p.Append(nil))
+		}
+	}
+	return d.answerList(2, slices.Values(items))
+}
+
+func (d *draft) listNames(table byte) error {
+	return d.answerList(2, func(yield func([]byte) bool) {
+		d.eachEntry(table, "", func(name, _ []byte) bool { return yield(name) })
+	})
+}

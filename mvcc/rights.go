@@ -1,0 +1,262 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// caller is the part of a draft that knows on whose behalf the current request runs.
+//
+// Rights are checked against the same draft that the request then reads or changes, so no change of rights can come between the
+// two. They follow from what the request says, and from the keys of the leases that it names. The zero value may do everything.
+type caller struct {
+	limited bool   // Auth is on, and the caller is neither the owner nor has the role root
+	name    string // of a limited caller
+	user    []byte // its encoded state.User, or nil if there is no such user
+
+	// What was found allowed last, for the next key of a transaction or a lease.
+	allowed [2]interval // by access
+	lease   int64
+}
+
+// identify sets d.caller for a request, and refuses one whose caller may do nothing.
+func (d *draft) identify(op mvccwire.Op, message []byte) error {
+	d.caller = caller{}
+	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a caller that a client has written,
+	// and apply the command without a look at it.
+	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
+		return nil
+	}
+	c, _, found := mvccwire.CutCaller(message)
+	switch {
+	case !found:
+		return nil
+	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire:
+		return mvccwire.ErrPermissionDenied // only the owner's
+	case !d.Auth.Enabled && !c.NeedsAuth:
+		return nil
+	case c.Login != 0 && (c.User == "" || !d.Auth.Enabled):
+		return mvccwire.ErrInvalidAuthToken
+	case c.User == "" && d.Auth.Enabled && op == mvccwire.OpAuth:
+		d.caller.limited = true // it may ask whether Auth is on
+		return nil
+	case c.User == "":
+		return mvccwire.ErrUserEmpty
+	case !d.Auth.Enabled:
+		return mvccwire.ErrInvalidAuthToken
+	}
+	user, isRoot, since := d.get(userKey(d.key[:0], c.User)), false, d.Auth.EnabledAt
+	for f := (mvccwire.Fields{Rest: user}); f.Next(); {
+		isRoot = isRoot || f.Number == state.UserRoleField && string(f.Bytes) == state.Root
+		if f.Number == state.UserSinceField {
+			since = max(since, uint64(f.Int))
+		}
+	}
+	// A login from a later revision reaches a replica that is behind, where the name may still be somebody else's.
+	if c.Login != 0 && (user == nil || c.Login < since || c.Login > d.Auth.Revision) {
+		return mvccwire.ErrInvalidAuthToken
+	}
+	d.caller, d.work = caller{limited: !isRoot, name: c.User, user: user}, 0
+	return nil
+}
+
+// roles yields the names of the caller's roles.
+func (c *caller) roles(yield func([]byte) bool) {
+	for f := (mvccwire.Fields{Rest: c.user}); f.Next(); {
+		if f.Number == state.UserRoleField && !yield(f.Bytes) {
+			return
+		}
+	}
+}
+
+func (c *caller) hasRole(name string) bool {
+	for role := range c.roles {
+		if string(role) == name {
+			return true
+		}
+	}
+	return false
+}
+
+// permitAdmin refuses a caller without the role root.
+func (d *draft) permitAdmin() error {
+	switch c := &d.caller; {
+	case !c.limited:
+		return nil
+	case c.name == "":
+		return mvccwire.ErrUserEmpty
+	case c.user == nil:
+		return mvccwire.ErrUserNotFound
+	}
+	return mvccwire.ErrPermissionDenied
+}
+
+// allowedUntil returns a key above key, up to which one of the caller's roles allows an access. It is empty if there is no end.
+// The seeks count as work of a command, since a user may have thousands of roles.
+func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
+	last := &d.caller.allowed[a]
+	if last.has(key) {
+		return last.end, nil
+	}
+	for role := range d.caller.roles {
+		d.step()
+		if d.work += lookupSteps; d.exhausted() && !d.isQuery {
+			return nil, mvccwire.ErrTooMuchWork
+		}
+		if *last = d.intervalAt(role, a, key); last.begin != nil {
+			return last.end, nil
+		}
+	}
+	return nil, mvccwire.ErrPermissionDenied
+}
+
+// permit refuses an access unless the caller's roles together allow it for every key that s could hold. As in etcd, a range that
+// ends before it begins needs the right to its first key.
+func (d *draft) permit(a access, s span) error {
+	for key := s.key; d.caller.limited; {
+		end, err := d.allowedUntil(a, key)
+		if err != nil || len(end) == 0 || string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0 {
+			return err
+		}
+		key = end
+	}
+	return nil
+}
+
+// permitLease refuses unless the caller has an access to every key of a lease. It looks at one key in each allowed interval.
+func (d *draft) permitLease(a access, id int64) (err error) {
+	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
+		first := next
+		next = nil
+		d.work += lookupSteps
+		d.eachAttached(id, first, func(key []byte) bool {
+			if next, err = d.allowedUntil(a, key); len(next) == 0 {
+				next = nil
+			}
+			return false
+		})
+	}
+	return err
+}
+
+// permitPut also asks for the other keys of the put's lease, as etcd does: whoever attaches a key could keep others from renewing
+// or revoking the lease.
+func (d *draft) permitPut(p *putRequest) error {
+	err := d.permit(writing, span{key: p.key})
+	if err == nil && p.lease != d.caller.lease {
+		err, d.caller.lease = d.permitLease(writing, p.lease), p.lease
+	}
+	if err == nil && p.withPrev {
+		err = d.permit(reading, span{key: p.key})
+	}
+	return err
+}
+
+func (d *draft) permitDelete(r *deleteRequest) error {
+	err := d.permit(writing, r.span)
+	if err == nil && r.withPrev {
+		err = d.permit(reading, r.span)
+	}
+	return err
+}
+
+// permitTxn checks both branches at every depth, whichever will run.
+func (d *draft) permitTxn(t *txnRequest) (err error) {
+	if !d.caller.limited {
+		return nil
+	}
+	for i := range t.compares {
+		if err := d.permit(reading, t.compares[i].span); err != nil {
+			return err
+		}
+	}
+	for _, op := range slices.Concat(t.branches[:]...) {
+		switch op := op.(type) {
+		case *rangeRequest:
+			err = d.permit(reading, op.span)
+		case *putRequest:
+			err = d.permitPut(op)
+		case *deleteRequest:
+			err = d.permitDelete(op)
+		case *txnRequest:
+			err = d.permitTxn(op)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// permitOther checks a request whose message is the numbers n. What it does not name needs the role root.
+func (d *draft) permitOther(op mvccwire.Op, n [4]int64) (err error) {
+	switch {
+	case !d.caller.limited:
+	case op == mvccwire.OpLeaseRevoke || op == mvccwire.OpLeaseRenew:
+		return d.permitLease(writing, n[1])
+	case op == mvccwire.OpLeaseInfo && n[2] != 0:
+		return d.permitLease(reading, n[1])
+	case op == mvccwire.OpLeases:
+		d.eachLease(func(l Lease) bool {
+			err = d.permitLease(reading, l.ID)
+			return err == nil
+		})
+	case op == mvccwire.OpLeaseGrant || op == mvccwire.OpLeaseInfo || op == mvccwire.OpSummary:
+	case op == mvccwire.OpAlarm && n[1] == alarmGet:
+	default:
+		return d.permitAdmin()
+	}
+	return err
+}
+
+// answerPermit answers OpPermit.
+func (d *draft) answerPermit(message []byte) error {
+	var n [2]int64
+	var b [4][]byte
+	err := mvccwire.Decode(message, n[:], b[:])
+	s := span{b[2], b[3]}
+	if len(s.key) == 0 {
+		s.key = []byte{0} // the least key, as in a watch
+	}
+	switch mvccwire.Need(n[1]) {
+	case mvccwire.NeedUser:
+	case mvccwire.NeedRead:
+		err = cmp.Or(err, d.permit(reading, s))
+	case mvccwire.NeedWrite:
+		err = cmp.Or(err, d.permit(writing, s))
+	case mvccwire.NeedAdmin:
+		err = cmp.Or(err, d.permitAdmin())
+	default:
+		err = mvccwire.ErrMalformed
+	}
+	d.out = d.credentials().Append(d.out)
+	return err
+}
+
+// answerCredentials answers OpCredentials.
+func (d *draft) answerCredentials(message []byte) error {
+	var b [2][]byte
+	err := mvccwire.Decode(message, nil, b[:])
+	c := d.credentials()
+	if u, found := d.user(string(b[1])); found {
+		c.Found, c.Hash, c.NoPassword = true, u.Hash, u.NoPassword
+	}
+	d.out = c.Append(d.out)
+	return err
+}
+
+// credentials returns those of no user.
+func (d *draft) credentials() mvccwire.Credentials {
+	c := mvccwire.Credentials{Enabled: d.Auth.Enabled, Revision: d.authRevision(), HasUsers: d.Auth.Enabled}
+	if !c.HasUsers && d.authBytes > 0 {
+		d.eachEntry(tableUsers, "", func(_, _ []byte) bool {
+			c.HasUsers = true
+			return false
+		})
+	}
+	return c
+}

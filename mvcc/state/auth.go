@@ -1,0 +1,204 @@
+package state
+
+import (
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// Root is the name of the role that may do everything, and of the user who must have it while Auth is on.
+const Root = "root"
+
+// Limits of users and roles, in bytes as their Size counts them. The text of mvccwire.ErrAuthTooLarge names them.
+const (
+	MaxAuth = 16 << 20 // all users and roles of a keyspace
+	MaxUser = 64 << 10
+	MaxRole = 1 << 20
+	MaxName = 1 << 10
+)
+
+// What a user, a role or a permission, and a user's membership in a role count besides their bytes.
+const (
+	authOverhead       = 64
+	membershipOverhead = 8
+)
+
+// Auth is the head of a keyspace's users and roles. It is zero until they change for the first time.
+type Auth struct {
+	Revision  uint64 // counts the changes as etcd does, which begins at 1
+	Enabled   bool
+	EnabledAt uint64 // the Revision at which Auth was last switched on; earlier logins do not count
+}
+
+// User is one of etcd's users.
+type User struct {
+	Name       string
+	Hash       []byte   // bcrypt's, of the password
+	Roles      []string // rising
+	NoPassword bool
+	Since      uint64 // the Auth revision that gave the user its password; earlier logins do not count
+}
+
+// Role is one of etcd's roles.
+type Role struct {
+	Name        string
+	Permissions []Permission
+}
+
+// Permission allows something in a range of keys, which is written as in a RangeRequest.
+type Permission struct {
+	Type     int32 // etcd's: 0 read, 1 write, 2 both
+	Key, End []byte
+}
+
+// The fields of an encoded User that a check of rights reads without decoding the rest.
+const (
+	UserRoleField  = 3
+	UserSinceField = 5
+)
+
+// Size returns what u counts towards the quota and MaxAuth.
+func (u User) Size() int64 {
+	size := authOverhead + len(u.Name) + len(u.Hash)
+	for _, role := range u.Roles {
+		size += membershipOverhead + len(role)
+	}
+	return int64(size)
+}
+
+// Size returns what r counts towards the quota and MaxAuth.
+func (r Role) Size() int64 {
+	size := authOverhead + len(r.Name)
+	for _, p := range r.Permissions {
+		size += authOverhead + len(p.Key) + len(p.End)
+	}
+	return int64(size)
+}
+
+// Fits reports whether u is within the limits for one user.
+func (u User) Fits() bool { return len(u.Name) <= MaxName && u.Size() <= MaxUser }
+
+// Fits reports whether r is within the limits for one role.
+func (r Role) Fits() bool { return len(r.Name) <= MaxName && r.Size() <= MaxRole }
+
+// Append appends u as etcd stores it, and Since as a further field unless it is 0.
+func (u User) Append(b []byte) []byte {
+	b = appendUnlessEmpty(mvccwire.AppendBytes(b, 1, []byte(u.Name)), 2, u.Hash)
+	for _, role := range u.Roles {
+		b = mvccwire.AppendBytes(b, UserRoleField, []byte(role))
+	}
+	b = mvccwire.AppendBytes(b, 4, mvccwire.AppendBool(nil, 1, u.NoPassword))
+	return mvccwire.AppendInt(b, UserSinceField, int64(u.Since))
+}
+
+// Append appends r as etcd stores it.
+func (r Role) Append(b []byte) []byte {
+	b = mvccwire.AppendBytes(b, 1, []byte(r.Name))
+	for _, p := range r.Permissions {
+		b = mvccwire.AppendBytes(b, 2, p.Append(nil))
+	}
+	return b
+}
+
+// Append appends p as etcd's message of that name.
+func (p Permission) Append(b []byte) []byte {
+	return appendUnlessEmpty(appendUnlessEmpty(mvccwire.AppendInt(b, 1, int64(p.Type)), 2, p.Key), 3, p.End)
+}
+
+func appendUnlessEmpty(b []byte, number int, v []byte) []byte {
+	if len(v) == 0 {
+		return b
+	}
+	return mvccwire.AppendBytes(b, number, v)
+}
+
+// ReadUser decodes what User.Append wrote. Hash is part of message.
+func ReadUser(message []byte) (User, error) {
+	var n [UserSinceField + 1]int64
+	var b [5][]byte
+	var options [2]int64
+	if mvccwire.Decode(message, n[:], b[:]) != nil || mvccwire.Decode(b[4], options[:], nil) != nil {
+		return User{}, invalid("malformed user")
+	}
+	u := User{Name: string(b[1]), Hash: b[2], NoPassword: options[1] != 0, Since: uint64(n[UserSinceField])}
+	// A user beyond the limit is refused anyway, so a long message need not be decoded to its end.
+	for f := (mvccwire.Fields{Rest: message}); f.Next() && len(u.Roles) <= MaxUser/membershipOverhead; {
+		if f.Number == UserRoleField && f.Bytes != nil {
+			u.Roles = append(u.Roles, string(f.Bytes))
+		}
+	}
+	return u, nil
+}
+
+// ReadRole decodes what Role.Append wrote. The keys of its permissions are parts of message.
+func ReadRole(message []byte) (r Role, err error) {
+	f := mvccwire.Fields{Rest: message}
+	for err == nil && f.Next() && len(r.Permissions) <= MaxRole/authOverhead {
+		if f.Number == 1 && f.Bytes != nil {
+			r.Name = string(f.Bytes)
+		} else if f.Number == 2 && f.Bytes != nil {
+			var p Permission
+			p, err = ReadPermission(f.Bytes)
+			r.Permissions = append(r.Permissions, p)
+		}
+	}
+	if err != nil || f.Err != nil {
+		return Role{}, invalid("malformed role")
+	}
+	return r, nil
+}
+
+// ReadPermission decodes what Permission.Append wrote. Key and End are parts of message.
+func ReadPermission(message []byte) (Permission, error) {
+	var n [2]int64
+	var b [4][]byte
+	err := mvccwire.Decode(message, n[:], b[:])
+	return Permission{int32(n[1]), b[2], b[3]}, err
+}
+
+func (a Auth) valid() bool {
+	return a.Revision <= maxRevision && a.EnabledAt <= a.Revision && (a.Revision > 0 || !a.Enabled)
+}
+
+// authRules is the part of the rules that has seen the users and roles so far.
+type authRules struct {
+	user, role string // the last seen
+	authSize   int64
+	hasRoot    bool
+}
+
+func (r *rules) admitUser(u User) error {
+	if u.Name <= r.user || r.role != "" || u.Since > r.head.Auth.Revision || !u.Fits() {
+		return invalid("user %.40q is out of order or too large", u.Name)
+	}
+	for i := 1; i < len(u.Roles); i++ {
+		if u.Roles[i] <= u.Roles[i-1] {
+			return invalid("the roles of user %.40q are out of order", u.Name)
+		}
+	}
+	r.user, r.hasRoot = u.Name, r.hasRoot || u.Name == Root && slices.Contains(u.Roles, Root)
+	return r.admitAuth(u.Size())
+}
+
+func (r *rules) admitRole(role Role) error {
+	if role.Name <= r.role || !role.Fits() {
+		return invalid("role %.40q is out of order or too large", role.Name)
+	}
+	r.role = role.Name
+	return r.admitAuth(role.Size())
+}
+
+func (r *rules) admitAuth(size int64) error {
+	if r.authSize += size; r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {
+		return invalid("users and roles are out of place or too large")
+	}
+	return nil
+}
+
+// admitEnd refuses a keyspace that nobody could administer. A copy that has left the users out ends here too.
+func (r *rules) admitEnd() error {
+	if r.head.Auth.Enabled && !r.hasRoot {
+		return invalid("Auth is on, but there is no user root with the role root")
+	}
+	return nil
+}

@@ -1,0 +1,197 @@
+package mvcc
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// Users and roles are in tables of the file, like keys, so they take no memory while nobody asks for them. A role's permissions
+// are there twice: as they were granted, for the answers of the Auth service, and merged into disjoint intervals, so that a check
+// is one seek however many the role has. The intervals follow from the role, and are in no snapshot.
+
+// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, which adds readWrite.
+type access byte
+
+const (
+	reading access = iota
+	writing
+
+	readWrite = 2
+)
+
+// maxSpelledRole is the longest name of a role that the table of intervals spells out. It has the SHA-256 of a longer one.
+const maxSpelledRole = 64
+
+// What follows the role and the access in a key of the table of intervals.
+const (
+	endsAt = iota // and then the end
+	endless
+)
+
+// interval has the keys from begin on and below end. An empty end is above all keys.
+type interval struct{ begin, end []byte }
+
+func (i interval) has(key []byte) bool {
+	return i.begin != nil && bytes.Compare(i.begin, key) <= 0 && (len(i.end) == 0 || bytes.Compare(key, i.end) < 0)
+}
+
+func userKey(b []byte, name string) []byte { return append(append(b, tableUsers), name...) }
+func roleKey(b []byte, name string) []byte { return append(append(b, tableRoles), name...) }
+
+// intervalsKey returns what the keys of a role's intervals for one access begin with.
+func intervalsKey(b, role []byte, a access) []byte {
+	if len(role) > maxSpelledRole {
+		sum := sha256.Sum256(role)
+		return append(append(append(b, tableIntervals, maxSpelledRole+1), sum[:]...), byte(a))
+	}
+	return append(append(append(b, tableIntervals, byte(len(role))), role...), byte(a))
+}
+
+// intervalsOf returns the keys for which permissions allow an access, in order. Ranges that overlap or touch become one.
+func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
+	var all []interval
+	for _, p := range permissions {
+		i := interval{p.Key, p.End}
+		if len(p.End) == 0 {
+			i.end = append(slices.Clip(p.Key), 0)
+		} else if string(p.End) == "\x00" {
+			i.end = nil
+		}
+		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) { // an old etcd has stored ranges that are not valid
+			all = append(all, i)
+		}
+	}
+	slices.SortFunc(all, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
+	for _, i := range all {
+		switch last := len(merged) - 1; {
+		case last < 0 || !merged[last].has(i.begin) && !bytes.Equal(merged[last].end, i.begin):
+			merged = append(merged, i)
+		case merged[last].end != nil && (i.end == nil || bytes.Compare(i.end, merged[last].end) > 0):
+			merged[last].end = i.end
+		}
+	}
+	return merged
+}
+
+func validRange(p state.Permission) bool {
+	return len(p.Key) > 0 && (len(p.End) == 0 || string(p.End) == "\x00" || bytes.Compare(p.Key, p.End) < 0)
+}
+
+// intervalAt returns the interval in which a role allows an access to key, or the zero interval.
+func (d *draft) intervalAt(role []byte, a access, key []byte) (found interval) {
+	d.key = intervalsKey(d.key[:0], role, a)
+	n := len(d.key)
+	d.value = append(append(d.value[:0], d.key...), endless+1)
+	d.key = append(append(append(d.key, endsAt), key...), 0)
+	d.data.Scan(d.key, d.value, func(end, begin []byte) bool {
+		if bytes.Compare(begin, key) <= 0 {
+			found = interval{begin, end[n+1:]}
+		}
+		return false
+	})
+	return found
+}
+
+func (d *draft) user(name string) (_ state.User, found bool) {
+	value := d.get(userKey(d.key[:0], name))
+	u, _ := state.ReadUser(value) // it was checked before it was stored
+	return u, value != nil
+}
+
+func (d *draft) role(name string) (_ state.Role, found bool) {
+	value := d.get(roleKey(d.key[:0], name))
+	r, _ := state.ReadRole(value) // it was checked before it was stored
+	return r, value != nil
+}
+
+// eachEntry yields the names and values of the table of users or of roles, from a name on.
+func (d *draft) eachEntry(table byte, from string, yield func(name, value []byte) bool) {
+	d.data.Scan(append([]byte{table}, from...), []byte{table + 1}, func(key, value []byte) bool {
+		d.stepOver(len(value))
+		return yield(key[1:], value)
+	})
+}
+
+// setUser stores a user under its name, or removes it if u is nil.
+func (d *draft) setUser(name string, u *state.User) error {
+	if old, found := d.user(name); found {
+		d.authBytes -= old.Size()
+	}
+	if u == nil {
+		d.set(userKey(d.key[:0], name), nil)
+		return nil
+	}
+	if d.authBytes += u.Size(); !u.Fits() || d.authBytes > state.MaxAuth {
+		return mvccwire.ErrAuthTooLarge
+	}
+	d.set(userKey(d.key[:0], name), u.Append(nil))
+	return nil
+}
+
+// setRole stores a role under its name, or removes it if r is nil.
+func (d *draft) setRole(name string, r *state.Role) error {
+	old, found := d.role(name)
+	if found {
+		d.authBytes -= old.Size()
+	}
+	var value []byte
+	var permissions []state.Permission
+	if r != nil {
+		if d.authBytes += r.Size(); !r.Fits() || d.authBytes > state.MaxAuth {
+			return mvccwire.ErrAuthTooLarge
+		}
+		value, permissions = r.Append(nil), r.Permissions
+	}
+	d.stage(len(value))
+	d.set(roleKey(d.key[:0], name), value)
+	for _, a := range [...]access{reading, writing} {
+		d.replaceIntervals(intervalsKey(nil, []byte(name), a), intervalsOf(old.Permissions, a), intervalsOf(permissions, a))
+	}
+	return nil
+}
+
+// replaceIntervals writes only the difference, because a grant changes few of a role's intervals.
+func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
+	key := func(i interval) []byte {
+		if i.end == nil {
+			return append(append(d.key[:0], prefix...), endless)
+		}
+		return append(append(append(d.key[:0], prefix...), endsAt), i.end...)
+	}
+	lacks := func(list []interval, i interval) bool {
+		at, found := slices.BinarySearchFunc(list, i, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
+		return !found || !bytes.Equal(list[at].end, i.end)
+	}
+	for _, i := range old {
+		if lacks(next, i) {
+			d.set(key(i), nil)
+		}
+	}
+	for _, i := range next {
+		if lacks(old, i) {
+			d.set(key(i), i.begin)
+		}
+	}
+}
+
+// writeAuth writes the users and roles of a snapshot.
+func (d *draft) writeAuth(w *state.Writer) (err error) {
+	if d.Auth.Revision == 0 {
+		return nil
+	}
+	d.eachEntry(tableUsers, "", func(_, value []byte) bool {
+		u, _ := state.ReadUser(value)
+		err = w.User(u)
+		return err == nil
+	})
+	d.eachEntry(tableRoles, "", func(_, value []byte) bool {
+		r, _ := state.ReadRole(value)
+		err = w.Role(r) // after an error, that error
+		return err == nil
+	})
+	return err
+}

@@ -20,6 +20,7 @@ const (
 	leaseBucket = "lease"
 	metaBucket  = "meta"
 	alarmBucket = "alarm"
+	authBucket  = "auth"
 	userBucket  = "authUsers"
 	roleBucket  = "authRoles"
 

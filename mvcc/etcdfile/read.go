@@ -25,6 +25,8 @@ type Summary struct {
 	Size     int64 // as the quota counts it
 	// Notes name what was left out or could not be checked.
 	Notes []string
+	// HasAuth says that the file has users or roles. Version 0.2 cannot read the state then.
+	HasAuth bool
 }
 
 // ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a keyspace. It also takes a member's bare
@@ -53,7 +55,7 @@ func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	} else if errors.Is(err, state.ErrInvalid) {
 		err = faultf("the file is damaged: %v", err)
 	}
-	return Summary{d.head.Revision, d.size, d.notes}, err
+	return Summary{d.head.Revision, d.size, d.notes, d.head.Auth.Revision != 0}, err
 }
 
 // database is etcd's database while it is converted.
@@ -68,10 +70,13 @@ func (d *database) convert(to io.Writer) error {
 	if err := d.readHead(); err != nil {
 		return err
 	}
-	if err := d.noteOmissions(); err != nil {
+	if err := cmp.Or(d.readAuthHead(), d.noteOmissions()); err != nil {
 		return err
 	}
 	w := state.NewWriter(to, d.head)
+	if err := d.copyAuth(w); err != nil {
+		return err
+	}
 	for _, negative := range []bool{true, false} { // etcd sorts ids as unsigned numbers
 		if err := d.copyLeases(w, negative); err != nil {
 			return err
@@ -135,14 +140,8 @@ func (d *database) readMeta(key, value []byte) error {
 }
 
 func (d *database) noteOmissions() error {
-	var users, roles, alarms int
-	count := func(bucket string, n *int) error {
-		return d.each(bucket, func(_, _ []byte) error { *n++; return nil })
-	}
-	err := cmp.Or(count(userBucket, &users), count(roleBucket, &roles), count(alarmBucket, &alarms))
-	if users+roles > 0 {
-		d.notes = append(d.notes, fmt.Sprintf("etcd's users (%d) and roles (%d) are left out: certificates say who may use a keyspace", users, roles))
-	}
+	alarms := 0
+	err := d.each(alarmBucket, func(_, _ []byte) error { alarms++; return nil })
 	if alarms > 0 {
 		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source", alarms))
 	}

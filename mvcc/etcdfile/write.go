@@ -16,7 +16,7 @@ import (
 )
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
-var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, "auth", "cluster", "members", "members_removed"}
+var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, "cluster", "members", "members_removed"}
 
 // Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a snapshot.
 type Database struct {
@@ -79,7 +79,10 @@ func (b *builder) build(from *state.Reader) (size int64, err error) {
 			return 0, err
 		}
 	}
-	if err := from.Each(b.lease, b.record); err != nil {
+	if err := from.Visit(state.Visitor{User: b.user, Role: b.role, Lease: b.lease, Record: b.record}); err != nil {
+		return 0, err
+	}
+	if err := b.authHead(from.Head().Auth); err != nil {
 		return 0, err
 	}
 	if err := b.head(from.Head()); err != nil {

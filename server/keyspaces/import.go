@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/internal/diskspace"
 	"flotilla/internal/pause"
+	"flotilla/internal/upgrade"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/raft/wire"
 )
@@ -44,6 +45,9 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 		buffered := bufio.NewWriterSize(to, handOverBytes)
 		if summary, fault = etcdfile.ToState(ctx, buffered, share.Reader(ctx, r), n.files.dir, quota); fault == nil {
 			fault = buffered.Flush()
+		}
+		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
+			fault = upgrade.RequireUpgraded(ctx, n.Host())
 		}
 		if fault == nil { // only now is the size known, and the group is not made before the stream ends
 			fault = n.leases.room.admitImport(ctx, summary.Size)

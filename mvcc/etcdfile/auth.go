@@ -1,0 +1,85 @@
+package etcdfile
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"flotilla/mvcc/state"
+)
+
+// The keys in etcd's bucket "auth".
+const (
+	enabledKey      = "authEnabled"
+	authRevisionKey = "authRevision"
+)
+
+// readAuthHead finds whether Auth is on. A database without users and roles gives a keyspace that never had any.
+func (d *database) readAuthHead() error {
+	auth, entries := state.Auth{Revision: 1}, 0
+	count := func(_, _ []byte) error { entries++; return nil }
+	err := cmp.Or(d.each(userBucket, count), d.each(roleBucket, count), d.each(authBucket, func(key, value []byte) error {
+		if string(key) == enabledKey {
+			auth.Enabled = string(value) == "\x01"
+		} else if string(key) == authRevisionKey && len(value) == 8 {
+			auth.Revision = max(binary.BigEndian.Uint64(value), 1)
+		}
+		return nil
+	}))
+	if entries > 0 || auth.Enabled {
+		d.head.Auth = auth
+	}
+	return err
+}
+
+// copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their clients out.
+func (d *database) copyAuth(w *state.Writer) error {
+	admit := func(kind, name string, size, most int64, fits bool) error {
+		if d.size += size; !fits {
+			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name", kind, name, most, state.MaxName)
+		} else if d.size > state.MaxAuth {
+			return faultf("users and roles take more than the %d bytes that a keyspace allows: remove some at the source", state.MaxAuth)
+		}
+		return nil
+	}
+	err := d.each(userBucket, func(_, value []byte) error {
+		u, err := state.ReadUser(value)
+		if err = cmp.Or(err, admit("user", u.Name, u.Size(), state.MaxUser, u.Fits())); err != nil {
+			return err
+		}
+		slices.Sort(u.Roles)
+		u.Roles, u.Since = slices.Compact(u.Roles), 0
+		return w.User(u)
+	})
+	if err != nil {
+		return err
+	}
+	return d.each(roleBucket, func(_, value []byte) error {
+		r, err := state.ReadRole(value)
+		if err = cmp.Or(err, admit("role", r.Name, r.Size(), state.MaxRole, r.Fits())); err != nil {
+			return err
+		}
+		return w.Role(r)
+	})
+}
+
+func (b *builder) user(u state.User) error {
+	u.Since = 0 // etcd has no such field
+	return b.put(userBucket, []byte(u.Name), u.Append(nil))
+}
+
+func (b *builder) role(r state.Role) error { return b.put(roleBucket, []byte(r.Name), r.Append(nil)) }
+
+func (b *builder) authHead(a state.Auth) error {
+	if a.Revision == 0 {
+		return nil
+	}
+	enabled := []byte{0}
+	if a.Enabled {
+		enabled[0] = 1
+	}
+	if err := b.put(authBucket, []byte(enabledKey), enabled); err != nil {
+		return err
+	}
+	return b.put(authBucket, []byte(authRevisionKey), binary.BigEndian.AppendUint64(nil, a.Revision))
+}

@@ -20,8 +20,8 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	if err := decode(message, &request); err != nil {
 		return nil, err
 	}
-	if request.Linearizable {
-		if _, err := c.summary(false); err != nil {
+	if request.Linearizable || c.needsLeader {
+		if _, err := c.summary(!request.Linearizable); err != nil {
 			return nil, err
 		}
 	} else {

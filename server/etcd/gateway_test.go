@@ -44,7 +44,12 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 		{"GET /version", "", 200, `"etcdcluster":"3.7.0"`},
 		{"GET /health", "", 200, `{"health":"true","reason":""}`},
 		{"GET /livez", "", 200, "ok\n"},
-		{"GET /readyz?verbose", "", 200, "[+]linearizable_read ok\nok\n"},
+		{"GET /readyz?verbose", "", 200, "[+]linearizable_read ok\n[+]serializable_read ok\n[+]data_corruption ok\n[+]non_learner ok\nok\n"},
+		{"GET /readyz/non_learner?verbose", "", 200, "[+]non_learner ok\nok\n"},
+		{"GET /livez/serializable_read", "", 200, "ok\n"},
+		{"GET /readyz/nothing", "", 404, ""},
+		{"OPTIONS /", "", 200, ""},
+		{"POST /v3beta/nothing", "", 404, `"code":5`},
 		{"POST /v3/kv/put", `{"key":"aw==","value":"dg==","unknown":1}`, 200, `"member_id":"1","revision":"2","raft_term":"1"}}`},
 		{"POST /v3beta/kv/range", `{"key":"aw=="}`, 200, `[{"key":"aw==","create_revision":"2","mod_revision":"2","version":"1","value":"dg=="}]`},
 		{"POST /v3/kv/txn", `{"compare":[{"key":"aw==","target":"VALUE","value":"dg=="}]}`, 200, `"succeeded":true`},
@@ -61,6 +66,11 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 		{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}`, 200, "NOSPACE"},
 		{"GET /health", "", 503, "ALARM NOSPACE"},
 		{"GET /health?exclude=NOSPACE", "", 200, "true"},
+		{"POST /v3/maintenance/status", "", 200, `"errors":["memberID:1 alarm:NOSPACE"]`},
+		{"GET /readyz", "", 200, "ok"},
+		{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"CORRUPT","memberID":1}`, 200, "CORRUPT"},
+		{"GET /readyz", "", 503, "[-]data_corruption failed: alarm activated: CORRUPT"},
+		{"GET /readyz?exclude=data_corruption", "", 200, "ok"},
 	} {
 		wantHTTP(t, sure(httpRequest(c, x.route, x.body)), x.code, x.text)
 	}

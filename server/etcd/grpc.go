@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
@@ -56,8 +57,12 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
 	}
 	from, _ := peer.FromContext(ctx)
-	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes(), converses: m.converses}
+	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes(), method: m}
 	defer t.window.close()
+	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
+		// gRPC would answer in kind, and its compressed copy would wait for the client without being counted.
+		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // every client takes that
+	}
 	c := &call{
 		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, authority: incoming(ctx, ":authority"),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
@@ -79,8 +84,7 @@ type grpcTransport struct {
 	limit  int     // of a message's size
 	header [5]byte // of the current message: whether it is compressed, and its size
 	window window
-	// converses is that of the method.
-	converses bool
+	method *method
 }
 
 // messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
@@ -93,7 +97,7 @@ type messageReader interface {
 
 func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
-	if !ok || r.RecvCompress() != "" { // a program that embeds the server may have registered compressors
+	if !ok {
 		if err = t.stream.RecvMsg(&message); err != nil {
 			return nil, err
 		}
@@ -103,11 +107,8 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		return nil, readFailure(err)
 	}
 	size := int64(binary.BigEndian.Uint32(t.header[1:]))
-	switch {
-	case size > int64(t.limit):
+	if size > int64(t.limit) {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, t.limit)
-	case t.header[0] != 0:
-		return nil, malformed(errors.New("it is compressed, but the call names no encoding"))
 	}
 	if err := admit(int(size), requestCopies*size); err != nil {
 		return nil, err
@@ -117,15 +118,23 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		err = io.ErrUnexpectedEOF
 	}
 	defer data.Free()
-	if err == nil && !t.converses {
+	compressed := t.header[0] != 0
+	switch {
+	case err != nil || t.method.converses:
+	case t.method.stream != nil:
 		err = t.awaitEnd(r)
+	default: // etcd answers a unary call without waiting for the end. Until that comes, the window is paid for.
+		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
+	}
+	if err == nil && compressed {
+		return inflate(r.RecvCompress(), data.Materialize(), t.limit, admit)
 	}
 	return data.Materialize(), readFailure(err)
 }
 
 // awaitMessage reads the header of the next message.
 func (t *grpcTransport) awaitMessage(r messageReader) error {
-	if !t.converses { // the message is about to come
+	if !t.method.converses { // the message is about to come
 		return r.ReadMessageHeader(t.header[:])
 	}
 	t.window.drained()
@@ -135,7 +144,7 @@ func (t *grpcTransport) awaitMessage(r messageReader) error {
 	return t.window.filling(t.stream.Context())
 }
 
-// awaitEnd reads the end of the client's stream, which follows its only message at once. gRPC takes no more bytes then.
+// awaitEnd reads the end of the client's stream, which usually follows its only message at once. gRPC takes no more bytes then.
 func (t *grpcTransport) awaitEnd(r messageReader) error {
 	switch err := r.ReadMessageHeader(t.header[:]); {
 	case err == nil:

@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -62,14 +61,20 @@ func (c *call) watchHealth() error {
 	return err
 }
 
-// alarms returns the names of the alarms that are raised in the keyspace, sorted.
-func (c *call) alarms(stale bool) (names []string, _ error) {
+// raisedAlarms returns the alarms of the keyspace.
+func (c *call) raisedAlarms(stale bool) ([]*pb.AlarmMember, error) {
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAlarm, nil), stale, 0))
 	var raised pb.AlarmResponse
 	if err == nil {
 		err = decode(answer.Message, &raised)
 	}
-	for _, a := range raised.Alarms {
+	return raised.Alarms, err
+}
+
+// alarms returns the names of the alarms that are raised in the keyspace, sorted.
+func (c *call) alarms(stale bool) (names []string, _ error) {
+	raised, err := c.raisedAlarms(stale)
+	for _, a := range raised {
 		names = append(names, a.Alarm.String())
 	}
 	slices.Sort(names)
@@ -80,7 +85,7 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 // instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
-	c.needsLeader = !stale
+	c.needsLeader, c.diagnoses = !stale, true
 	if c.keyspace, err = c.choose(); err == nil {
 		return c.alarms(stale)
 	}
@@ -110,35 +115,4 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 		code = http.StatusOK
 	}
 	writeJSON(w, code, map[string]string{"health": strconv.FormatBool(code == http.StatusOK), "reason": reason})
-}
-
-// livez looks at the node alone, because no keyspace's trouble should get it restarted.
-func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
-	var err error
-	if s.host.Health().Alive != nil {
-		err = errors.New("see `flotilla status`")
-	}
-	writeCheck(w, r, "node", err)
-}
-
-func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	check := "linearizable_read"
-	stale := slices.Contains(r.URL.Query()["exclude"], check)
-	if stale {
-		check = "serializable_read"
-	}
-	_, err := s.probe(r, stale)
-	writeCheck(w, r, check, err)
-}
-
-func writeCheck(w http.ResponseWriter, r *http.Request, check string, err error) {
-	if err != nil {
-		http.Error(w, fmt.Sprintf("[-]%s failed: %s", check, status.Convert(err).Message()), http.StatusServiceUnavailable)
-		return
-	}
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	if r.URL.Query().Has("verbose") {
-		fmt.Fprintf(w, "[+]%s ok\n", check)
-	}
-	fmt.Fprintln(w, "ok")
 }

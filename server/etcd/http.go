@@ -28,13 +28,17 @@ func (s *Server) newHTTP() *http.Server {
 			mux.HandleFunc(strings.Replace(path, "/v3/", "/v3beta/", 1), serve)
 		}
 	}
-	mux.HandleFunc("/v3/", func(w http.ResponseWriter, _ *http.Request) {
-		writeStatus(w, status.Error(codes.NotFound, http.StatusText(http.StatusNotFound)))
-	})
+	for _, prefix := range []string{"/v3/", "/v3beta/"} {
+		mux.HandleFunc(prefix, func(w http.ResponseWriter, _ *http.Request) {
+			writeStatus(w, status.Error(codes.NotFound, http.StatusText(http.StatusNotFound)))
+		})
+	}
 	mux.HandleFunc("GET /health", s.health)
 	mux.HandleFunc("GET /metrics", s.metrics)
 	mux.HandleFunc("GET /livez", s.livez)
+	mux.HandleFunc("GET /livez/{check}", s.livez)
 	mux.HandleFunc("GET /readyz", s.readyz)
+	mux.HandleFunc("GET /readyz/{check}", s.readyz)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, struct {
 			Server  string `json:"etcdserver"`
@@ -58,7 +62,9 @@ func (s *Server) guard(next http.Handler) http.HandlerFunc {
 			writeStatus(w, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
 			defer s.running.Done()
-			next.ServeHTTP(w, r)
+			if r.Method != http.MethodOptions { // etcd answers that with 200 for any path, and it is HAProxy's default check
+				next.ServeHTTP(w, r)
+			}
 		default:
 			writeStatus(w, rpctypes.ErrGRPCStopped)
 		}

@@ -170,8 +170,8 @@ type conn struct {
 	// chosen is the keyspace of the latest request.
 	chosen atomic.Pointer[choice]
 	// wrote says that a write was answered on this connection.
-	wrote  atomic.Bool
-	usage  usage
+	wrote atomic.Bool
+	usage usage
 	// account is where the connection's memory counts. settled says that it has moved to its keyspace.
 	account atomic.Pointer[budget.Account]
 	settled atomic.Bool

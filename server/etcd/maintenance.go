@@ -1,6 +1,8 @@
 package etcd
 
 import (
+	"fmt"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -23,7 +25,7 @@ func (c *call) status([]byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	alarms, err := c.alarms(true)
+	alarms, err := c.raisedAlarms(true)
 	if err != nil {
 		return nil, err
 	}
@@ -41,13 +43,21 @@ func (c *call) status([]byte) (encoded, error) {
 	if position.Leader == wire.NoNode {
 		response.Errors = append(response.Errors, rpctypes.ErrNoLeader.Error())
 	}
-	for _, name := range alarms {
-		response.Errors = append(response.Errors, "alarm:"+name)
+	for _, a := range alarms {
+		response.Errors = append(response.Errors, alarmText(a))
 	}
 	if condition := c.keyspace.group.Condition(); condition != multiraft.Absent && !condition.Serves() {
 		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
 	}
 	return encode(response)
+}
+
+// alarmText is etcd's text for an alarm. Protobuf's own varies its spaces on purpose.
+func alarmText(a *pb.AlarmMember) string {
+	if a.MemberID == 0 {
+		return "alarm:" + a.Alarm.String()
+	}
+	return fmt.Sprintf("memberID:%d alarm:%s", a.MemberID, a.Alarm)
 }
 
 func summaryQuery() []byte { return mvccwire.Request(mvccwire.OpSummary, nil) }

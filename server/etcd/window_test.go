@@ -51,12 +51,12 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 }
 
 // If the server did not read on, gRPC would buffer what follows the request for as long as the call lasts.
-func TestACallOfOneMessageTakesNoSecond(t *testing.T) {
+func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
+	stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
 	for range 2 {
 		_ = stream.SendMsg(everyKey()) // RecvMsg has the error
 	}

@@ -1,0 +1,76 @@
+package etcd
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/status"
+)
+
+// check is one line of /livez or /readyz. It has etcd's name, and a path of its own below theirs.
+type check struct {
+	name string
+	run  func() error
+}
+
+// livez looks at the node alone, because no keyspace's trouble should get it restarted.
+func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
+	alive := func() error {
+		if s.host.Health().Alive != nil {
+			return errors.New("see `flotilla status`")
+		}
+		return nil
+	}
+	name := "node"
+	if r.PathValue("check") == "serializable_read" { // etcd's only check of liveness, which probes may name
+		name = "serializable_read"
+	}
+	serveChecks(w, r, check{name, alive})
+}
+
+func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
+	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, true) })
+	serveChecks(w, r,
+		check{"linearizable_read", func() error { _, err := s.probe(r, false); return err }},
+		check{"serializable_read", func() error { _, err := stale(); return err }},
+		check{"data_corruption", func() error {
+			alarms, err := stale()
+			if slices.Contains(alarms, pb.AlarmType_CORRUPT.String()) {
+				return errors.New("alarm activated: CORRUPT")
+			}
+			return err
+		}},
+		check{"non_learner", func() error { return nil }}, // every node takes every request
+	)
+}
+
+// serveChecks runs the check that the path names, or else all that are not excluded. It stops at the first failure, since each
+// check could wait for the same cause.
+func serveChecks(w http.ResponseWriter, r *http.Request, checks ...check) {
+	only, query := r.PathValue("check"), r.URL.Query()
+	checks = slices.DeleteFunc(checks, func(c check) bool {
+		return only != "" && c.name != only || only == "" && slices.Contains(query["exclude"], c.name)
+	})
+	if only != "" && len(checks) == 0 {
+		http.NotFound(w, r)
+		return
+	}
+	var passed strings.Builder
+	for _, c := range checks {
+		if err := c.run(); err != nil {
+			http.Error(w, fmt.Sprintf("%s[-]%s failed: %s", &passed, c.name, status.Convert(err).Message()), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintf(&passed, "[+]%s ok\n", c.name)
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	if query.Has("verbose") {
+		fmt.Fprint(w, &passed)
+	}
+	fmt.Fprintln(w, "ok")
+}

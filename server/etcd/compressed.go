@@ -1,0 +1,41 @@
+package etcd
+
+import (
+	"bytes"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	_ "google.golang.org/grpc/encoding/gzip" // etcd takes it too
+	"google.golang.org/grpc/status"
+)
+
+// inflaterMemory is the state of a gzip reader, rounded up.
+const inflaterMemory = 64 << 10
+
+// inflate returns the message that a client has sent compressed. Its size shows only by reading, so memory is taken step by step.
+func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
+	compressor := encoding.GetCompressor(name)
+	if compressor == nil { // gRPC has refused the names that it does not know
+		return nil, malformed(errors.New("it is compressed, but the call names no encoding"))
+	}
+	if err := admit(0, inflaterMemory); err != nil {
+		return nil, err
+	}
+	r, err := compressor.Decompress(bytes.NewReader(compressed))
+	var message bytes.Buffer
+	for step := minCounted; err == nil; step = min(message.Len(), limit+1-message.Len()) {
+		if message.Len() > limit {
+			return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
+		}
+		if err := admit(step, requestCopies*int64(step)); err != nil {
+			return nil, err
+		}
+		_, err = io.CopyN(&message, r, int64(step))
+	}
+	if !errors.Is(err, io.EOF) {
+		return nil, malformed(err)
+	}
+	return message.Bytes(), nil
+}

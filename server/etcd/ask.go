@@ -45,6 +45,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
+	command = c.withCaller(command)
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := persist(c, timeout, func(ctx context.Context) ([]byte, error) {
@@ -107,6 +108,7 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 
 // query is read in a given lane.
 func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Duration) ([]byte, error) {
+	query = c.withCaller(query)
 	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
 	if stale {
 		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }

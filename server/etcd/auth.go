@@ -1,35 +1,157 @@
 package etcd
 
 import (
+	"context"
+	"encoding/base64"
+	"errors"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/protobuf/types/known/emptypb"
+	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla"
+	"flotilla/internal/upgrade"
+	"flotilla/mvcc/mvccwire"
 )
 
-// authRefusals are the methods that manage users and roles. Authentication is off and stays off.
-func authRefusals() (methods []method) {
-	for name, path := range map[string]string{
-		"AuthEnable": "enable", "AuthDisable": "disable",
-		"UserAdd": "user/add", "UserGet": "user/get", "UserList": "user/list", "UserDelete": "user/delete",
-		"UserChangePassword": "user/changepw", "UserGrantRole": "user/grant", "UserRevokeRole": "user/revoke",
-		"RoleAdd": "role/add", "RoleGet": "role/get", "RoleList": "role/list", "RoleDelete": "role/delete",
-		"RoleGrantPermission": "role/grant", "RoleRevokePermission": "role/revoke",
-	} {
-		methods = append(methods, method{
-			name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}, request: &emptypb.Empty{},
-			unary: refuse("certificates take the place of users and roles: use `flotilla cert client --keyspace NAME`"),
-		})
+// authAPI is etcd's Auth service.
+var authAPI = []method{
+	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate, ofNode: true, secret: true},
+	{name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"}, unary: (*call).authStatus},
+	authCommand("AuthEnable", "enable", mvccwire.AuthEnable, nil),
+	authCommand("AuthDisable", "disable", mvccwire.AuthDisable, nil),
+	authCommand("UserAdd", "user/add", mvccwire.UserAdd, (*call).hashNewUser),
+	authCommand("UserChangePassword", "user/changepw", mvccwire.UserChangePassword, (*call).hashNewPassword),
+	authCommand("UserDelete", "user/delete", mvccwire.UserDelete, nil),
+	authCommand("UserGrantRole", "user/grant", mvccwire.UserGrantRole, nil),
+	authCommand("UserRevokeRole", "user/revoke", mvccwire.UserRevokeRole, nil),
+	authCommand("RoleAdd", "role/add", mvccwire.RoleAdd, nil),
+	authCommand("RoleDelete", "role/delete", mvccwire.RoleDelete, nil),
+	authCommand("RoleGrantPermission", "role/grant", mvccwire.RoleGrantPermission, nil),
+	authCommand("RoleRevokePermission", "role/revoke", mvccwire.RoleRevokePermission, nil),
+	authQuery("UserGet", "user/get", mvccwire.UserGet, mvccwire.ErrUserNotFound),
+	authQuery("UserList", "user/list", mvccwire.UserList, nil),
+	authQuery("RoleGet", "role/get", mvccwire.RoleGet, mvccwire.ErrRoleNotFound),
+	authQuery("RoleList", "role/list", mvccwire.RoleList, nil),
+}
+
+func authMethod(name, path string) method {
+	m := method{name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}}
+	if path != "enable" && path != "disable" {
+		m.messages = "Auth" + name
 	}
-	return methods
+	return m
+}
+
+// authCommand returns a method that changes users or roles. hash, if not nil, replaces the request's password by its hash.
+//
+// The keyspace checks the caller when it applies the command. It is asked first too, so that only an administrator can have a
+// password hashed, or have the cluster pass the upgrade gate.
+func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
+	m := authMethod(name, path)
+	m.writes, m.secret = true, hash != nil
+	m.unary = func(c *call, request []byte) (encoded, error) {
+		err := c.permitLatest(mvccwire.NeedAdmin)
+		if err == nil {
+			err = c.requireUpgraded()
+		}
+		if err == nil && hash != nil {
+			request, err = hash(c, request)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return c.reply(c.propose(mvccwire.OpAuth, which.Message(request)))
+	}
+	return m
+}
+
+// requireUpgraded fails while the cluster may have a node of version 0.2, which would skip a command of the Auth service.
+func (c *call) requireUpgraded() error {
+	_, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, upgrade.RequireUpgraded(ctx, c.server.host)
+	})
+	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
+		return status.Error(codes.FailedPrecondition, "flotilla: users and roles need every node upgraded: "+e.Detail)
+	}
+	return err
+}
+
+// authQuery returns a method that reads users or roles. ifNone is its error, if any, in a keyspace that has none.
+func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
+	m := authMethod(name, path)
+	m.unary = func(c *call, request []byte) (encoded, error) {
+		if err := decode(request, &pb.AuthUserListRequest{}); err != nil { // so that only a replica of version 0.2 finds it malformed
+			return nil, err
+		}
+		mayBeOld := !upgrade.Passed(c.server.host)
+		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), false, 0))
+		if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+			err = ifNone
+		}
+		return c.reply(answer, err)
+	}
+	return m
 }
 
 func (c *call) authStatus([]byte) (encoded, error) {
-	summary, err := c.summary(false)
-	if err != nil {
-		return nil, err
+	mayBeOld := !upgrade.Passed(c.server.host)
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), false, 0))
+	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+		return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
 	}
-	return encode(&pb.AuthStatusResponse{Header: c.header(summary.Revision), AuthRevision: 1})
+	return c.reply(answer, err)
 }
 
-// authenticate fails with the error after which a client with a password goes on without it.
-func (*call) authenticate([]byte) (encoded, error) { return nil, rpctypes.ErrGRPCAuthNotEnabled }
+func (c *call) hashNewUser(request []byte) (_ []byte, err error) {
+	var r pb.AuthUserAddRequest
+	if err := decode(request, &r); err != nil {
+		return nil, err
+	}
+	hashed := &pb.AuthUserAddRequest{Name: r.Name, Options: r.Options}
+	if !r.Options.GetNoPassword() {
+		if hashed.HashedPassword, err = c.hash(r.Password); err != nil {
+			return nil, err
+		}
+	}
+	return proto.Marshal(hashed)
+}
+
+// hashNewPassword takes a client's own hash as it is, as etcd does, unless no login could be checked against it in time.
+func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
+	var r pb.AuthUserChangePasswordRequest
+	if err := decode(request, &r); err != nil {
+		return nil, err
+	}
+	hashed := &pb.AuthUserChangePasswordRequest{Name: r.Name, HashedPassword: r.HashedPassword}
+	if given, err := base64.StdEncoding.DecodeString(r.HashedPassword); err == nil {
+		if cost, _ := bcrypt.Cost(given); cost > maxCost {
+			return nil, errCostlyHash
+		}
+	}
+	if r.Password != "" && r.HashedPassword == "" {
+		if hashed.HashedPassword, err = c.hash(r.Password); err != nil {
+			return nil, err
+		}
+	}
+	return proto.Marshal(hashed)
+}
+
+// hash returns what is stored of a password, in base64.
+func (c *call) hash(password string) (string, error) {
+	q, err := c.server.passwords.join(queueName{keyspace: c.keyspace.id})
+	if err != nil {
+		return "", err
+	}
+	defer q.leave()
+	var hash []byte
+	if err := c.compute(q, func() { hash, err = bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost) }); err != nil {
+		return "", err
+	}
+	if err != nil { // the password is too long
+		return "", status.Error(codes.Unknown, err.Error())
+	}
+	return base64.StdEncoding.EncodeToString(hash), nil
+}

@@ -5,10 +5,21 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla/internal/budget"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
+)
+
+// Anybody who can connect can make calls that count for no keyspace, such as logins. These bound how many a connection without
+// rights may have, and the size and the delay of their message.
+const (
+	maxUnassignedCalls = 64
+	maxUnassignedBytes = 64 << 10
+	unassignedPatience = 10 * time.Second
 )
 
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
@@ -29,6 +40,8 @@ type call struct {
 	window    *window
 	// authority is the host and port that the client asked for.
 	authority string
+	// token is what the client has sent as its token, if anything.
+	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
 
@@ -36,7 +49,13 @@ type call struct {
 	abort context.CancelCauseFunc
 
 	keyspace *keyspace
-	readOnly bool
+	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
+	caller *mvccwire.Caller
+	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
+	hostKeyspace string
+	// tokenDigest is that of a token with a proof.
+	tokenDigest tokenDigest
+	readOnly    bool
 	// takesTurns says that the method's writes line up in the keyspace's lane.
 	takesTurns bool
 	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
@@ -56,7 +75,7 @@ type call struct {
 func (c *call) under(ctx context.Context) *call {
 	return &call{
 		ctx: ctx, server: c.server, conn: c.conn, authority: c.authority, needsLeader: c.needsLeader,
-		keyspace: c.keyspace, readOnly: c.readOnly, takesTurns: c.takesTurns, memory: c.memory,
+		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, takesTurns: c.takesTurns, memory: c.memory,
 	}
 }
 
@@ -67,16 +86,32 @@ func (c *call) dropAnswer() { c.answer.Swap(nil).Close() }
 // The message counts until the next call.
 func (c *call) recv() ([]byte, error) {
 	c.memory.Shrink(streamMemory)
+	if c.tokenDigest != (tokenDigest{}) { // a client that only renews its lease still uses its token
+		c.keyspace.tokens.use(c.tokenDigest, time.Now())
+	}
 	return c.transport.recv(func(_ int, memory int64) error { return c.take(memory) })
 }
 
 // recvRequest returns the only message of a client. The message counts until the method returns.
 func (c *call) recvRequest() ([]byte, error) {
-	request, err := c.transport.recv(c.admitRequest)
+	admit := c.admitRequest
+	if c.keyspace.group == nil { // the call shares its limits with those of other tenants
+		admit = c.admitUnassigned
+		defer time.AfterFunc(unassignedPatience, c.conn.cut).Stop()
+	}
+	request, err := c.transport.recv(admit)
 	if errors.Is(err, io.EOF) {
 		return nil, malformed(io.ErrUnexpectedEOF)
 	}
 	return request, err
+}
+
+// admitUnassigned is the admitFunc of a call that counts for no keyspace.
+func (c *call) admitUnassigned(size int, memory int64) error {
+	if size > maxUnassignedBytes {
+		return rpctypes.ErrGRPCRequestTooLarge
+	}
+	return c.admitRequest(size, memory)
 }
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
@@ -84,14 +119,20 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
-	if m.ofNode {
-		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
-	} else if c.keyspace, err = c.choose(); err != nil {
-		return statusOf(err)
-	}
 	if !m.ofNode {
+		if c.keyspace, err = c.choose(); err != nil && !(m.beforeLogin && asksForLogin(err)) {
+			return statusOf(err)
+		}
+	}
+	if c.keyspace != nil {
 		counted := c.count(m)
 		defer func() { counted.end(err) }()
+	} else {
+		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
+		defer c.conn.unassigned.Add(-1)
+		if c.conn.unassigned.Add(1) > maxUnassignedCalls && c.conn.rights == (pki.Rights{}) {
+			return rpctypes.ErrGRPCRequestTooManyRequests
+		}
 	}
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)

@@ -1,80 +1,207 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 )
 
-// choice is the keyspace that an authority has led to on one connection.
-type choice struct {
-	authority string
-	keyspace  *keyspace
+// This file answers the two questions of every call: which keyspace, and as whom. docs/access.md has the answers as tables.
+// What the caller may then do is for the keyspace to say, where it applies or answers the request.
+//
+// A stranger is a caller without a certificate who is not on a plain loopback port. Strangers get the same refusal whether a
+// keyspace is missing or closed to them.
+
+var (
+	errNotTrusted = status.Error(codes.PermissionDenied,
+		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
+	errTrustedBySeveral = status.Error(codes.InvalidArgument,
+		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
+	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
+)
+
+// unprovenLogin is the caller of a token that is foreign, has ended or has no proof. As in etcd, that matters only while Auth is on.
+// The client is then told to log in again.
+var unprovenLogin = mvccwire.Caller{Login: 1}
+
+// choose returns the keyspace of a call other than a login, and sets c.caller.
+func (c *call) choose() (*keyspace, error) {
+	text := strings.TrimPrefix(c.token, "Bearer ")
+	t, isToken := parseToken(text)
+	k, err := c.keyspaceFor(t.keyspace)
+	switch {
+	case isMismatch(err) && (isToken || c.conn.isStranger()), isToken && err == nil && t.clusterID != k.clusterID:
+		return nil, c.loginNeeded()
+	case err != nil:
+		return nil, err
+	}
+	proven := false
+	if t.proof != "" {
+		if proven, err = c.proves(k, t, digestOf(text)); err != nil {
+			return nil, err
+		}
+	}
+	switch admitted := c.admittedTo(k); {
+	case proven:
+		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: !admitted}
+	case !admitted: // not left to the keyspace, whose replicas of version 0.2 would not refuse
+		return nil, c.loginNeeded()
+	case c.token != "":
+		c.caller = &unprovenLogin
+	case c.conn.credential.kind == ownCertificate:
+		c.caller = nil
+	default:
+		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
+	}
+	if err := c.conn.settle(k); err != nil {
+		return nil, err
+	}
+	return k, nil
 }
 
-// choose returns the keyspace of the client's certificate, or else that of the host name that it dialled.
-func (c *call) choose() (k *keyspace, err error) {
-	s, rights := c.server, c.conn.rights
-	name, orDefault := rights.Keyspace, false
-	if last := c.conn.chosen.Load(); last != nil && last.authority == c.authority {
-		if id, _ := s.host.View().Keyspace(last.keyspace.name); id == last.keyspace.id {
-			return last.keyspace, nil
-		}
-		name = last.keyspace.name
-	} else if rights.Scope != pki.ScopeKeyspace {
-		name, orDefault = s.keyspaceIn(c.dialled())
+// loginNeeded returns the error after which a client with a password logs in.
+func (c *call) loginNeeded() error {
+	if c.token != "" {
+		return rpctypes.ErrGRPCInvalidAuthToken
 	}
-	if !rights.MayRead(name) {
+	return rpctypes.ErrGRPCUserEmpty
+}
+
+// asksForLogin reports whether err is one of loginNeeded.
+func asksForLogin(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
+}
+
+func (c *conn) isStranger() bool { return c.credential.kind == noCertificate }
+
+// loginTarget is where a login leads.
+type loginTarget struct {
+	keyspace *keyspace
+	// short is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
+	short string
+	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's. So it can only be a user's.
+	contradicts bool
+}
+
+// chooseForLogin returns where a login with this name leads.
+func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
+	var named string
+	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
+		to.short, named = name[:at], name[at+1:]
+	}
+	to.keyspace, err = c.keyspaceFor(named)
+	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
+		to.keyspace, err = c.keyspaceFor("")
+		to.short, to.contradicts = "", c.hostKeyspace == ""
+	}
+	return to, err
+}
+
+// isMismatch reports whether an error of keyspaceFor says that the caller has no such keyspace.
+func isMismatch(err error) bool {
+	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)
+}
+
+// keyspaceFor returns the keyspace on which the certificate, the host name and named agree. named comes from a token or a login,
+// and may be empty. A certificate of ours for one keyspace holds under every host name.
+func (c *call) keyspaceFor(named string) (*keyspace, error) {
+	rights := c.conn.rights
+	if rights.Scope == pki.ScopeMetrics {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: "+rights.Refusal("use a keyspace"))
 	}
-	if k, err = c.find(name); orDefault && status.Code(err) == codes.NotFound {
-		k, err = c.find(DefaultKeyspace)
+	name := rights.Keyspace
+	if rights.Scope != pki.ScopeKeyspace {
+		var err error
+		if name, err = c.namedByHost(); err != nil {
+			return nil, err
+		}
+		c.hostKeyspace = name
 	}
-	if err == nil {
-		c.conn.chosen.Store(&choice{c.authority, k})
+	if name != "" && named != "" && name != named {
+		return nil, errTwoKeyspaces
 	}
+	if name = cmp.Or(name, named); c.conn.credential.kind == foreignCertificate {
+		return c.trusting(name)
+	}
+	return c.find(cmp.Or(name, DefaultKeyspace))
+}
+
+// trusting returns the keyspace of this name if it trusts the caller's certificate. Without a name it returns the only one that does.
+func (c *call) trusting(name string) (*keyspace, error) {
+	view := c.server.host.View()
+	trusted := c.conn.trustedBy(view)
+	if name == "" && len(trusted) == 1 {
+		g, _ := view.FindGroup(trusted[0])
+		name = g.Name
+	}
+	id, found := view.Keyspace(cmp.Or(name, DefaultKeyspace))
+	switch {
+	case found && slices.Contains(trusted, id):
+		return c.known(cmp.Or(name, DefaultKeyspace), id)
+	case name == "" && len(trusted) > 1:
+		return nil, errTrustedBySeveral
+	}
+	return nil, errNotTrusted
+}
+
+// admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
+func (c *call) admittedTo(k *keyspace) bool {
+	return !c.conn.isStranger() || c.conn.entersOpen(k.id)
+}
+
+// proves reports whether t is a token for k that has not ended.
+func (c *call) proves(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
+	s := c.server
+	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
+		return true, nil
+	}
+	if time.Since(t.issued).Abs() > tokenLife {
+		return false, nil
+	}
+	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
+	if err != nil {
+		return false, err
+	}
+	defer q.leave()
+	if err := c.window.open(c.conn.account.Load()); err != nil {
+		return false, statusOf(err)
+	}
+	err = c.compute(q, func() {
+		now := time.Now()
+		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View().Identity.ClusterID, k.id); proven {
+			k.tokens.add(digest, now)
+		}
+	})
+	return proven, err
+}
+
+// known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
+func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
+	if last := c.conn.chosen.Load(); last != nil && last.id == id {
+		return last, nil
+	}
+	k, err := c.server.keyspaceOf(name, id)
+	c.conn.chosen.Store(k)
 	return k, err
-}
-
-// dialled returns the host name that selects the keyspace.
-func (c *call) dialled() string {
-	if c.server.cfg.Plain {
-		return hostOf(c.authority)
-	}
-	return hostOf(c.conn.serverName)
-}
-
-// keyspaceIn returns the keyspace that a host name selects. A name that is spelled out in the node's certificate may be that of a
-// load balancer, so it falls back to the default keyspace. No other name does, because it may be mistyped.
-func (s *Server) keyspaceIn(host string) (name string, orDefault bool) {
-	if isAddress(host) || host == "" || host == "localhost" || host == hostOf(s.advertised(s.host.NodeID()).Host) {
-		return DefaultKeyspace, false
-	}
-	name, _, _ = strings.Cut(host, ".")
-	listed := func(name string) bool {
-		return slices.ContainsFunc(s.certifiedNames(), func(n string) bool { return strings.EqualFold(n, name) })
-	}
-	if listed(host) && listed("*."+host) { // the keyspaces are below this name
-		return DefaultKeyspace, false
-	}
-	return name, listed(host)
 }
 
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
-		return s.keyspaceOf(name, id)
+		return c.known(name, id)
 	}
 	if catalog.CheckKeyspaceName(name) != nil {
 		return nil, noSuchKeyspace(name)
@@ -84,8 +211,10 @@ func (c *call) find(name string) (*keyspace, error) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}
 	defer lookups.add(-1)
-	if err := c.window.open(c.conn.account.Load()); err != nil {
-		return nil, statusOf(err)
+	if c.keyspace == nil { // a login has read its message already
+		if err := c.window.open(c.conn.account.Load()); err != nil {
+			return nil, statusOf(err)
+		}
 	}
 	g, err := persist(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })
 	switch {
@@ -95,14 +224,4 @@ func (c *call) find(name string) (*keyspace, error) {
 		return nil, statusOf(err)
 	}
 	return s.keyspaceOf(name, g.ID())
-}
-
-// hostOf returns an authority's host, in lower case and without a final dot.
-func hostOf(authority string) string {
-	return strings.ToLower(strings.TrimSuffix((&url.URL{Host: authority}).Hostname(), "."))
-}
-
-func isAddress(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err == nil
 }

@@ -10,7 +10,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/quictransport/pki"
 )
 
 // memberList names the nodes that serve etcd's API. None is called a learner, because all take every request. A voter that does not
@@ -20,6 +19,9 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	if err := decode(message, &request); err != nil {
 		return nil, err
 	}
+	if c.keyspace.group == nil {
+		return c.membersBeforeLogin(&request)
+	}
 	if request.Linearizable || c.needsLeader {
 		if _, err := c.summary(!request.Linearizable); err != nil {
 			return nil, err
@@ -27,20 +29,34 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	} else {
 		c.learnTerm()
 	}
-	view := c.server.host.View()
-	response := &pb.MemberListResponse{Header: c.header(0)}
-	for _, n := range view.Topology.Nodes {
+	return encode(&pb.MemberListResponse{Header: c.header(0), Members: c.members()})
+}
+
+// membersBeforeLogin tells a stranger where to dial, and nothing of any keyspace. Patroni asks before it logs in.
+func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error) {
+	if request.Linearizable || !c.conn.isStranger() {
+		return nil, c.loginNeeded()
+	}
+	response := &pb.MemberListResponse{Header: &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())}, Members: c.members()}
+	for _, m := range response.Members {
+		m.PeerURLs = nil
+	}
+	return encode(response)
+}
+
+func (c *call) members() (members []*pb.Member) {
+	for _, n := range c.server.host.View().Topology.Nodes {
 		urls := c.clientURLs(n.ID)
 		if urls == nil && n.ID == c.server.host.NodeID() {
 			urls = []string{c.dialledURL()}
 		}
 		if n.State != catalog.NodeRemoved && urls != nil {
-			response.Members = append(response.Members, &pb.Member{
+			members = append(members, &pb.Member{
 				ID: uint64(n.ID), Name: fmt.Sprintf("node-%d", n.ID), PeerURLs: []string{"quic://" + n.Addr}, ClientURLs: urls,
 			})
 		}
 	}
-	return encode(response)
+	return members
 }
 
 // clientURLs returns where this client finds its keyspace at a node. Clients replace their endpoints with these, so one that
@@ -52,10 +68,10 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		return nil
 	}
 	own := s.advertised(s.host.NodeID())
-	switch port := (&url.URL{Host: c.authority}).Port(); {
-	case c.conn.rights.Scope == pki.ScopeKeyspace || c.keyspace.name == DefaultKeyspace:
-	case dialled == c.keyspace.name+"."+hostOf(own.Host) && !isAddress(u.Hostname()): // each node has a wildcard of its own
-		u.Host = c.keyspace.name + "." + u.Host
+	switch port := (&url.URL{Host: firstAddress(c.authority)}).Port(); {
+	case c.hostKeyspace == "" || c.hostKeyspace == DefaultKeyspace:
+	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()): // each node has a wildcard of its own
+		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
 		u.Host = net.JoinHostPort(dialled, cmp.Or(u.Port(), "443"))
 	default: // the port of a load balancer
@@ -66,7 +82,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 
 // dialledURL is how the client has reached this node, for one that advertises no URL.
 func (c *call) dialledURL() string {
-	u := url.URL{Scheme: "https", Host: c.authority}
+	u := url.URL{Scheme: "https", Host: firstAddress(c.authority)}
 	if c.server.cfg.Plain {
 		u.Scheme = "http"
 	}

@@ -2,6 +2,10 @@ package etcd
 
 import (
 	"context"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 )
@@ -26,4 +30,23 @@ func (s *Server) AskForEpoch(f func() error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.administrable = f
+}
+
+// Method is a call that the server offers. Path and Request are zero if the gateway does not have it.
+type Method struct {
+	Name, Path string
+	Request    proto.Message
+}
+
+// Methods returns all calls, sorted by name.
+func Methods() (all []Method) {
+	byName := methodsByName()
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		m := Method{Name: name, Request: byName[name].request}
+		if paths := byName[name].paths; paths != nil {
+			m.Path = paths[0]
+		}
+		all = append(all, m)
+	}
+	return all
 }

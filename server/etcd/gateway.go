@@ -60,6 +60,8 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 func (s *Server) httpCall(r *http.Request) *call {
 	return &call{
 		ctx: r.Context(), server: s, conn: r.Context().Value(http.LocalAddrContextKey).(connAddr).conn, authority: r.Host,
+		token: cmp.Or(r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization"),
+			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameSwagger)),
 		needsLeader: r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
 }
@@ -115,6 +117,9 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
 	if err := cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m)); err != nil {
+		if t.method.secret { // the decoder quotes what it cannot read
+			err = errors.New("flotilla: the body is not the JSON of this request")
+		}
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if proto.Size(m) > t.limit {

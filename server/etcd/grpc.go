@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -65,6 +66,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	}
 	c := &call{
 		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, authority: incoming(ctx, ":authority"),
+		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
 	return c.serve(m)

@@ -87,10 +87,11 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	c := s.httpCall(r)
 	c.needsLeader, c.diagnoses = !stale, true
 	if c.keyspace, err = c.choose(); err == nil {
+		c.caller = nil // as in etcd, a check of health needs no login
 		return c.alarms(stale)
 	}
-	scope := c.conn.rights.Scope
-	if scope == pki.ScopeMetrics || scope == pki.ScopeCluster && errors.Is(err, noSuchKeyspace(DefaultKeyspace)) {
+	scope, unknown := c.conn.rights.Scope, c.conn.isStranger() && asksForLogin(err)
+	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && errors.Is(err, noSuchKeyspace(DefaultKeyspace)) {
 		if err = nil; !s.host.Serving() {
 			err = rpctypes.ErrGRPCNoLeader
 		}

@@ -26,6 +26,7 @@ type keyspace struct {
 	led     leaderCheck
 	tenant  *keyspaces.Tenant
 	traffic traffic
+	tokens  tokensInUse
 	// informed ends when the node is found stranded, and is then nil until the next stream. It is under Server.mu.
 	informed context.Context
 	strand   context.CancelFunc
@@ -57,7 +58,11 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roles[role] == nil {
-		s.roles[role] = &keyspace{life: s.life, tenant: s.node.Tenant(0), usage: s.keyspaceUsage()}
+		var account flotilla.GroupID
+		if role == (pki.Rights{}) {
+			account = strangersGroup
+		}
+		s.roles[role] = &keyspace{life: s.life, tenant: s.node.Tenant(account), usage: s.keyspaceUsage()}
 	}
 	return s.roles[role]
 }

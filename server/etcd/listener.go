@@ -167,8 +167,11 @@ type conn struct {
 	expires time.Time
 	life    context.Context
 	cut     context.CancelFunc
-	// chosen is the keyspace of the latest request.
-	chosen atomic.Pointer[choice]
+	// chosen is the keyspace of the latest request, and named what its host name has said.
+	chosen atomic.Pointer[keyspace]
+	named  atomic.Pointer[hostChoice]
+	// unassigned counts the calls under way that count for no keyspace.
+	unassigned atomic.Int32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
 	usage usage

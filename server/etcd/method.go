@@ -36,13 +36,17 @@ type method struct {
 	takesTurns bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool
-	// ofNode marks a method that needs no keyspace.
+	// ofNode marks a method that needs no keyspace, or finds its own.
 	ofNode bool
+	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to log in.
+	beforeLogin bool
+	// secret marks a method whose request may have a password.
+	secret bool
 }
 
 const clusterMatter = "members are a matter of the whole cluster: "
 
-// api and authRefusals have every method that is served.
+// api and authAPI have every method that is served.
 var api = []method{
 	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: checked(mvccwire.OpRange)},
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
@@ -72,42 +76,39 @@ var api = []method{
 	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: checked(mvccwire.OpAlarm)},
 	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashed(mvccwire.OpHash)},
 	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashed(mvccwire.OpHashKV)},
-	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: succeed, writes: true},
+	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: forAdmins(succeed), writes: true},
 	{
 		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
-		unary: refuse("leaders are a matter of the whole cluster: use `flotilla group transfer`"),
+		unary: forAdmins(refuse("leaders are a matter of the whole cluster: use `flotilla group transfer`")),
 	},
 	{
 		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
-		unary: refuse("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`"),
+		unary: forAdmins(refuse("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`")),
 	},
 	{name: pb.Maintenance_Snapshot_FullMethodName, paths: []string{"/v3/maintenance/snapshot"}, stream: (*call).snapshot},
 
-	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList},
+	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList, beforeLogin: true},
 	{
 		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
-		unary: refuse(clusterMatter + "use `flotilla serve --join`"),
+		unary: forAdmins(refuse(clusterMatter + "use `flotilla serve --join`")),
 	},
 	{
 		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
-		unary: refuse(clusterMatter + "use `flotilla member remove`"),
+		unary: forAdmins(refuse(clusterMatter + "use `flotilla member remove`")),
 	},
 	{
 		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
-		unary: refuse(clusterMatter + "use `flotilla serve --advertise`"),
+		unary: forAdmins(refuse(clusterMatter + "use `flotilla serve --advertise`")),
 	},
 	{
 		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
-		unary: refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`"),
+		unary: forAdmins(refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`")),
 	},
 
 	// These report on the node. As in etcd, the only service is "".
 	{name: healthpb.Health_Check_FullMethodName, ofNode: true, unary: (*call).checkHealth},
 	{name: healthpb.Health_List_FullMethodName, ofNode: true, unary: (*call).listHealth},
 	{name: healthpb.Health_Watch_FullMethodName, ofNode: true, stream: (*call).watchHealth},
-
-	{name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"}, unary: (*call).authStatus},
-	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate},
 }
 
 func succeed(*call, []byte) (encoded, error) { return nil, nil }
@@ -115,7 +116,7 @@ func succeed(*call, []byte) (encoded, error) { return nil, nil }
 // methodsByName returns all methods, with the types that the gateway needs.
 func methodsByName() map[string]*method {
 	methods := map[string]*method{}
-	for _, m := range slices.Concat(api, authRefusals()) {
+	for _, m := range slices.Concat(api, authAPI) {
 		if m.paths != nil && m.request == nil {
 			stem := protoreflect.Name(cmp.Or(m.messages, path.Base(m.name)))
 			m.request, m.response = emptyMessage(stem+"Request"), emptyMessage(stem+"Response")

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"flotilla/internal/latency"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
@@ -40,6 +41,11 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	c.memory = c.keyspace.tenant.Memory.Hold()
 	defer c.memory.Close()
 	defer c.dropAnswer()
+	if c.conn.isStranger() { // as in etcd, other callers need no login
+		if _, err := c.permit(mvccwire.NeedUser, nil, nil); err != nil {
+			return err
+		}
+	}
 	var all series
 	c.addReplica(&all)
 	if err := c.take(scrapeMemory); err != nil {

@@ -96,7 +96,6 @@ func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 	wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op}})), rpctypes.ErrGRPCDuplicateKey)
 	wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op, op}})), rpctypes.ErrGRPCTooManyOps)
 	wantError(t, errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 3})), rpctypes.ErrGRPCFutureRev)
-	wantError(t, errOf(pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{})), rpctypes.ErrGRPCAuthNotEnabled)
 	wantCode(t, errOf(pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{})), codes.Unimplemented, "flotilla member remove")
 	for _, service := range []grpc.ServiceDesc{
 		pb.KV_ServiceDesc, pb.Auth_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, healthpb.Health_ServiceDesc,

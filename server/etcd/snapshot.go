@@ -1,10 +1,17 @@
 package etcd
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/mvcc/mvccwire"
+)
 
 // snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not count as remaining.
 func (c *call) snapshot() error {
 	if _, err := c.recv(); err != nil {
+		return err
+	}
+	if err := c.permitLatest(mvccwire.NeedAdmin); err != nil {
 		return err
 	}
 	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)

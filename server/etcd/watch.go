@@ -14,6 +14,7 @@ import (
 
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 
@@ -48,6 +49,8 @@ type watchCall struct {
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
 	asked   watch.Position
 	askedAt time.Time
+	// uncheckedAt is when the keyspace last said that it has Auth off. It belongs to that goroutine too.
+	uncheckedAt time.Time
 }
 
 func (c *call) watch() error {
@@ -111,6 +114,13 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	case *pb.WatchRequest_CreateRequest:
 		wanted := watchRequest(r.CreateRequest)
 		now := w.positionFor(wanted)
+		switch err := w.mayWatch(wanted); {
+		case isRefusalOfCaller(err):
+			return func() { w.stream.Refuse(err.Error(), now) }
+		case err != nil: // with a code after which clients resume their watches
+			w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
+			return func() {}
+		}
 		return func() { w.create(wanted, now) }
 	case *pb.WatchRequest_CancelRequest:
 		now := w.afterOwnWrites(w.feed.LocalPosition())
@@ -137,6 +147,22 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 	p.Revision = max(p.Revision, w.keyspace.written.Load())
 	return p
+}
+
+// mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
+// off, watches that are resumed share one check, as they share their position.
+func (w *watchCall) mayWatch(r watch.Request) error {
+	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionLife { // a negative start is refused for that
+		return nil
+	}
+	if len(r.Key) == 0 {
+		r.Key = []byte{0}
+	}
+	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
+	if !checked && err == nil {
+		w.uncheckedAt = time.Now()
+	}
+	return err
 }
 
 func watchRequest(r *pb.WatchCreateRequest) watch.Request {

@@ -1,0 +1,92 @@
+package etcd
+
+import (
+	"errors"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/upgrade"
+	"flotilla/mvcc/mvccwire"
+)
+
+// withCaller returns a command or query on behalf of c's caller. Both ways to a keyspace, write and query, go through it.
+func (c *call) withCaller(request []byte) []byte {
+	if c.caller == nil {
+		return request
+	}
+	return mvccwire.RequestAs(mvccwire.Op(request[0]), *c.caller, request[1:])
+}
+
+// asOwner returns a call for what the port itself must know of k. The caller must call its dropAnswer.
+func (c *call) asOwner(k *keyspace) *call {
+	owner := c.under(c.ctx)
+	owner.keyspace, owner.caller = k, nil
+	return owner
+}
+
+// permit fails unless the keyspace allows the caller what the port is about to do without it. key and end count for NeedRead.
+// checked is false if the caller would be allowed anything.
+//
+// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a refusal is put to the leader, since
+// the replica may not have heard of the user or the right yet.
+func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
+	if c.caller == nil {
+		return false, nil
+	}
+	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
+	state, err := c.askAuth(query, true)
+	if isRefusalOfCaller(err) {
+		if _, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) {
+			err = latest
+		}
+		return true, err
+	}
+	return state.Enabled, err
+}
+
+// permitLatest is permit by the keyspace's latest state, for what gives away or changes much.
+func (c *call) permitLatest(need mvccwire.Need) error {
+	if c.caller == nil {
+		return nil
+	}
+	_, err := c.askAuth(mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, nil, nil)), false)
+	return err
+}
+
+// forAdmins returns a handler that runs handle for those who have the role root, or for all while Auth is off.
+func forAdmins(handle func(*call, []byte) (encoded, error)) func(*call, []byte) (encoded, error) {
+	return func(c *call, message []byte) (encoded, error) {
+		if _, err := c.permit(mvccwire.NeedAdmin, nil, nil); err != nil {
+			return nil, err
+		}
+		return handle(c, message)
+	}
+}
+
+// authState is the answer to OpPermit or OpCredentials.
+type authState struct {
+	mvccwire.Credentials
+	// keyRevision is the keyspace's revision, for a header.
+	keyRevision int64
+}
+
+// askAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and shows by being there that Auth
+// was never used.
+func (c *call) askAuth(query []byte, stale bool) (authState, error) {
+	mayBeOld := !upgrade.Passed(c.server.host)
+	answer, err := answerOf(c.read(query, stale, 0))
+	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+		return authState{mvccwire.Credentials{Revision: 1}, answer.Revision}, nil
+	}
+	if err != nil {
+		return authState{}, err
+	}
+	credentials, err := mvccwire.ReadCredentials(answer.Message)
+	return authState{credentials, answer.Revision}, err
+}
+
+// isRefusalOfCaller reports whether the keyspace has refused a request because of who made it.
+func isRefusalOfCaller(err error) bool {
+	return status.Code(err) == codes.PermissionDenied || asksForLogin(err)
+}

@@ -1,0 +1,64 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla"
+)
+
+func TestSlowWorkKeepsToItsShareAndTakesTurns(t *testing.T) {
+	const hash, period = 60 * time.Millisecond, time.Minute
+	for _, x := range []struct {
+		processors, want float64
+		flooded          int
+		wait             time.Duration
+	}{
+		{1, 0.5, 1, 0}, {1, 1, 5, 6 * hash}, {0.5, 0.5, 5, 12 * hash}, {8, 4, 1, 0}, {8, 8, 5, 2 * hash},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newSlowWork(x.processors, 100)
+			ctx, stop := context.WithTimeout(t.Context(), period)
+			defer stop()
+			var busy atomic.Int64
+			var flood sync.WaitGroup
+			for i := range 50 * x.flooded {
+				q, _ := w.join(queueName{keyspace: flotilla.GroupID(1 + i%x.flooded)})
+				flood.Go(func() {
+					defer q.leave()
+					for ctx.Err() == nil {
+						q.run(ctx, func() { time.Sleep(hash); busy.Add(int64(hash)) })
+					}
+				})
+			}
+			time.Sleep(period/2 + hash/2)
+			q, _ := w.join(queueName{keyspace: 1, strangers: true})
+			began := time.Now()
+			q.run(ctx, func() {})
+			q.leave()
+			waited := time.Since(began)
+			flood.Wait()
+			time.Sleep(time.Second) // the last rest
+			if used := float64(busy.Load()) / float64(period); used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {
+				t.Errorf("%+v: used %.2f processors, another queue waited %v, %d queues are left", x, used, waited, len(w.queues))
+			}
+		})
+	}
+}
+
+func TestAFullQueueRefusesOnlyItsOwn(t *testing.T) {
+	w := newSlowWork(1, 1)
+	_, first := w.join(queueName{keyspace: 1})
+	_, second := w.join(queueName{keyspace: 1})
+	_, other := w.join(queueName{keyspace: 2})
+	if first != nil || other != nil || !errors.Is(second, rpctypes.ErrGRPCRequestTooManyRequests) {
+		t.Error(first, second, other)
+	}
+}

@@ -1,0 +1,199 @@
+package etcd
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+const (
+	// tokenStart begins every token, and names its format.
+	tokenStart = "flotilla1."
+	// signedStart begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
+	signedStart = "flotilla etcd token 1\x00"
+	// tokenLife is how long a node accepts a token after it was issued, or last used at that node. It is etcd's default.
+	tokenLife = 5 * time.Minute
+	// maxTokensInUse bounds the tokens that a node remembers for one keyspace.
+	maxTokensInUse = 1 << 14
+	// maxTokenChain bounds the certificates in a token.
+	maxTokenChain = 5
+)
+
+// token is what a login gets. Nothing in it is to be believed before proves has agreed.
+//
+// The node that checked the password signs it with its TLS key and adds its certificate. So every node can check it against the
+// cluster's authority, and there is no shared secret that an export or a backup could reveal.
+//
+// A login whose password was not checked gets a token without a proof. That only says which keyspace the client wants.
+type token struct {
+	keyspace string
+	// clusterID is that of the keyspace's headers. It tells the keyspace from an earlier or later one of the same name.
+	clusterID uint64
+	user      string
+	// login is the Auth revision at which the password was checked.
+	login  uint64
+	issued time.Time
+	// proof is the signature and the signer's certificates, in base64.
+	proof string
+}
+
+func (t token) claims() []byte {
+	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(t.keyspace)), 2, []byte(t.user))
+	return mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(b, 3, int64(t.clusterID)), 4, int64(t.login)), 5, t.issued.UnixNano())
+}
+
+func (t token) text() string {
+	return tokenStart + base64.RawURLEncoding.EncodeToString(t.claims()) + "." + t.proof
+}
+
+// parseToken reports false for text that is no token of flotilla.
+func parseToken(text string) (_ token, ok bool) {
+	text, ok = strings.CutPrefix(text, tokenStart)
+	if !ok {
+		return token{}, false
+	}
+	text, proof, _ := strings.Cut(text, ".")
+	claims, err := base64.RawURLEncoding.DecodeString(text)
+	var ints [6]int64
+	var blobs [3][]byte
+	if err != nil || mvccwire.Decode(claims, ints[:], blobs[:]) != nil || len(blobs[1]) == 0 {
+		return token{}, false
+	}
+	return token{
+		keyspace: string(blobs[1]), user: string(blobs[2]), clusterID: uint64(ints[3]), login: uint64(ints[4]),
+		issued: time.Unix(0, ints[5]), proof: proof,
+	}, true
+}
+
+// signed returns the bytes that the signature covers.
+func (t token) signed(cluster wire.ClusterID, group flotilla.GroupID) []byte {
+	return slices.Concat([]byte(signedStart), cluster[:], binary.BigEndian.AppendUint64(nil, uint64(group)), t.claims())
+}
+
+// sign gives t the proof that a node has issued it for this group of this cluster.
+func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotilla.GroupID) error {
+	key, ok := node.Certificate.PrivateKey.(crypto.Signer)
+	if !ok {
+		return fmt.Errorf("a key of type %T cannot sign a token", node.Certificate.PrivateKey)
+	}
+	var options crypto.SignerOpts = crypto.SHA256
+	switch key.Public().(type) {
+	case ed25519.PublicKey:
+		options = crypto.Hash(0)
+	case *rsa.PublicKey:
+		options = &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash, Hash: crypto.SHA256}
+	}
+	signature, err := crypto.SignMessage(key, rand.Reader, t.signed(cluster, group), options)
+	if err != nil {
+		return fmt.Errorf("sign a token: %w", err)
+	}
+	proof := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, signature), 2, slices.Concat(node.Certificate.Certificate...))
+	t.proof = base64.RawURLEncoding.EncodeToString(proof)
+	return nil
+}
+
+// proves reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
+func (t token) proves(own *pki.Credentials, cluster wire.ClusterID, group flotilla.GroupID) bool {
+	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
+	var fields [3][]byte
+	if err != nil || mvccwire.Decode(proof, nil, fields[:]) != nil {
+		return false
+	}
+	chain, err := x509.ParseCertificates(fields[2])
+	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, chain) {
+		return false
+	}
+	algorithm := x509.PureEd25519
+	switch chain[0].PublicKey.(type) {
+	case *ecdsa.PublicKey:
+		algorithm = x509.ECDSAWithSHA256
+	case *rsa.PublicKey:
+		algorithm = x509.SHA256WithRSAPSS
+	}
+	return chain[0].CheckSignature(algorithm, t.signed(cluster, group), fields[1]) == nil
+}
+
+// isNodeOf reports whether chain is that of a node of the same cluster as own.
+func isNodeOf(own *pki.Credentials, chain []*x509.Certificate) bool {
+	if name, err := pki.NameOf(chain[0]); err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
+		return false
+	}
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	for _, ca := range own.CAs {
+		options.Roots.AddCert(ca)
+	}
+	for _, between := range chain[1:] {
+		options.Intermediates.AddCert(between)
+	}
+	_, err := chain[0].Verify(options)
+	return err == nil
+}
+
+// tokenDigest stands for a token in memory.
+type tokenDigest [sha256.Size]byte
+
+func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
+
+// tokensInUse are the proven tokens of one keyspace that this node has seen within tokenLife. They need no second check, and last
+// for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
+// request and ends tokenLife after it was issued.
+type tokensInUse struct {
+	mu       sync.Mutex
+	lastUsed map[tokenDigest]time.Time
+}
+
+// use reports whether a token is in use, and then gives it its full time again.
+func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	last, found := u.lastUsed[d]
+	if !found || now.Sub(last) > tokenLife {
+		return false
+	}
+	u.lastUsed[d] = now
+	return true
+}
+
+func (u *tokensInUse) add(d tokenDigest, now time.Time) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.lastUsed == nil {
+		u.lastUsed = map[tokenDigest]time.Time{}
+		time.AfterFunc(tokenLife/5, u.sweep)
+	}
+	if len(u.lastUsed) < maxTokensInUse {
+		u.lastUsed[d] = now
+	}
+}
+
+// sweep forgets the tokens that have ended, and comes back while there are others.
+func (u *tokensInUse) sweep() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for d, last := range u.lastUsed {
+		if time.Since(last) > tokenLife {
+			delete(u.lastUsed, d)
+		}
+	}
+	if len(u.lastUsed) == 0 {
+		u.lastUsed = nil
+		return
+	}
+	time.AfterFunc(tokenLife/5, u.sweep)
+}

@@ -1,0 +1,97 @@
+package etcd
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
+	load := func(b *pki.Bundle, err error) *pki.Credentials {
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := b.Credentials()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	ca, _ := pki.CreateCA("test")
+	another, _ := pki.CreateCA("test")
+	own, peer, cluster := load(ca.IssueNode("test", 1, nil, time.Hour)), load(ca.IssueNode("test", 2, nil, time.Hour)), wire.ClusterID{1}
+	signedBy := func(signer *pki.Credentials) token {
+		made := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
+		if err := made.sign(signer, cluster, 7); err != nil {
+			t.Fatal(err)
+		}
+		parsed, _ := parseToken(made.text())
+		return parsed
+	}
+	good := signedBy(peer)
+	if !good.proves(own, cluster, 7) || good.proves(own, cluster, 8) || good.proves(own, wire.ClusterID{2}, 7) {
+		t.Error("a token must hold for its own cluster and group, and for no other")
+	}
+	edited := func(edit func(*token)) token {
+		copied := good
+		edit(&copied)
+		return copied
+	}
+	for name, bad := range map[string]token{
+		"a client":          signedBy(load(ca.IssueClient("test", time.Hour))),
+		"a tenant":          signedBy(load(ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour))),
+		"another cluster":   signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
+		"another authority": signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
+		"another user":      edited(func(t *token) { t.user = "root" }),
+		"a later login":     edited(func(t *token) { t.login++ }),
+		"a later time":      edited(func(t *token) { t.issued = t.issued.Add(time.Hour) }),
+		"half a proof":      edited(func(t *token) { t.proof = t.proof[:len(t.proof)/2] }),
+		"no proof":          edited(func(t *token) { t.proof = "" }),
+	} {
+		if bad.proves(own, cluster, 7) {
+			t.Errorf("%s: the token holds", name)
+		}
+	}
+}
+
+func TestATokenLastsWhileItIsUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var u tokensInUse
+		used, idle := digestOf("used"), digestOf("idle")
+		u.add(used, time.Now())
+		u.add(idle, time.Now())
+		for i := range 2 * maxTokensInUse {
+			u.add(tokenDigest{byte(i), byte(i >> 8)}, time.Now())
+		}
+		if len(u.lastUsed) > maxTokensInUse {
+			t.Errorf("%d tokens are kept", len(u.lastUsed))
+		}
+		for range 5 {
+			if time.Sleep(tokenLife - time.Second); !u.use(used, time.Now()) {
+				t.Fatal("a token in use has ended")
+			}
+		}
+		if u.use(idle, time.Now()) {
+			t.Error("an unused token lasts")
+		}
+		time.Sleep(2 * tokenLife)
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		if u.lastUsed != nil {
+			t.Error("a keyspace at rest keeps tokens")
+		}
+	})
+}
+
+func TestTheDecoyTakesAsLongAsAPassword(t *testing.T) {
+	cost, _ := bcrypt.Cost([]byte(decoyHash))
+	if err := bcrypt.CompareHashAndPassword([]byte(decoyHash), nil); cost != bcrypt.DefaultCost || !errors.Is(err, bcrypt.ErrMismatchedHashAndPassword) {
+		t.Errorf("cost %d, %v", cost, err)
+	}
+}

@@ -190,6 +190,17 @@ func FuzzMachine(f *testing.F) {
 		f.Add(d.command())
 		f.Add(d.query())
 	}
+	f.Add(r.state())
+	r.apply(mvccwire.SetQuota(0))
+	r.guard()
+	for range 10 {
+		r.apply(d.authCommand())
+		f.Add(as(root, d.authCommand()))
+		f.Add(as(ann, d.command()))
+	}
+	f.Add(addUser("bob"))
+	f.Add(mvccwire.AskCredentials("ann"))
+	f.Add(mvccwire.RequestAs(mvccwire.OpPermit, ann, mvccwire.Permit(mvccwire.NeedRead, d.key(), d.end())))
 	base := r.state()
 	f.Add(base)
 	f.Fuzz(func(t *testing.T, input []byte) {

@@ -230,7 +230,7 @@ func (h *Host) startOver(context.Context) error {
 func (h *Host) joiner() *steward.Joiner {
 	return &steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
-		Version: catalog.MarkVersion(h.cfg.Version), Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces, Conn: h.cfg.Conn,
+		Version: catalog.MarkVersion(h.cfg.Version), Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces, Conn: h.cfg.Conn, EtcdAddr: h.cfg.EtcdAddr,
 		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
 	}
 }

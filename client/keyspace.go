@@ -49,8 +49,12 @@ func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64)
 
 // changeKeyspace does not repeat a deletion of unknown outcome, because the name may belong to a new keyspace by then.
 func (c *Client) changeKeyspace(ctx context.Context, op string, k protocol.Keyspace) (protocol.Reply, error) {
-	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k}
-	r, err := c.change(ctx, op, &q, protocol.ReplyKeyspace, k.Op == protocol.KeyspaceQuota)
+	return c.sendKeyspaceChange(ctx, op, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k}, k.Op == protocol.KeyspaceQuota)
+}
+
+func (c *Client) sendKeyspaceChange(ctx context.Context, op string, q *protocol.Request, repeatable bool) (protocol.Reply, error) {
+	k := q.Keyspace
+	r, err := c.change(ctx, op, q, protocol.ReplyKeyspace, repeatable)
 	if e, failed := errors.AsType[*Error](err); failed {
 		return r, aboutKeyspace(k.Name, e)
 	}

@@ -50,7 +50,7 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 		cn.fail(err)
 		return r, false, err
 	}
-	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) || q.Kind == protocol.KindKeyspace && cn.version < protocol.VersionKeyspaces {
+	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) || q.Kind == protocol.KindKeyspace && !q.Keyspace.Op.AllowedIn(cn.version) {
 		return r, false, tooOld(p, q.Admin.Group)
 	}
 	q.Timeout = attemptTimeout

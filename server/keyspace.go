@@ -20,7 +20,9 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 	admin := n.host.Admin()
 	switch k.Op {
 	case protocol.KeyspaceList:
-		return s.listKeyspaces(ctx, admin)
+		return s.listKeyspaces(ctx, n.host, t.conn.version)
+	case protocol.KeyspaceAccess:
+		return t.readAccess(ctx, admin)
 	case protocol.KeyspaceImport, protocol.KeyspaceExport:
 		return t.moveFile(admin)
 	}
@@ -37,6 +39,8 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 			err = admin.ForceDeleteKeyspace(ctx, k.Name)
 		case protocol.KeyspaceQuota:
 			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
+		case protocol.KeyspaceTrust, protocol.KeyspaceDistrust, protocol.KeyspaceOpen, protocol.KeyspaceClose:
+			err = t.changeAccess(ctx, admin)
 		default:
 			err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
 		}
@@ -46,8 +50,8 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 }
 
 // listKeyspaces takes the names from the current catalog, and their figures from a survey.
-func (s *Server) listKeyspaces(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
-	named, err := admin.Keyspaces(ctx)
+func (s *Server) listKeyspaces(ctx context.Context, host *flotilla.Host, v protocol.Version) (protocol.Reply, *wire.Error) {
+	named, err := host.Admin().Keyspaces(ctx)
 	if err != nil {
 		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
 	}
@@ -59,6 +63,9 @@ func (s *Server) listKeyspaces(ctx context.Context, admin *flotilla.Admin) (prot
 	for _, k := range named {
 		row := figures[k.Group]
 		row.Name, row.Group = k.Name, k.Group
+		if g, _ := host.View().FindGroup(k.Group); v >= protocol.VersionAccess {
+			row.Open, row.Authorities = g.Access.Open, int64(len(g.Access.Authorities))
+		}
 		list.Keyspaces = append(list.Keyspaces, row)
 	}
 	list.KeyspaceTotals.Count = int64(len(named))

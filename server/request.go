@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"flotilla/client/protocol"
@@ -48,7 +49,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
 	case protocol.KindKeyspace:
-		t.keyspace = q.Keyspace
+		t.keyspace, t.payload = q.Keyspace, slices.Clone(q.Value)
 		return t, nil
 	case protocol.KindAdmin:
 		t.admin, t.group = q.Admin, q.Admin.Group

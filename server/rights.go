@@ -51,7 +51,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
 	case protocol.KindKeyspace:
-		reads = q.Keyspace.Op == protocol.KeyspaceList || q.Keyspace.Op == protocol.KeyspaceExport
+		reads = q.Keyspace.Op == protocol.KeyspaceList || q.Keyspace.Op == protocol.KeyspaceExport || q.Keyspace.Op == protocol.KeyspaceAccess
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 
@@ -31,6 +32,12 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	key, err := pki.NewRequest(j.Cluster, j.Node, []string{host})
 	if err != nil {
 		return err
+	}
+	if u, err := url.Parse(j.EtcdAddr); err == nil && u.Hostname() != "" && u.Hostname() != host {
+		// A host that no certificate can have must not keep the node out. The etcd port warns that it is missing.
+		if wider, err := pki.NewRequest(j.Cluster, j.Node, []string{host, u.Hostname()}); err == nil {
+			key = wider
+		}
 	}
 	j.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, j.Conn, t.TLS(j.Cluster), addr, request)

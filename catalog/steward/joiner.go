@@ -24,6 +24,8 @@ type Joiner struct {
 	Generation wire.Generation
 	// Addr is the address that other nodes will dial. Version is the program's version.
 	Addr, Version string
+	// EtcdAddr is the URL that etcd's clients will dial, or empty. Certify asks for its host too.
+	EtcdAddr string
 	// Keyspaces says that the program hosts keyspaces.
 	Keyspaces bool
 	// Members are the addresses to ask, in turn; the node's own may be among them.

@@ -26,6 +26,8 @@ var requests = []Request{
 	{Kind: KindCloseSession, ID: 8, Group: 4, Session: 5},
 	{Kind: KindAdmin, ID: 9, Admin: Admin{Op: OpCreateGroup, Node: 7, Group: 3, Text: "queue", Voters: []wire.NodeID{1, 2}}},
 	{Kind: KindExport, ID: 10, Group: 3},
+	{Kind: KindKeyspace, ID: 11, Keyspace: Keyspace{Op: KeyspaceOpen, Name: "a"}},
+	{Kind: KindKeyspace, ID: 12, Keyspace: Keyspace{Op: KeyspaceTrust, Name: "a"}, Value: []byte("der")},
 }
 
 func replies() []Reply {
@@ -39,12 +41,14 @@ func replies() []Reply {
 	}
 	survey := &Status{
 		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2}}, Summary: Summary{5, 4, 3, 2, 1},
-		Keyspaces: []KeyspaceStatus{{"a", 1, GroupOK, 2, true, 3, 4, 5, 6, 0.7, AlarmNoSpace}}, KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
+		Keyspaces: []KeyspaceStatus{{"a", 1, GroupOK, 2, true, 3, 4, 5, 6, 0.7, AlarmNoSpace, false, 0}}, KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
 		Traffic: []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
 		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
 		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},
 	}
 	survey.Normalize()
+	listed := *survey
+	listed.Keyspaces = append([]KeyspaceStatus{{Name: "0", Open: true, Authorities: 2}}, survey.Keyspaces...)
 	older := *status
 	older.Transfers = nil
 	routes := &Routes{Version: 4, Leaders: []GroupLeader{{1, 2}, {2, 0}}, Nodes: []NodeAddress{{1, "a:1"}, {2, "b:2"}}}
@@ -59,6 +63,8 @@ func replies() []Reply {
 		{Kind: ReplyStatus, ID: 4, Status: status},
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1
 		{Kind: ReplyStatus, ID: 4, Status: survey},
+		{Kind: ReplyStatus, ID: 4, Status: &listed},
+		{Kind: ReplyAccess, ID: 4, Open: true, Value: []byte("der")},
 		{Kind: ReplySession, ID: 5, Outcome: OutcomeOK, Session: 12},
 		{Kind: ReplyRoutes, ID: 6, Routes: routes},
 		{Kind: ReplyAdmin, ID: 8, Group: 5, Text: "token"},

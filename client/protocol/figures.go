@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"math"
+	"slices"
 
 	"flotilla/raft/wire"
 )
@@ -28,7 +29,14 @@ type KeyspaceStatus struct {
 	WritesPerSecond float64 `json:"writes_per_second"`
 	// Alarm is AlarmNoSpace or "".
 	Alarm string `json:"alarm"`
+	// Open says that callers without a certificate are let in while Auth is off. Authorities counts those that the keyspace trusts.
+	// Only the answer to KeyspaceList has these two, from VersionAccess on.
+	Open        bool  `json:"open,omitzero"`
+	Authorities int64 `json:"authorities,omitzero"`
 }
+
+// HasAccess reports whether k lets anyone in besides the holders of the cluster's certificates.
+func (k KeyspaceStatus) HasAccess() bool { return k.Open || k.Authorities > 0 }
 
 // KeyspaceTotals sum up all keyspaces, also those that a list leaves out.
 type KeyspaceTotals struct {
@@ -42,26 +50,44 @@ type KeyspaceTotals struct {
 // appendFigures appends the totals and up to limit keyspaces of s.
 func appendFigures(dst []byte, s *Status, limit int) []byte {
 	t := &s.KeyspaceTotals
-	dst = appendCounts(wire.AppendArray(dst, 6), t.Count, t.SizeBytes, tenths(t.WritesPerSecond), t.Watches, t.Alarms)
-	return appendList(dst, s.Keyspaces, limit, 11, func(dst []byte, k *KeyspaceStatus) []byte {
+	fields, columns := 6, 11
+	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // a further field says that the rows have two more columns
+		fields, columns = 7, 13
+	}
+	dst = appendCounts(wire.AppendArray(dst, fields), t.Count, t.SizeBytes, tenths(t.WritesPerSecond), t.Watches, t.Alarms)
+	if fields == 7 {
+		dst = wire.AppendBool(dst, true)
+	}
+	return appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
 		dst = appendState(wire.AppendUint(wire.AppendString(dst, cut(k.Name)), uint64(k.Group)), groupStates, k.State)
 		dst = wire.AppendBool(appendCounts(dst, k.Watches), k.Measured)
-		return wire.AppendString(appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)), cut(k.Alarm))
+		dst = wire.AppendString(appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)), cut(k.Alarm))
+		if fields == 7 {
+			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
+		}
+		return dst
 	})
 }
 
 func readFigures(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
-	r.Array(6)
-	if s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()}); s.KeyspaceTotals.Count == 0 {
+	fields, columns := r.ArrayLen(7), 11
+	if s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()}); s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
-	s.Keyspaces = readList(r, MaxGroups, 11, func() KeyspaceStatus {
-		return KeyspaceStatus{
+	if fields == 7 && r.Bool() {
+		columns = 13
+	}
+	s.Keyspaces = readList(r, MaxGroups, columns, func() KeyspaceStatus {
+		k := KeyspaceStatus{
 			Name: r.String(MaxTextBytes), Group: wire.GroupID(r.Uint()), State: readState(r, groupStates), Watches: count(), Measured: r.Bool(),
 			SizeBytes: count(), QuotaBytes: count(), Keys: count(), Revision: count(), WritesPerSecond: rate(), Alarm: r.String(MaxTextBytes),
 		}
+		if columns == 13 {
+			k.Open, k.Authorities = r.Bool(), count()
+		}
+		return k
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 // KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
 type KeyspaceOp uint8
 
-// The operations. Each but KeyspaceList ends with a ReplyKeyspace.
+// The operations. Each but KeyspaceList and KeyspaceAccess ends with a ReplyKeyspace.
 const (
 	KeyspaceCreate KeyspaceOp = 1
 	// KeyspaceList is answered by a ReplyStatus that has the keyspaces.
@@ -23,7 +23,23 @@ const (
 	KeyspaceExport KeyspaceOp = 6
 	// KeyspaceForceDelete is KeyspaceDelete without closing the keyspace first, for one without a majority.
 	KeyspaceForceDelete KeyspaceOp = 7
+	// KeyspaceTrust adds the authorities in Request.Value, certificates in DER one after another.
+	KeyspaceTrust KeyspaceOp = 8
+	// KeyspaceDistrust removes the authorities whose SHA-256 is in Request.Value, or all if that is empty.
+	KeyspaceDistrust KeyspaceOp = 9
+	KeyspaceOpen     KeyspaceOp = 10
+	KeyspaceClose    KeyspaceOp = 11
+	// KeyspaceAccess is answered by a ReplyAccess if the keyspace exists.
+	KeyspaceAccess KeyspaceOp = 12
 )
+
+// AllowedIn reports whether op may be sent to a server of version v.
+func (op KeyspaceOp) AllowedIn(v Version) bool {
+	return v >= VersionAccess || v >= VersionKeyspaces && op < KeyspaceTrust
+}
+
+// hasValue reports whether a request with op ends with Request.Value.
+func (op KeyspaceOp) hasValue() bool { return op == KeyspaceTrust || op == KeyspaceDistrust }
 
 // Keyspace holds the operation and arguments of a KindKeyspace request.
 type Keyspace struct {

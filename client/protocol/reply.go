@@ -31,6 +31,8 @@ const (
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
 	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.
 	ReplyKeyspace Kind = 73
+	// ReplyAccess says who may come into a keyspace: Open, and in Value its authorities as in KeyspaceTrust.
+	ReplyAccess Kind = 74
 )
 
 // Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
@@ -45,6 +47,7 @@ type Reply struct {
 	Value    []byte
 	Items    []Item
 	More     bool
+	Open     bool
 	Status   *Status
 	Routes   *Routes
 	Text     string
@@ -84,6 +87,8 @@ func AppendReply(dst []byte, p *Reply) []byte {
 	case ReplyKeyspace:
 		dst = wire.AppendUint(wire.AppendUint(head(7), uint64(p.Outcome)), uint64(p.Group))
 		return wire.AppendBool(wire.AppendString(wire.AppendUint(dst, uint64(p.Revision)), cut(p.Text)), p.More)
+	case ReplyAccess:
+		return wire.AppendBytes(wire.AppendBool(head(4), p.Open), p.Value)
 	case ReplyAdmin:
 		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
 	default:
@@ -138,6 +143,9 @@ func DecodeReply(body []byte, p *Reply) error {
 	case ReplyExport:
 		want = 4
 		p.More, p.Value = r.Bool(), r.Bytes()
+	case ReplyAccess:
+		want = 4
+		p.Open, p.Value = r.Bool(), r.Bytes()
 	case ReplyAdmin:
 		want = 4
 		p.Group, p.Text = wire.GroupID(r.Uint()), r.String(MaxTextBytes)

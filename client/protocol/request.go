@@ -71,7 +71,7 @@ type Request struct {
 
 // AppendRequest appends the body of a frame with q.
 func AppendRequest(dst []byte, q *Request) []byte {
-	dst = wire.AppendArray(dst, cmp.Or(requestLengths[q.Kind], 3)) // an unknown kind has only these three
+	dst = wire.AppendArray(dst, cmp.Or(q.length(), 3)) // an unknown kind has only these three
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Kind)), q.ID)
 	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
 	switch q.Kind {
@@ -90,7 +90,9 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	case KindAdmin:
 		dst = appendAdmin(dst, &q.Admin)
 	case KindKeyspace:
-		dst = appendKeyspaceRequest(dst, &q.Keyspace)
+		if dst = appendKeyspaceRequest(dst, &q.Keyspace); q.Keyspace.Op.hasValue() {
+			dst = wire.AppendBytes(dst, q.Value)
+		}
 	case KindPiece:
 		dst = wire.AppendBytes(dst, q.Value)
 	case KindOpenSession, KindExport:
@@ -108,6 +110,14 @@ var requestLengths = [math.MaxUint8 + 1]int{
 	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
 }
 
+// length returns the number of elements of q.
+func (q *Request) length() int {
+	if q.Kind == KindKeyspace && q.Keyspace.Op.hasValue() {
+		return requestLengths[q.Kind] + 1
+	}
+	return requestLengths[q.Kind]
+}
+
 // DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body. Sizes of keys and
 // values are left to the server, whose refusal is typed; only MaxFrameBytes bounds them here. When the head
 // could be read, q.Kind and q.ID are set even if the rest could not. Errors are *wire.DecodeError.
@@ -117,7 +127,7 @@ func DecodeRequest(body []byte, q *Request) error {
 	n := r.ArrayLen(16)
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
-	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind]) {
+	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind] && q.Kind != KindKeyspace) {
 		r.Fail("request", wire.ErrInvalid)
 	}
 	switch q.Kind {
@@ -139,7 +149,12 @@ func DecodeRequest(body []byte, q *Request) error {
 	case KindAdmin:
 		q.Admin = readAdmin(&r)
 	case KindKeyspace:
-		q.Keyspace = readKeyspaceRequest(&r)
+		if q.Keyspace = readKeyspaceRequest(&r); q.Keyspace.Op.hasValue() {
+			q.Value = r.Bytes()
+		}
+		if n != q.length() {
+			r.Fail("request", wire.ErrInvalid)
+		}
 	case KindPiece:
 		q.Value = r.Bytes()
 	case KindOpenSession, KindExport:

@@ -6,7 +6,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 4
+	VersionMax Version = 5
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
@@ -16,6 +16,8 @@ const (
 	VersionSurvey Version = 3
 	// VersionKeyspaces is the first version with keyspaces.
 	VersionKeyspaces Version = 4
+	// VersionAccess is the first version that can read and change who may come into a keyspace.
+	VersionAccess Version = 5
 )
 
 // Version is a version of the protocol, agreed on in the hellos.

@@ -32,7 +32,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 	quota := text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
 	return &cli.Command{
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
-		Subcommands: []*cli.Command{
+		Subcommands: append([]*cli.Command{
 			{
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
 				Flags: patientFlags(each, quota), Action: action(sh.keyspaceCreate),
@@ -55,7 +55,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: action(sh.keyspaceQuota),
 			},
-		},
+		}, accessCommands(sh)...),
 	}
 }
 
@@ -85,6 +85,7 @@ type keyspaceResult struct {
 	Group    wire.GroupID `json:"group,omitempty"`
 	Quota    int64        `json:"quota_bytes,omitempty"`
 	Deleted  bool         `json:"deleted,omitempty"`
+	Open     *bool        `json:"open,omitempty"`
 	Revision int64        `json:"revision,omitempty"`
 	File     string       `json:"file,omitempty"`
 	Bytes    int64        `json:"bytes,omitempty"`

@@ -19,6 +19,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/kv"
 	"flotilla/mvcc"
+	"flotilla/quictransport/pki"
 	"flotilla/server"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
@@ -36,15 +37,25 @@ type node struct {
 	keyspaces *keyspaces.Node
 	// etcd is nil if the node does not serve etcd's API.
 	etcd *etcd.Server
+	// etcdCert is nil without --etcd-cert.
+	etcdCert *pki.ServerCertificate
+	// serving is etcd for the goroutines that answer for the status.
+	serving atomic.Pointer[etcd.Server]
 }
 
 // startNode opens a node. HTTP is served at once; paths that need readiness answer 503 until then.
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {
+	if o.etcd.certFile != "" {
+		var err error
+		if o.etcd.config.Certificate, err = pki.OpenServerCertificate(o.etcd.certFile, o.etcd.keyFile); err != nil {
+			return nil, fmt.Errorf("--etcd-cert: %w", err)
+		}
+	}
 	web, err := net.Listen("tcp", o.http.addr) // first, so that a busy port is found before the node starts
 	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.http.addr, err)
 	}
-	n := &node{httpAddr: web.Addr().String()}
+	n := &node{httpAddr: web.Addr().String(), etcdCert: o.etcd.config.Certificate}
 	var etcdListener net.Listener
 	if o.etcd.listen != nil {
 		if etcdListener, err = o.etcd.listen(); err != nil {
@@ -65,8 +76,42 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 			return nil, errors.Join(err, n.close(ctx))
 		}
 		log.Info("serving etcd's API", "listen", n.etcd.Addr(), "url", o.node.EtcdAddr)
+		if o.etcd.config.UnsafePlain {
+			log.Warn("etcd's API is served without TLS: the network can read and change keys, passwords and tokens")
+		}
+		n.serving.Store(n.etcd)
+		n.warnOfEtcdCertificate(log)
 	}
 	return n, nil
+}
+
+// findings are those that the node's keyspaces and its etcd port add to its status.
+func (n *node) findings() []protocol.Finding {
+	if s := n.serving.Load(); s != nil {
+		return append(n.keyspaces.Findings(), s.Findings()...)
+	}
+	return n.keyspaces.Findings()
+}
+
+func (n *node) warnOfEtcdCertificate(log *slog.Logger) {
+	for _, f := range n.etcd.Findings() {
+		log.Warn(f.Text, "next", f.Next)
+	}
+}
+
+// reloadEtcdCertificate reads --etcd-cert anew, and checks what the etcd port shows from now on.
+func (n *node) reloadEtcdCertificate(log *slog.Logger) (err error) {
+	if n.etcdCert != nil {
+		if err = n.etcdCert.Reload(); err != nil {
+			log.Error("--etcd-cert not reloaded, the old one stays", "error", err)
+		} else {
+			log.Info("--etcd-cert reloaded", "expires", n.etcdCert.Current().Leaf.NotAfter)
+		}
+	}
+	if n.etcd != nil {
+		n.warnOfEtcdCertificate(log)
+	}
+	return err
 }
 
 func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error {
@@ -103,7 +148,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	n.clients = server.New(n.host, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
-		LeaderWait: 3 * c.ElectionTimeout, Keyspaces: n.keyspaces.Figures, Findings: n.keyspaces.Findings,
+		LeaderWait: 3 * c.ElectionTimeout, Keyspaces: n.keyspaces.Figures, Findings: n.findings,
 	})
 	clients.Store(n.clients)
 	return nil

@@ -120,6 +120,7 @@ func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) error 
 	} else {
 		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
 	}
+	certErr = errors.Join(certErr, n.reloadEtcdCertificate(log))
 	fresh, err := resolve(s.context) // the file may have changed
 	if err == nil {
 		x := fresh.find("log-level")

@@ -22,13 +22,17 @@ func etcdFlags() []cli.Flag {
 	return []cli.Flag{
 		text("etcd-listen", "", "TCP `HOST:PORT` that serves keyspaces over etcd's API; off loopback with TLS and client certificates"),
 		toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
+		toggle("etcd-passwords", "use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
+		text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it anew"),
+		text("etcd-key", "", "`FILE` with the key of --etcd-cert"),
+		toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
 		text("etcd-advertise", "", "`HOST:PORT` that etcd clients dial (default: --etcd-listen, with the node's host for a wildcard)"),
 		text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
 		text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
 		text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
 		text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
 		text("etcd-max-bytes", fmt.Sprintf("%dMiB", d.Bytes>>20), "`SIZE` of requests under way, and of unread answers, of all keyspaces"),
-		text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections with certificates for one keyspace"),
+		text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections per keyspace"),
 		text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
 		text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
 		text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
@@ -46,6 +50,8 @@ type etcdOptions struct {
 	listen    func() (net.Listener, error)
 	advertise string
 	config    etcd.Config
+	// certFile and keyFile are those of the operator's server certificate, or empty.
+	certFile, keyFile string
 	// retention also holds for a node that does not listen.
 	retention keyspaces.Retention
 }
@@ -54,7 +60,6 @@ func (s *settings) etcd() etcdOptions {
 	count := func(name string) int { return int(s.number(name, 1, 1<<20)) }
 	addr := s.address("etcd-listen")
 	o := etcdOptions{advertise: s.address("etcd-advertise"), retention: s.retention(), config: etcd.Config{
-		Plain:            !s.on("etcd-tls") && isLoopback(addr),
 		ProgressInterval: s.duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
 		Limits: etcd.Limits{
 			RequestBytes: int(s.bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
@@ -66,6 +71,7 @@ func (s *settings) etcd() etcdOptions {
 			Calls:           count("etcd-max-calls"), Bytes: int(s.bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
 		},
 	}}
+	s.etcdWaysIn(addr, &o)
 	if addr != "" {
 		o.listen = func() (net.Listener, error) { return net.Listen("tcp", addr) }
 	}
@@ -77,6 +83,29 @@ func (s *settings) etcd() etcdOptions {
 		s.fault(x, "nobody can dial %s", o.advertise)
 	}
 	return o
+}
+
+// etcdWaysIn reads the flags that say what clients must show, and what they are shown.
+func (s *settings) etcdWaysIn(addr string, o *etcdOptions) {
+	c, asksTLS := &o.config, s.on("etcd-tls")
+	o.certFile, o.keyFile = s.text("etcd-cert"), s.text("etcd-key")
+	c.Passwords, c.UnsafePlain = s.on("etcd-passwords"), s.on("etcd-unsafe-plaintext")
+	c.Plain = c.UnsafePlain || isLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == ""
+	switch {
+	case o.certFile != "" && o.keyFile == "":
+		s.fault(s.find("etcd-cert"), "it needs --etcd-key")
+	case o.certFile == "" && o.keyFile != "":
+		s.fault(s.find("etcd-key"), "it needs --etcd-cert")
+	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
+		s.fault(s.find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
+	case addr != "":
+	case c.UnsafePlain:
+		s.fault(s.find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
+	case c.Passwords:
+		s.fault(s.find("etcd-passwords"), "nothing is served without --etcd-listen")
+	case o.certFile != "":
+		s.fault(s.find("etcd-cert"), "nothing is served without --etcd-listen")
+	}
 }
 
 // retention reads its flags as etcd does, so a period without a unit is in hours.

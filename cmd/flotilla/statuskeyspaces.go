@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
@@ -31,14 +32,17 @@ func keyspaceParts(sh *shell, st *client.Status) []string {
 
 // keyspaceTable lists keyspaces. What no replica has reported is a dash.
 func keyspaceTable(keyspaces []protocol.KeyspaceStatus) *table {
-	t := newTable("keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm")
+	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
+	t := newTable(columns(access, []string{"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm"}, "access", "trusts")...)
 	for _, k := range keyspaces {
-		if !k.Measured {
-			t.row(k.Name, k.Group, orDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-")
-			continue
+		cells := []any{k.Name, k.Group, orDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
+		if k.Measured {
+			cells = []any{
+				k.Name, k.Group, orDash(k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
+				fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, orDash(k.Alarm),
+			}
 		}
-		t.row(k.Name, k.Group, orDash(k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
-			fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, orDash(k.Alarm))
+		t.row(columns[any](access, cells, openOrClosed(k.Open), k.Authorities)...)
 	}
 	return t
 }

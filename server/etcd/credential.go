@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"regexp"
-	"slices"
 	"time"
 
 	"flotilla/quictransport/pki"
@@ -138,48 +137,6 @@ func unusable(leaf *x509.Certificate, err error) error {
 		}
 	}
 	return fmt.Errorf("the certificate of %.100q is refused: %w", leaf.Subject, err)
-}
-
-// certificateFor returns the certificate that a client is shown. That is the operator's, if there is one, unless only the node's
-// can satisfy the client. A client that dials an address sends no name.
-func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
-	if c.Certificate == nil {
-		return node
-	}
-	own := c.Certificate.Current()
-	if serverName == "" && len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 ||
-		serverName != "" && own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
-		return node
-	}
-	return own
-}
-
-// certifiedNames returns the host names in the certificates that clients are shown.
-func (s *Server) certifiedNames() []string {
-	names := s.host.TLS().Current().Certificate.Leaf.DNSNames
-	if s.cfg.Certificate == nil {
-		return names
-	}
-	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
-}
-
-// CheckCertificate returns an error if clients that dial the node's advertised host cannot verify the certificate that they get.
-// MemberList hands that host to them.
-func (s *Server) CheckCertificate() error {
-	advertised := s.advertised(s.host.NodeID())
-	host := advertised.Hostname()
-	if s.cfg.Plain || host == "" {
-		return nil
-	}
-	serverName := host
-	if isAddress(host) {
-		serverName = ""
-	}
-	leaf := s.cfg.certificateFor(serverName, &s.host.TLS().Current().Certificate).Leaf
-	if err := leaf.VerifyHostname(host); err != nil {
-		return fmt.Errorf("etcd clients are told to dial %s, which the certificate lacks: %w", host, err)
-	}
-	return nil
 }
 
 // selfSigned reports whether c names itself as its issuer.

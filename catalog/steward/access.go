@@ -1,0 +1,117 @@
+package steward
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// KeyspaceAccess returns who may come into a keyspace besides the holders of the cluster's certificates. It sees every change that
+// was acknowledged before the call.
+func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access, error) {
+	id, err := a.FindKeyspace(ctx, name)
+	if err != nil {
+		return catalog.Access{}, err
+	}
+	g, _ := a.s.cfg.Meta.View().FindGroup(id)
+	g.Access.Authorities = slices.Clone(g.Access.Authorities)
+	return g.Access, nil
+}
+
+// TrustAuthorities makes a keyspace accept the client certificates of further authorities at the etcd port. pki.ParseAuthorities reads
+// them from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such
+// nodes cannot take part afterwards.
+func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
+	if len(authorities) == 0 || len(authorities) > catalog.MaxAuthorities {
+		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(authorities), catalog.MaxAuthorities)
+	}
+	var added []catalog.Authority
+	for _, c := range authorities {
+		if err := a.vetAuthority(c); err != nil {
+			return err
+		}
+		added = append(added, catalog.Authority(c.Raw))
+	}
+	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change { return catalog.Trust{ID: g.ID, Authorities: added} })
+}
+
+func (a *Admin) vetAuthority(c *x509.Certificate) error {
+	sameKey := func(own *x509.Certificate) bool {
+		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+	}
+	switch err := pki.CheckAuthority(c); {
+	case err != nil:
+		return badRequest("%v", err)
+	case len(c.Raw) > catalog.MaxAuthorityBytes:
+		return badRequest("the certificate of %.100q has %d bytes, %d at most", c.Subject, len(c.Raw), catalog.MaxAuthorityBytes)
+	case slices.ContainsFunc(a.s.cfg.TLS.Current().CAs, sameKey):
+		return badRequest("%.100q is the cluster's own authority, whose certificates keep their roles: use `flotilla cert client --keyspace`", c.Subject)
+	}
+	return nil
+}
+
+// DistrustAuthorities takes back a keyspace's trust in the authorities with these fingerprints, or in all if none is given. Each node
+// cuts the connections concerned when it learns of it. The call is safe to repeat.
+func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
+	if len(fingerprints) > catalog.MaxAuthorities {
+		return badRequest("%d authorities: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
+	}
+	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+		if len(g.Access.Authorities) == 0 {
+			return nil
+		}
+		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}
+	})
+}
+
+// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that hear such callers
+// are concerned. Opening is refused like TrustAuthorities, and closing cuts connections like DistrustAuthorities.
+func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
+	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+		if g.Access.Open == open {
+			return nil
+		}
+		return catalog.SetOpen{ID: g.ID, Open: open}
+	})
+}
+
+// changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open to older versions.
+func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) catalog.Change) error {
+	if err := a.administersKeyspaces(); err != nil {
+		return err
+	}
+	id, err := a.FindKeyspace(ctx, name)
+	if err != nil {
+		return err
+	}
+	g, _ := a.s.cfg.Meta.View().FindGroup(id)
+	change := decide(&g)
+	if change == nil {
+		return nil
+	}
+	if err := a.s.RequireUpgraded(ctx); err != nil {
+		return err
+	}
+	switch r, err := a.s.propose(ctx, change); {
+	case err != nil || !r.Outcome.Refused():
+		return err
+	case r.Outcome == catalog.RefusedUnknown:
+		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
+	case r.Value == catalog.MaxAuthorities:
+		return badRequest("a keyspace trusts %d authorities at most: distrust some first", catalog.MaxAuthorities)
+	case r.Value == catalog.MaxTrustBytes:
+		return badRequest("the authorities of all keyspaces may have %d MiB together: distrust some first", catalog.MaxTrustBytes>>20)
+	default:
+		return &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
+	}
+}
+
+func badRequest(format string, args ...any) error {
+	return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf(format, args...)}
+}

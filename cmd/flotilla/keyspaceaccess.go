@@ -1,0 +1,210 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/quictransport/pki"
+)
+
+// maxAuthoritiesFile bounds what is read of a file. pki.ParseAuthorities refuses less.
+const maxAuthoritiesFile = 1 << 20
+
+// accessCommands are the subcommands of keyspace that say who may come in.
+func accessCommands(sh *shell) []*cli.Command {
+	setOpen := func(open bool) cli.ActionFunc {
+		return action(func(ctx context.Context, s *settings) error { return sh.keyspaceSetOpen(ctx, s, open) })
+	}
+	return []*cli.Command{
+		{
+			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the authorities in a FILE; - is standard input",
+			Flags: clientFlags(), Action: action(sh.keyspaceTrust),
+		},
+		{
+			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "take trust back and cut its connections; WHICH is a file, a fingerprint or all",
+			Flags: clientFlags(), Action: action(sh.keyspaceDistrust),
+		},
+		{
+			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
+			Flags: clientFlags(), Action: setOpen(true),
+		},
+		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut its connections", Flags: clientFlags(), Action: setOpen(false)},
+		{
+			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which authorities it trusts",
+			Flags: clientFlags(), Action: action(sh.keyspaceAccess),
+		},
+	}
+}
+
+// authorityResult is the JSON form of an authority.
+type authorityResult struct {
+	Fingerprint string    `json:"fingerprint"`
+	Subject     string    `json:"subject"`
+	Expires     time.Time `json:"expires"`
+}
+
+func fingerprintOf(c *x509.Certificate) string {
+	sum := sha256.Sum256(c.Raw)
+	return hex.EncodeToString(sum[:])
+}
+
+func authorityResults(certs []*x509.Certificate) ([]authorityResult, *table) {
+	results, t := []authorityResult{}, newTable("fingerprint", "expires", "subject")
+	for _, c := range certs {
+		r := authorityResult{fingerprintOf(c), c.Subject.String(), c.NotAfter.UTC()}
+		results = append(results, r)
+		t.row(r.Fingerprint[:16], r.Expires.Format(time.DateOnly), r.Subject)
+	}
+	return results, t
+}
+
+// readAuthorities returns the authorities in a file, and warns of the certificates that it leaves out.
+func (sh *shell) readAuthorities(path string) ([]*x509.Certificate, error) {
+	in := sh.in
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	file, err := io.ReadAll(io.LimitReader(in, maxAuthoritiesFile))
+	if err != nil {
+		return nil, err
+	}
+	authorities, skipped, err := pki.ParseAuthorities(file)
+	if err != nil {
+		return nil, usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
+	}
+	for _, why := range skipped {
+		fmt.Fprintln(sh.err, "flotilla: left out:", escape.Line(why.Error()))
+	}
+	return authorities, nil
+}
+
+func (sh *shell) keyspaceTrust(ctx context.Context, s *settings) error {
+	name := s.keyspaceNames(1)[0]
+	var all []*x509.Certificate
+	for _, path := range s.args[1:] {
+		authorities, err := sh.readAuthorities(path)
+		if err != nil {
+			return err
+		}
+		all = append(all, slices.DeleteFunc(authorities, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
+	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.TrustAuthorities(ctx, name, all...); err != nil {
+			return err
+		}
+		return sh.doneWithAuthorities(c.mode, name, "trusted", all)
+	})
+}
+
+func (sh *shell) doneWithAuthorities(mode, name, state string, certs []*x509.Certificate) error {
+	results, t := authorityResults(certs)
+	said := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
+	return sh.done(said, func() error { return sh.show(mode, said+"\n"+t.String(), map[string]any{"name": name, state: results}) })
+}
+
+// fingerprintLike matches a fingerprint or its beginning, once it is in lower case and without the colons that openssl prints.
+var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
+
+// namedAuthorities returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
+// look as if access had been taken away.
+func (sh *shell) namedAuthorities(which string, trusted []*x509.Certificate) ([]*x509.Certificate, error) {
+	prefix := strings.ToLower(strings.ReplaceAll(which, ":", ""))
+	named := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
+	if which == "all" {
+		return trusted, nil
+	}
+	if _, err := os.Stat(which); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
+		inFile, err := sh.readAuthorities(which)
+		if err != nil {
+			return nil, err
+		}
+		named = func(c *x509.Certificate) bool { // a renewed certificate with the same key accepts the same clients
+			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
+				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+			})
+		}
+	}
+	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool { return !named(c) })
+	if len(found) == 0 {
+		return nil, fail(exitPrecondition, fmt.Errorf("the keyspace trusts no authority like %s", which), "see which it trusts: flotilla keyspace access NAME")
+	}
+	return found, nil
+}
+
+func (sh *shell) keyspaceDistrust(ctx context.Context, s *settings) error {
+	name := s.keyspaceNames(1)[0]
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		access, err := c.KeyspaceAccess(ctx, name)
+		if err != nil {
+			return err
+		}
+		var gone []*x509.Certificate
+		var fingerprints [][sha256.Size]byte
+		for _, which := range s.args[1:] {
+			named, err := sh.namedAuthorities(which, access.Authorities)
+			if err != nil {
+				return err
+			}
+			for _, a := range named {
+				if !slices.Contains(gone, a) {
+					gone, fingerprints = append(gone, a), append(fingerprints, sha256.Sum256(a.Raw))
+				}
+			}
+		}
+		if err := c.DistrustAuthorities(ctx, name, fingerprints...); err != nil {
+			return err
+		}
+		return sh.doneWithAuthorities(c.mode, name, "distrusted", gone)
+	})
+}
+
+func (sh *shell) keyspaceSetOpen(ctx context.Context, s *settings, open bool) error {
+	names := s.keyspaceNames(len(s.args))
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		return c.eachKeyspace(sh, names, openOrClosed(open), func(ctx context.Context, r *keyspaceResult) error {
+			r.Open = &open
+			return c.SetKeyspaceOpen(ctx, r.Name, open)
+		})
+	})
+}
+
+func openOrClosed(open bool) string {
+	if open {
+		return "open"
+	}
+	return "closed"
+}
+
+func (sh *shell) keyspaceAccess(ctx context.Context, s *settings) error {
+	name := s.keyspaceNames(1)[0]
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		access, err := c.KeyspaceAccess(ctx, name)
+		if err != nil {
+			return err
+		}
+		results, t := authorityResults(access.Authorities)
+		said := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
+		if t.hasRows() {
+			said += "\n" + t.String()
+		}
+		return sh.show(c.mode, said, map[string]any{"name": name, "open": access.Open, "trusted": results})
+	})
+}

@@ -1,0 +1,63 @@
+package etcd
+
+import (
+	"crypto/tls"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+)
+
+// certificateFor returns the certificate that a client is shown. That is the operator's, if there is one, unless only the node's
+// can satisfy the client. A client that dials an address sends no name.
+func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
+	if c.Certificate == nil {
+		return node
+	}
+	own := c.Certificate.Current()
+	if serverName == "" && len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 ||
+		serverName != "" && own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
+		return node
+	}
+	return own
+}
+
+// certifiedNames returns the host names in the certificates that clients are shown.
+func (s *Server) certifiedNames() []string {
+	names := s.host.TLS().Current().Certificate.Leaf.DNSNames
+	if s.cfg.Certificate == nil {
+		return names
+	}
+	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
+}
+
+// Findings says what keeps clients from verifying the certificate that they are shown, now or soon.
+func (s *Server) Findings() (found []protocol.Finding) {
+	if s.cfg.Plain {
+		return nil
+	}
+	self := s.host.NodeID()
+	warn := func(code, next, format string, args ...any) {
+		found = append(found, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: fmt.Sprintf(format, args...), Next: next, Node: self})
+	}
+	advertised := s.advertised(self)
+	host, serverName := advertised.Hostname(), hostOf(advertised.Host)
+	if isAddress(host) {
+		serverName = ""
+	}
+	if host != "" && s.cfg.certificateFor(serverName, &s.host.TLS().Current().Certificate).Leaf.VerifyHostname(host) != nil {
+		warn("etcd_host", "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
+			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
+	}
+	if s.cfg.Certificate != nil {
+		// Such certificates can be short-lived, so the warning waits for the last quarter, by when a renewal is overdue.
+		leaf := s.cfg.Certificate.Current().Leaf
+		if time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
+			warn("etcd_certificate", "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
+				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
+		}
+	}
+	return found
+}

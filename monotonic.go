@@ -59,6 +59,7 @@ func (g *Group) reachedFloor(ctx context.Context) bool {
 	floor := g.seen.floor()
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
+		g.seen.note(s.Applied, s.Term)
 		return true
 	}
 	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {

@@ -22,7 +22,6 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(to, "default"), "other", "") })
 		return uint64(c.Node(to).Host.Group(group).Term())
 	}
-	moveLeader() // a watch needs a replica that serves
 	for _, node := range []flotilla.NodeID{placed.Voters[0], 1 + 2 + 3 - placed.Voters[0] - placed.Voters[1]} {
 		conn := c.Dial(node, "default")
 		kv, watch := pb.NewKVClient(conn), sure(pb.NewWatchClient(conn).Watch(ctx))

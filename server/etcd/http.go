@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gorilla/websocket"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -22,7 +23,13 @@ const idleTimeout = 5 * time.Minute
 func (s *Server) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	for _, m := range s.methods {
-		serve := func(w http.ResponseWriter, r *http.Request) { s.serveJSON(m, w, r) }
+		serve := func(w http.ResponseWriter, r *http.Request) {
+			if websocket.IsWebSocketUpgrade(r) {
+				s.serveWebSocket(m, w, r)
+			} else {
+				s.serveJSON(m, w, r)
+			}
+		}
 		for _, path := range m.paths {
 			mux.HandleFunc(path, serve)
 			mux.HandleFunc(strings.Replace(path, "/v3/", "/v3beta/", 1), serve)

@@ -28,6 +28,8 @@ const (
 	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = time.Second
+	// startWait is how long a new feed waits for a replica that serves. A keyspace that was just made has none for a moment.
+	startWait = time.Second
 	// warnAfter is the number of failed reads in a row at which the log is told, after about a minute.
 	warnAfter = 64
 )
@@ -62,7 +64,11 @@ type Feed struct {
 // Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call Release.
 func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	s := &source{node: n, group: g}
+	began := time.Now()
 	now, err := s.position(ctx)
+	for err != nil && time.Since(began) < startWait && pause.For(ctx, startWait/20) == nil {
+		now, err = s.position(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

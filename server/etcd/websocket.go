@@ -1,0 +1,125 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/gorilla/websocket"
+)
+
+// tokenProtocol is the subprotocol after which a client names its token, as in "Sec-WebSocket-Protocol: Bearer, TOKEN".
+const tokenProtocol = "Bearer"
+
+// serveWebSocket serves one call of the JSON gateway over a WebSocket, with a text message for each of the call's messages.
+// The socket takes the place of a POST's body and response, so the call has the same limits and checks as any other.
+func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Request) {
+	upgrader := websocket.Upgrader{Subprotocols: []string{tokenProtocol}, HandshakeTimeout: writeTimeout}
+	conn, err := upgrader.Upgrade(w, r, nil)
+	if err != nil { // Upgrade has told the client
+		return
+	}
+	ctx, left := context.WithCancel(r.Context())
+	defer left()
+	socket := &webSocket{conn: conn, converses: m.converses, left: left}
+	defer socket.end()
+	post := r.Clone(ctx)
+	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
+	if protocol, token, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ","); protocol == tokenProtocol {
+		post.Header.Set("Authorization", strings.TrimSpace(token))
+	}
+	_ = socket.SetReadDeadline(time.Now().Add(bodyTimeout))
+	s.serveJSON(m, socket, post)
+}
+
+// webSocket is an io.Reader of the client's messages and an http.ResponseWriter for the server's. One goroutine may read while
+// another writes, and any may set deadlines.
+type webSocket struct {
+	conn      *websocket.Conn
+	converses bool
+	// left ends the call when the client has gone.
+	left context.CancelFunc
+
+	in io.Reader // the message that is being read, or nil
+	// requested says that the only message of a method that does not converse was read.
+	requested bool
+
+	out           io.WriteCloser // the message that is being written, or nil
+	writeDeadline atomic.Pointer[time.Time]
+}
+
+func (s *webSocket) Read(p []byte) (n int, err error) {
+	for n == 0 && err == nil && len(p) > 0 {
+		if s.requested {
+			return 0, io.EOF
+		}
+		if s.in == nil {
+			if _, s.in, err = s.conn.NextReader(); err != nil {
+				break
+			}
+		}
+		if n, err = s.in.Read(p); err == io.EOF {
+			s.in, err = nil, nil
+			if s.requested = !s.converses; s.requested {
+				_ = s.SetReadDeadline(time.Time{})
+				go s.awaitClose()
+			}
+		}
+	}
+	if err != nil {
+		s.left()
+	}
+	return n, err
+}
+
+// awaitClose answers pings, and notices when the client leaves a call that waits, such as Lock. It ends with the connection.
+func (s *webSocket) awaitClose() {
+	defer s.left()
+	for {
+		if _, _, err := s.conn.NextReader(); err != nil {
+			return
+		}
+	}
+}
+
+// Write adds to the current message. The newline after a stream's message ends it.
+func (s *webSocket) Write(p []byte) (n int, err error) {
+	if deadline := s.writeDeadline.Load(); deadline != nil {
+		_ = s.conn.SetWriteDeadline(*deadline) // it only notes the time
+	}
+	if s.out == nil {
+		if s.out, err = s.conn.NextWriter(websocket.TextMessage); err != nil {
+			return 0, err
+		}
+	}
+	text, last := bytes.CutSuffix(p, []byte("\n"))
+	if _, err = s.out.Write(text); err == nil && last {
+		err, s.out = s.out.Close(), nil
+	}
+	return len(p), err
+}
+
+// end sends what is left of the answer, and closes the socket. Errors mean that the client is gone.
+func (s *webSocket) end() {
+	if s.out != nil {
+		_ = s.out.Close()
+	}
+	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Now().Add(lastWriteTimeout))
+	_ = s.conn.Close()
+}
+
+// A WebSocket has no status and no header after its handshake, and Write has sent each message that is whole.
+func (*webSocket) Header() http.Header { return http.Header{} }
+func (*webSocket) WriteHeader(int)     {}
+func (*webSocket) Flush()              {}
+
+func (s *webSocket) SetReadDeadline(t time.Time) error { return s.conn.NetConn().SetReadDeadline(t) }
+
+func (s *webSocket) SetWriteDeadline(t time.Time) error {
+	s.writeDeadline.Store(&t)
+	return s.conn.NetConn().SetWriteDeadline(t) // for a write that is blocked
+}

@@ -1,0 +1,56 @@
+package etcd_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/gorilla/websocket"
+
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestGatewayServesWebSockets(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	dial := func(path string, header http.Header) (*websocket.Conn, error) {
+		conn, _, err := new(websocket.Dialer).Dial("ws://"+c.Node(1).Addr+path, header)
+		return conn, err
+	}
+	expect := func(conn *websocket.Conn, want string) {
+		t.Helper()
+		if _, text, err := conn.ReadMessage(); !json.Valid(text) || !strings.Contains(string(text), want) {
+			t.Fatalf("got %.200s, %v; want one message with %.200s", text, err, want)
+		}
+	}
+	begin := func(path, request string) *websocket.Conn {
+		conn := sure(dial(path, nil))
+		t.Cleanup(func() { _ = conn.Close() })
+		wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(request)), nil)
+		return conn
+	}
+	watch, value := begin("/v3/watch", `{"create_request":{"key":"YQ=="}}`), strings.Repeat("dnZ2", 100<<10)
+	expect(watch, `"created":true`)
+	wantError(t, watch.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"aw=="}}`)), nil)
+	expect(watch, `"watch_id":"1"`)
+	put := begin("/v3/kv/put", `{"key":"aw==","value":"`+value+`"}`)
+	expect(put, `"revision":"2"`)
+	if _, _, err := put.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
+		t.Errorf("after the answer: %v", err)
+	}
+	expect(watch, value)
+	expect(begin("/v3/kv/range", `{"key":"aw=="}`), value)
+	expect(begin("/v3/kv/put", `{}`), "key is not provided")
+	expect(begin("/v3/kv/put", `{"key":"`+strings.Repeat("!", 100)+`"}`), `"code":3`)
+	wantError(t, errOf(dial("/v3/watch", http.Header{"Origin": {c.URL(1)}})), websocket.ErrBadHandshake)
+
+	// Clients that leave a watch or the wait for a lock hold nothing afterwards.
+	expect(begin("/v3/lock/lock", `{"name":"bA=="}`), `"key"`)
+	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 1) })
+	waiting := begin("/v3/lock/lock", `{"name":"bA=="}`)
+	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held() > 1, true) })
+	wantError(t, waiting.Close(), nil)
+	wantError(t, watch.Close(), nil)
+	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+}

@@ -49,20 +49,24 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		}
 		return g.queryAnywhere(ctx, request)
 	}
-	if !c.Serves() {
-		if s, _ := g.host.engine.GroupStatus(g.id); s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
+	floor := g.seen.floor()
+	reached := g.reached(ctx, floor)
+	// A replica that serves and knows of the commits is only slow. One that does not know may be cut off from the leader.
+	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !reached && s.Commit >= floor {
+		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if answer, err := g.queryAt(ctx, s.Leader, request, true); !worthAnotherMember(err) {
 				return answer, err
 			}
 		}
 	}
-	if !g.reachedFloor(ctx) {
-		if !c.Serves() { // Query would wait for the replica here
-			return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no replica in reach has what this node has shown"})
-		}
+	switch {
+	case reached:
+		return g.QueryStale(ctx, request)
+	case c.Serves():
 		return g.queryAnywhere(ctx, request)
 	}
-	return g.QueryStale(ctx, request)
+	// Query would wait for the replica here.
+	return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no replica in reach has what this node has shown"})
 }
 
 // queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.

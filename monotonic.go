@@ -11,7 +11,7 @@ import (
 // node's replica and the next from its own. So a query that accepts an old state can show less than its caller has seen already.
 //
 // A monotonic handle remembers the highest index and term behind its results. Commands pay nothing for that. Only a query that
-// would fall below the index waits for the replica, or becomes linearizable.
+// would fall below the index waits for the replica, or goes to another.
 
 // seen is the memory of a monotonic handle. Other handles have a nil one, which remembers nothing.
 type seen struct{ index, term atomic.Uint64 }
@@ -53,10 +53,9 @@ func (g *Group) Term() Term {
 	return Term(g.seen.term.Load())
 }
 
-// reachedFloor reports whether the replica here has applied all that the handle has seen. It waits a moment for one that serves,
+// reached reports whether the replica here has applied floor. It waits a moment for one that serves,
 // since the news of a commit is usually under way.
-func (g *Group) reachedFloor(ctx context.Context) bool {
-	floor := g.seen.floor()
+func (g *Group) reached(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
 		g.seen.note(s.Applied, s.Term)

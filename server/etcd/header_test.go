@@ -1,12 +1,15 @@
 package etcd_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -70,4 +73,37 @@ func TestEveryMemberHasAClientURL(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.EtcdAddr = "" }})
 	wantHTTP(t, sure(httpRequest(c, "POST /v3/cluster/member/list", "")), 200, `"clientURLs":["`+c.URL(1)+`"]}]}`)
+}
+
+func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+	id, leader := c.Create("default"), c.Leader("default")
+	follower := leader%3 + 1
+	if placed, _ := c.Node(leader).Host.View().FindGroup(id); placed.Leader == follower { // it would take over
+		follower = follower%3 + 1
+	}
+	writer, read := c.Dial(follower, "default"), &pb.RangeRequest{Key: []byte("k"), Serializable: true}
+	comesTo(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
+	held, resume := holdMachine(c.Node(follower), id)
+	defer resume()
+	wantError(t, tryPut(ctx, writer, "other", ""), nil)
+	<-held
+	written := sure(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision // does not wait for the follower
+	if got := sure(pb.NewKVClient(writer).Range(ctx, read)); got.Count != 1 {
+		t.Errorf("a read after the put at %d: %v", written, got)
+	}
+
+	c.Kill(leader)
+	c.Kill(1 + 2 + 3 - leader - follower)
+	comesTo(t, nil, func() error { r, _ := c.Node(follower).Host.Replica(id); return equal(r.Leader, 0) })
+	if got := sure(pb.NewKVClient(c.Dial(follower, "default")).Range(ctx, read)); got.Count != 0 {
+		t.Errorf("another connection reads %v", got)
+	}
+	sure(pb.NewMaintenanceClient(writer).Status(ctx, &pb.StatusRequest{}))
+	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	defer cancel()
+	if got, err := pb.NewKVClient(writer).Range(short, read); err == nil {
+		t.Errorf("the writer reads %v", got)
+	}
 }

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
@@ -46,7 +47,7 @@ func Inspect(path string) ([]Info, error) {
 func describe(c *x509.Certificate) Info {
 	sum := sha256.Sum256(c.Raw)
 	info := Info{
-		Subject: c.Subject.CommonName, Issuer: c.Issuer.CommonName, CA: c.IsCA,
+		Subject: cmp.Or(c.Subject.CommonName, strings.Join(c.Subject.OrganizationalUnit, ", ")), Issuer: c.Issuer.CommonName, CA: c.IsCA,
 		Hosts: append([]string(nil), c.DNSNames...), Serial: c.SerialNumber.Text(16),
 		NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(), Expired: time.Now().After(c.NotAfter),
 		Algorithm: c.PublicKeyAlgorithm.String(), SHA256: hex.EncodeToString(sum[:]),

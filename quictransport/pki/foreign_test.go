@@ -1,0 +1,53 @@
+package pki
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestAuthoritiesAreReadAsPeopleSaveThem(t *testing.T) {
+	a, _ := CreateCA("a")
+	b, _ := CreateCA("b")
+	client, _ := a.IssueClient("a", time.Hour)
+	ended := *a.Certificate
+	ended.NotAfter = time.Now().Add(-time.Minute)
+	old, _ := sign(&ended, &ended, a.key.Public(), a.key)
+	dir := t.TempDir()
+	if err := a.WriteDir(dir); err != nil {
+		t.Fatal(err)
+	}
+	key, _ := os.ReadFile(filepath.Join(dir, CAKeyFile))
+	one, two, leaf := string(a.PEM()), string(b.PEM()), string(encodeCertificates(client.Certificate))
+	for name, x := range map[string]struct{ file, want string }{
+		"bundle":            {one + two + one, "2 0 <nil>"},
+		"Notepad":           {"\xef\xbb\xbf" + strings.ReplaceAll(one+two, "\n", "\r\n"), "2 0 <nil>"},
+		"UTF-16":            {"\xff\xfe" + strings.Join(strings.Split(one, ""), "\x00") + "\x00", "1 0 <nil>"},
+		"text around":       {"Bag Attributes\n  subject=a\n" + one + "regards", "1 0 <nil>"},
+		"DER":               {string(a.Certificate.Raw), "1 0 <nil>"},
+		"with key and leaf": {string(key) + leaf + one, "1 1 <nil>"},
+		"with an old one":   {string(encodeCertificates(old)) + two, "1 1 <nil>"},
+		"only an old one":   {string(encodeCertificates(old)), "expired on"},
+		"only a leaf":       {leaf, `use that of its issuer, "CN=flotilla CA a"`},
+		"only a key":        {string(key), "holds \"PRIVATE KEY\""},
+		"cut short":         {one + two[:100], "damaged or cut short"},
+		"empty":             {"", "the file is empty"},
+	} {
+		found, skipped, err := ParseAuthorities([]byte(x.file))
+		if got := fmt.Sprint(len(found), len(skipped), err); !strings.Contains(got, x.want) {
+			t.Errorf("%s: %s, want %s", name, got, x.want)
+		}
+	}
+}
+
+// etcd's grpc-proxy refuses to start with a client certificate that has a common name.
+func TestKeyspaceCertificateHasNoCommonName(t *testing.T) {
+	a, _ := CreateCA("a")
+	b, err := a.IssueClientWithRights("a", Rights{Scope: ScopeKeyspace, Keyspace: "k"}, time.Hour)
+	if err != nil || b.Certificate.Subject.String() != "OU=flotilla keyspace k" {
+		t.Errorf("%v, %v", b.Certificate.Subject, err)
+	}
+}

@@ -62,7 +62,7 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 	wantCode(t, tryPut(ctx, c.Dial(1, "typo"), "k", "v"), codes.NotFound, `"typo"`)
 	wantCode(t, putAs(c.ClientTLS(tenantOf("gone"))), codes.NotFound, `"gone"`)
 	wantCode(t, putAs(c.ClientTLS(pki.Rights{Scope: pki.ScopeMetrics})), codes.PermissionDenied, "metrics")
-	wantCode(t, putAs(&tls.Config{RootCAs: c.ClientTLS(all).RootCAs}), codes.Unavailable, "")
+	wantCode(t, putAs(&tls.Config{RootCAs: c.ClientTLS(all).RootCAs}), codes.Unauthenticated, "no client certificate")
 }
 
 func TestReadOnlyCertificateChangesNothing(t *testing.T) {

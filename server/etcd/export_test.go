@@ -50,3 +50,10 @@ func Methods() (all []Method) {
 	}
 	return all
 }
+
+// RoomForStrangers sets how many connections may wait to be let in.
+func (s *Server) RoomForStrangers(n int) {
+	s.listener.mu.Lock()
+	defer s.listener.mu.Unlock()
+	s.listener.maxStrangers = n
+}

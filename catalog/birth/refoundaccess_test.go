@@ -1,0 +1,15 @@
+package birth
+
+import (
+	"testing"
+
+	"flotilla/catalog"
+)
+
+func TestRestoredKeyspaceKeepsItsAccess(t *testing.T) {
+	want := catalog.Access{Open: true, Authorities: []catalog.Authority{"x"}}
+	r := Refounding{Old: &catalog.View{Groups: []catalog.Group{{}, {ID: 1, Name: "a", Access: want}}}}
+	if got := r.Groups()[1].Access; !got.Equal(want) {
+		t.Errorf("restored as %+v", got)
+	}
+}

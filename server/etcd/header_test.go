@@ -101,6 +101,11 @@ func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 		t.Errorf("another connection reads %v", got)
 	}
 	sure(pb.NewMaintenanceClient(writer).Status(ctx, &pb.StatusRequest{}))
+	watch := sure(pb.NewWatchClient(writer).Watch(ctx))
+	wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: read.Key}}}), nil)
+	if got := sure(watch.Recv()).Header.Revision; got != written {
+		t.Errorf("a new watch begins after revision %d, want %d", got, written)
+	}
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
 	if got, err := pb.NewKVClient(writer).Range(short, read); err == nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gorilla/websocket"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/server/etcd/etcdtest"
 )
@@ -53,4 +54,23 @@ func TestGatewayServesWebSockets(t *testing.T) {
 	wantError(t, waiting.Close(), nil)
 	wantError(t, watch.Close(), nil)
 	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+}
+
+func TestAWebSocketNeedsATokenAsAnyCallDoes(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
+	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
+	sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+	sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+	token := sure(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
+	for want, protocols := range map[string][]string{`"revision":"2"`: {"Bearer", token}, "invalid auth token": {"Bearer", "x.1"}, "user name is empty": nil} {
+		conn, _, err := (&websocket.Dialer{Subprotocols: protocols}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)
+		wantError(t, err, nil)
+		wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(`{"key":"aw=="}`)), nil)
+		if _, text, err := conn.ReadMessage(); !strings.Contains(string(text), want) {
+			t.Errorf("got %s, %v; want %s", text, err, want)
+		}
+		wantError(t, conn.Close(), nil)
+	}
 }

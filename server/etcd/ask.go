@@ -107,8 +107,8 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 }
 
 // query is read in a given lane.
-func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Duration) ([]byte, error) {
-	query = c.withCaller(query)
+func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
+	query := c.withCaller(bare)
 	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
 	if stale {
 		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }
@@ -126,6 +126,12 @@ func (c *call) query(lane *fair.Lane, query []byte, stale bool, extra time.Durat
 		defer lane.Leave(weight)
 		return c.holdingAnswer(ctx, ask)
 	})
+	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
+		if lane == &c.keyspace.tenant.Share.StaleReads {
+			return c.read(bare, false, extra)
+		}
+		return c.query(lane, bare, false, extra)
+	}
 	return answer, readError(err)
 }
 

@@ -18,6 +18,15 @@ func (c *call) withCaller(request []byte) []byte {
 	return mvccwire.RequestAs(mvccwire.Op(request[0]), *c.caller, request[1:])
 }
 
+// loginIsUnknown reports whether answer refuses a token that a node has really issued.
+func (c *call) loginIsUnknown(answer []byte) bool {
+	if c.caller == nil || c.caller.User == "" {
+		return false
+	}
+	_, err := mvccwire.ReadAnswer(answer)
+	return errors.Is(err, mvccwire.ErrInvalidAuthToken)
+}
+
 // asOwner returns a call for what the port itself must know of k. The caller must call its dropAnswer.
 func (c *call) asOwner(k *keyspace) *call {
 	owner := c.under(c.ctx)

@@ -1,6 +1,12 @@
 package etcd
 
 import (
+	"crypto"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -37,6 +43,21 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	good := signedBy(peer)
 	if !good.proves(own, cluster, 7) || good.proves(own, cluster, 8) || good.proves(own, wire.ClusterID{2}, 7) {
 		t.Error("a token must hold for its own cluster and group, and for no other")
+	}
+	_, edwards, _ := ed25519.GenerateKey(nil)
+	long, _ := rsa.GenerateKey(rand.Reader, 2048)
+	for _, key := range []crypto.Signer{edwards, long} { // as an operator's own tools may issue them
+		template := *peer.Certificate.Leaf
+		template.SignatureAlgorithm, template.PublicKey = 0, nil
+		root := *ca.Certificate
+		root.PublicKey, root.SignatureAlgorithm = key.Public(), 0
+		rootDER, _ := x509.CreateCertificate(rand.Reader, &root, &root, key.Public(), key)
+		der, _ := x509.CreateCertificate(rand.Reader, &template, &root, key.Public(), key)
+		cas, _ := x509.ParseCertificates(rootDER)
+		node := &pki.Credentials{Name: peer.Name, CAs: cas, Certificate: tls.Certificate{PrivateKey: key, Certificate: [][]byte{der}}}
+		if !signedBy(node).proves(node, cluster, 7) {
+			t.Errorf("the token of a %T does not hold", key)
+		}
 	}
 	edited := func(edit func(*token)) token {
 		copied := good

@@ -1,0 +1,332 @@
+package etcd_test
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"net/http"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"flotilla"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// power is a set of things that a caller may do in a keyspace.
+type power int
+
+const (
+	enter     power = 1 << iota // be anybody at all there
+	change                      // not be read-only
+	readKeys                    // read the keys below "secret"
+	writeKeys                   // write them
+	inspect                     // read what only administrators may
+	govern                      // change what only they may
+
+	nothing    power = 0
+	limited          = enter | change
+	readOnly         = enter | readKeys | inspect
+	everything       = enter | change | readKeys | writeKeys | inspect | govern
+)
+
+// attempts has a request for every method, and what it needs. Each aims at what plantSecret has made. <x> stands for x in base64.
+var attempts = map[string]struct {
+	needs power
+	body  string
+}{
+	"KV/Range":       {readKeys, `{"key":"<app/>","range_end":"<z>"}`},
+	"KV/RangeStream": {readKeys, `{"key":"<secret/7>","serializable":true}`},
+	"KV/Put":         {writeKeys, `{"key":"<secret/new>","prev_kv":true}`},
+	"KV/DeleteRange": {writeKeys, `{"key":"<secret/7>","prev_kv":true}`},
+	"KV/Txn":         {writeKeys, `{"success":[{"request_txn":{"success":[{"request_put":{"key":"<secret/7>","prev_kv":true}}]}}]}`},
+	"KV/Compact":     {govern, `{"revision":1}`},
+	"Watch/Watch":    {readKeys, `{"create_request":{"key":"<app/>","range_end":"<z>","start_revision":1}}`},
+
+	"Lease/LeaseGrant":      {limited, `{"ID":7,"TTL":600}`},
+	"Lease/LeaseRevoke":     {writeKeys, `{"ID":7}`},
+	"Lease/LeaseKeepAlive":  {writeKeys, `{"ID":7}`},
+	"Lease/LeaseTimeToLive": {readKeys, `{"ID":7,"keys":true}`},
+	"Lease/LeaseLeases":     {readKeys, `{}`},
+
+	"Lock/Lock":         {writeKeys, `{"name":"<secret>","lease":7}`},
+	"Lock/Unlock":       {writeKeys, `{"key":"<secret/7>"}`},
+	"Election/Campaign": {writeKeys, `{"name":"<secret>","lease":7}`},
+	"Election/Proclaim": {writeKeys, `{"leader":{"name":"<secret>","key":"<secret/7>","rev":2,"lease":7}}`},
+	"Election/Resign":   {writeKeys, `{"leader":{"name":"<secret>","key":"<secret/7>","rev":2,"lease":7}}`},
+	"Election/Leader":   {readKeys, `{"name":"<seen>"}`},
+	"Election/Observe":  {readKeys, `{"name":"<seen>"}`},
+
+	"Maintenance/Status":     {enter, `{}`},
+	"Maintenance/Alarm":      {govern, `{"action":"DEACTIVATE","alarm":"NOSPACE"}`},
+	"Maintenance/Hash":       {inspect, `{}`},
+	"Maintenance/HashKV":     {inspect, `{}`},
+	"Maintenance/Defragment": {govern, `{}`},
+	"Maintenance/MoveLeader": {inspect, `{}`}, // this one and others that are not served give advice
+	"Maintenance/Downgrade":  {inspect, `{}`},
+	"Maintenance/Snapshot":   {inspect, `{}`},
+	"Cluster/MemberList":     {enter, `{"linearizable":true}`},
+	"Cluster/MemberAdd":      {inspect, `{}`},
+	"Cluster/MemberRemove":   {inspect, `{}`},
+	"Cluster/MemberUpdate":   {inspect, `{}`},
+	"Cluster/MemberPromote":  {inspect, `{}`},
+	"Health/Check":           {nothing, `{}`},
+	"Health/List":            {nothing, `{}`},
+	"Health/Watch":           {nothing, `{}`},
+
+	"Auth/Authenticate":         {nothing, ``}, // not sent: the tests of logins try it
+	"Auth/AuthStatus":           {enter, `{}`},
+	"Auth/AuthEnable":           {govern, `{}`},
+	"Auth/AuthDisable":          {govern, `{}`},
+	"Auth/UserAdd":              {govern, `{"name":"new","options":{"no_password":true}}`},
+	"Auth/UserChangePassword":   {govern, `{"name":"victim"}`},
+	"Auth/UserDelete":           {govern, `{"name":"victim"}`},
+	"Auth/UserGrantRole":        {govern, `{"user":"victim","role":"root"}`},
+	"Auth/UserRevokeRole":       {govern, `{"name":"victim","role":"victim"}`},
+	"Auth/UserGet":              {inspect, `{"name":"victim"}`},
+	"Auth/UserList":             {inspect, `{}`},
+	"Auth/RoleAdd":              {govern, `{"name":"new"}`},
+	"Auth/RoleDelete":           {govern, `{"role":"victim"}`},
+	"Auth/RoleGrantPermission":  {govern, `{"name":"victim","perm":{"key":"<secret/7>"}}`},
+	"Auth/RoleRevokePermission": {govern, `{"role":"victim","key":"<victim/>","range_end":"<victim0>"}`},
+	"Auth/RoleGet":              {inspect, `{"role":"victim"}`},
+	"Auth/RoleList":             {inspect, `{}`},
+}
+
+var (
+	inBase64 = regexp.MustCompile(`<[^>]*>`)
+	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace`)
+)
+
+// door is a way to a node: a port, and the TLS of its client, or nil.
+type door struct {
+	addr string
+	tls  *tls.Config
+}
+
+// anotherPort serves a node's keyspaces on one more port.
+func anotherPort(t *testing.T, n *etcdtest.Node, cfg etcd.Config) door {
+	s := sure(etcd.Serve(sure(net.Listen("tcp", "127.0.0.1:0")), n.Keyspaces, cfg))
+	t.Cleanup(func() {
+		ended, cancel := context.WithCancel(context.Background())
+		cancel()
+		_ = s.Close(ended)
+	})
+	return door{addr: s.Addr()}
+}
+
+// dial connects under a host name, or by address if host is empty.
+func (d door) dial(t *testing.T, host string) *grpc.ClientConn {
+	security := insecure.NewCredentials()
+	if d.tls != nil {
+		security = credentials.NewTLS(d.tls)
+	}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithNoProxy()}
+	if host != "" {
+		options = append(options, grpc.WithAuthority(host))
+	}
+	conn := sure(grpc.NewClient("passthrough:///"+d.addr, options...))
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// visitor is one kind of caller that aims at one keyspace by its host name.
+type visitor struct {
+	name            string
+	door            door
+	keyspace, token string
+	may             power
+}
+
+// overGRPC returns a function that makes a call, and returns its first message or its error as text.
+func (v visitor) overGRPC(t *testing.T) func(etcd.Method, string) string {
+	conn := v.door.dial(t, v.keyspace+"."+etcdtest.Domain)
+	return func(m etcd.Method, body string) string {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		if v.token != "" {
+			ctx = withToken(ctx, v.token)
+		}
+		var request, response proto.Message = &pb.RangeRequest{}, &emptypb.Empty{}
+		if m.Request != nil {
+			request = m.Request.ProtoReflect().New().Interface()
+		}
+		wantError(t, protojson.Unmarshal([]byte(body), request), nil)
+		stream := sure(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, m.Name))
+		_ = stream.SendMsg(request) // RecvMsg has the error
+		if err := stream.RecvMsg(response); err != nil {
+			return err.Error()
+		}
+		return string(response.ProtoReflect().GetUnknown())
+	}
+}
+
+// overJSON is overGRPC for the gateway. It returns "" for a method that has no path there.
+func (v visitor) overJSON(t *testing.T) func(etcd.Method, string) string {
+	transport, scheme := &http.Transport{TLSClientConfig: v.door.tls.Clone(), ForceAttemptHTTP2: false}, "http"
+	transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return net.Dial("tcp", v.door.addr) }
+	t.Cleanup(transport.CloseIdleConnections)
+	if v.door.tls != nil {
+		scheme = "https"
+	}
+	return func(m etcd.Method, body string) string {
+		r := sure(http.NewRequest(http.MethodPost, fmt.Sprintf("%s://%s.%s%s", scheme, v.keyspace, etcdtest.Domain, m.Path), strings.NewReader(body)))
+		r.Header.Set("Authorization", v.token)
+		response := sure(transport.RoundTrip(r))
+		defer response.Body.Close()
+		line, _ := bufio.NewReader(response.Body).ReadString('\n')
+		return line
+	}
+}
+
+// plantSecret gives a keyspace what the attempts aim at.
+func plantSecret(t *testing.T, owner *grpc.ClientConn) {
+	comesTo(t, nil, func() error {
+		return errOf(pb.NewLeaseClient(owner).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
+	})
+	sure(pb.NewKVClient(owner).Put(t.Context(), &pb.PutRequest{Key: []byte("secret/7"), Value: []byte("SECRET"), Lease: 7}))
+	wantError(t, tryPut(t.Context(), owner, "seen/1", "SECRET"), nil)
+}
+
+// stateOf returns text that differs after any change of keys, leases, users or roles.
+func stateOf(t *testing.T, owner *grpc.ClientConn) string {
+	ctx := t.Context()
+	hash := sure(pb.NewMaintenanceClient(owner).Hash(ctx, &pb.HashRequest{}))
+	auth := sure(pb.NewAuthClient(owner).AuthStatus(ctx, &pb.AuthStatusRequest{}))
+	leases := sure(pb.NewLeaseClient(owner).LeaseLeases(ctx, &pb.LeaseLeasesRequest{}))
+	return fmt.Sprint(hash.Hash, hash.Header.Revision, auth.Enabled, auth.AuthRevision, len(leases.Leases))
+}
+
+// everyVisitor returns the rows of the tables in docs/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open" is
+// marked as open, and "off" is neither. "on" and "off" trust the same authority.
+func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []visitor {
+	n := c.Node(node)
+	ours := func(rights pki.Rights) door { return door{n.Addr, c.ClientTLS(rights)} }
+	foreign := func(name string) door { return door{n.Addr, c.ForeignTLS(ca, name)} }
+	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), door{n.Addr, c.AnonymousTLS()}
+	reader := ours(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "on", ReadOnly: true})
+	loopback, unsafe := anotherPort(t, n, etcd.Config{Plain: true}), anotherPort(t, n, etcd.Config{UnsafePlain: true})
+	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
+	all := []visitor{
+		{"administrator", admin, "on", "", everything},
+		{"administrator as app", admin, "on", app, limited},
+		{"tenant", tenant, "on", "", everything},
+		{"tenant as app", tenant, "on", app, limited},
+		{"tenant with another's token", tenant, "other", other, nothing},
+		{"reader", reader, "on", "", readOnly},
+		{"reader as root", reader, "on", root, readOnly},
+		{"reader as app", reader, "on", app, enter},
+		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly},
+		{"metrics as root", ours(pki.Rights{Scope: pki.ScopeMetrics}), "on", root, nothing},
+		{"certificate of root", foreign("root"), "on", "", everything},
+		{"certificate of app", foreign("app"), "on", "", limited},
+		{"certificate of root as app", foreign("root"), "on", app, limited},
+		{"certificate without a name", foreign(""), "on", "", nothing},
+		{"certificate of app with Auth off", foreign("app"), "off", "", everything},
+		{"untrusted certificate of root", foreign("root"), "other", "", nothing},
+		{"untrusted certificate with a token", foreign("root"), "other", other, nothing},
+		{"loopback with Auth off", loopback, "off", "", everything},
+	}
+	for name, d := range map[string]door{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
+		all = append(all,
+			visitor{name, d, "on", "", nothing}, visitor{name + " as root", d, "on", root, everything},
+			visitor{name + " as app", d, "on", app, limited}, visitor{name + " with another's token", d, "on", other, nothing},
+			visitor{name + " with a token that lacks its proof", d, "on", root[:strings.LastIndex(root, ".")+1], nothing},
+			visitor{name + " at an open keyspace", d, "open", "", everything})
+		if d != loopback {
+			all = append(all, visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
+				visitor{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
+		}
+	}
+	return all
+}
+
+func TestNoCallerGoesBeyondItsRights(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{
+		Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
+	})
+	ca, owners, tokens := etcdtest.NewAuthority(t, "theirs"), map[string]*grpc.ClientConn{}, map[string]string{}
+	for _, name := range []string{"default", "on", "other", "open", "off"} {
+		c.Create(name)
+		owners[name] = c.Dial(1, name)
+		plantSecret(t, owners[name])
+	}
+	c.Trust("on", ca)
+	c.Trust("off", ca)
+	c.SetOpen("open", true)
+	enableAuth(t, owners["on"], "app", "victim")
+	enableAuth(t, owners["other"])
+	for _, login := range []string{"root@on", "app@on", "root@other", "anybody@off"} {
+		user, keyspace, _ := strings.Cut(login, "@")
+		tokens[login] = sure(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
+	}
+	states := func() (all string) {
+		for _, name := range []string{"default", "on", "other", "open", "off"} {
+			all += name + ": " + stateOf(t, owners[name]) + "\n"
+		}
+		return all
+	}
+	// gRPC goes through the node that has no replica of "on", and JSON through the one that has.
+	var tries []func(allowed bool)
+	for _, v := range everyVisitor(t, c, 3-c.Leader("on"), ca, tokens) {
+		tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))
+	}
+	for _, v := range everyVisitor(t, c, c.Leader("on"), ca, tokens) {
+		tries = append(tries, v.tryAll(t, "JSON", v.overJSON(t)))
+	}
+	before := states()
+	for _, try := range tries {
+		try(false)
+	}
+	if after := states(); after != before {
+		t.Errorf("calls that were refused have changed\n%s\nto\n%s", before, after)
+	}
+	untouched := stateOf(t, owners["default"]) + stateOf(t, owners["other"])
+	for _, try := range tries {
+		try(true)
+	}
+	if stateOf(t, owners["default"])+stateOf(t, owners["other"]) != untouched {
+		t.Error("calls have changed a keyspace that they were not for")
+	}
+}
+
+// tryAll returns a function that makes either all calls that v may make, or all others.
+func (v visitor) tryAll(t *testing.T, transport string, call func(etcd.Method, string) string) func(allowed bool) {
+	return func(allowed bool) {
+		for _, m := range etcd.Methods() {
+			name := path.Ext(path.Dir(m.Name))[1:] + "/" + path.Base(m.Name)
+			a, found := attempts[name]
+			if !found {
+				t.Fatalf("no attempt at %s", name)
+			}
+			switches := name == "Auth/AuthEnable" || name == "Auth/AuthDisable" // would change what the others may
+			if allowed != (v.may&a.needs == a.needs) || allowed && switches || name == "Auth/Authenticate" || transport == "JSON" && m.Path == "" {
+				continue
+			}
+			got := call(m, inBase64.ReplaceAllStringFunc(a.body, func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s[1 : len(s)-1])) }))
+			if refusal.MatchString(got) == allowed || strings.Contains(got, "Unavailable") {
+				t.Errorf("%s, %s over %s: allowed is %v, but got %.200q", v.name, name, transport, allowed, got)
+			}
+		}
+	}
+}
+
+func withToken(ctx context.Context, token string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "token", token)
+}

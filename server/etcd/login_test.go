@@ -1,0 +1,273 @@
+package etcd_test
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/internal/upgrade"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func passwordOf(user string) string { return "password of " + user }
+
+// setHash gives a user a password by its hash.
+func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byte) error {
+	r := &pb.AuthUserChangePasswordRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}
+	return errOf(pb.NewAuthClient(conn).UserChangePassword(ctx, r))
+}
+
+// enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
+func enableAuth(t *testing.T, owner *grpc.ClientConn, users ...string) {
+	t.Helper()
+	ctx, auth := t.Context(), pb.NewAuthClient(owner)
+	comesTo(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
+	for _, user := range append(users, "root") {
+		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: user, Password: passwordOf(user)}))
+		wantError(t, setHash(ctx, owner, user, sure(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))), nil) // for quick logins
+		sure(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
+		sure(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
+			Name: user, Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(user + "/"), RangeEnd: []byte(user + "0")},
+		}))
+		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
+	}
+	sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+}
+
+func logIn(ctx context.Context, conn *grpc.ClientConn, name, password string) (string, error) {
+	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+	return response.GetToken(), err
+}
+
+func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, error) {
+	response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+	if err != nil || len(response.Kvs) == 0 {
+		return "", err
+	}
+	return string(response.Kvs[0].Value), nil
+}
+
+func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	for _, name := range []string{"a", "default"} {
+		c.Create(name)
+		enableAuth(t, c.Dial(1, name))
+	}
+	byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
+		return anotherPort(t, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
+	}
+	first, second := byAddress(1), byAddress(2)
+	token := sure(logIn(ctx, first, "root@a", passwordOf("root")))
+	as := withToken(ctx, token)
+	wantError(t, tryPut(as, second, "k", "in a"), nil)
+	if got := sure(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
+		t.Errorf("keyspace a has %q", got)
+	}
+	for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
+		members := sure(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
+		if len(members) != 2 || members[1].ClientURLs[0] != c.URL(2) {
+			t.Errorf("the members are %v", members)
+		}
+	}
+	wantError(t, tryPut(as, c.Dial(2, "default"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+
+	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
+	wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	sure(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
+	wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	enableAuth(t, c.Dial(1, "a")) // the same user, password and Auth revision as before
+	wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	comesTo(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
+}
+
+func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+	owner, stranger := c.Dial(1, "default"), door{c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+	auth := pb.NewAuthClient(owner)
+	early := withToken(ctx, sure(logIn(ctx, owner, "app", "anything")))
+	wantError(t, tryPut(early, owner, "k", "v"), nil)
+	enableAuth(t, owner, "app")
+	wantError(t, tryPut(early, owner, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+
+	old := withToken(ctx, sure(logIn(ctx, stranger, "app", passwordOf("app"))))
+	sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
+	wantError(t, tryPut(old, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
+	app := withToken(ctx, sure(logIn(ctx, stranger, "app", "new")))
+	wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
+
+	sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+	wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	wantError(t, errOf(logIn(ctx, stranger, "app", "new")), rpctypes.ErrGRPCAuthFailed)
+	wantError(t, errOf(logIn(ctx, owner, "app", "new")), rpctypes.ErrGRPCAuthNotEnabled)
+	wantError(t, tryPut(withToken(ctx, "a token of the old etcd"), owner, "k", "v"), nil)
+}
+
+func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+	read := func(ctx context.Context, conn *grpc.ClientConn) error {
+		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
+	}
+	leader := c.Leader("default")
+	behind, owner := leader%3+1, c.Dial(leader, "default")
+	comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(behind, "default"), "k", "v") })
+	wantError(t, upgrade.RequireUpgraded(ctx, c.Node(leader).Host), nil)
+	c.Kill(behind)
+	enableAuth(t, owner, "app")
+	app := withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app"))))
+	c.Kill(leader)
+	c.Kill(behind%3 + 1)
+	c.Restart(behind)
+	comesTo(t, nil, func() error { return read(ctx, c.Dial(behind, "default")) })
+	brief, cancel := context.WithTimeout(app, 300*time.Millisecond)
+	defer cancel()
+	err := read(brief, anotherPort(t, c.Node(behind), etcd.Config{UnsafePlain: true}).dial(t, ""))
+	if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
+		t.Errorf("got %v, want the client to try another node with the same token", err)
+	}
+}
+
+func TestALoginChoosesItsKeyspace(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+	ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
+	for _, name := range []string{"default", "a", "b", "c"} {
+		c.Create(name)
+		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
+		wantError(t, tryPut(ctx, c.Dial(1, name), "u/name", name), nil)
+	}
+	c.Trust("a", ca)
+	c.Trust("b", ca)
+	enableAuth(t, c.Dial(1, "a"), "u", "u@b")
+	sure(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
+	stranger, foreign, inC := door{addr, c.AnonymousTLS()}, door{addr, c.ForeignTLS(ca, "u")}, door{addr, c.ClientTLS(tenantOf("c"))}
+	const failed = "authentication failed, invalid user ID or password"
+	for _, x := range []struct {
+		door                    door
+		host, login, user, want string
+	}{
+		{stranger, "", "u@a", "u", "a"},
+		{stranger, "a.etcd.test", "u", "u", "a"},
+		{stranger, "a.etcd.test", "u@a", "u", "a"},
+		{stranger, "a.etcd.test", "u@b", "u@b", "a"},
+		{stranger, "", "u@b@a", "u@b", "a"},
+		{stranger, "", "u@b", "u", failed},
+		{stranger, "", "u@missing", "u", failed},
+		{stranger, "", "missing@a", "u", failed},
+		{stranger, "", "bare@a", "u", failed},
+		{foreign, "", "u@a", "u", "a"},
+		{foreign, "", "u@b", "u", "b"},
+		{foreign, "b.etcd.test", "u", "u", "b"},
+		{foreign, "", "u", "u", "several keyspaces trust"},
+		{foreign, "c.etcd.test", "u", "u", "does not trust"},
+		{inC, "", "u@c", "u", "c"},
+		{inC, "", "u@example.com", "u", "c"},
+		{inC, "", "u@b", "u", "different keyspaces"},
+	} {
+		conn := x.door.dial(t, x.host)
+		got, err := logIn(ctx, conn, x.login, passwordOf(x.user))
+		if err == nil {
+			got, err = valueAt(withToken(ctx, got), conn, x.user+"/name")
+		}
+		if got != x.want && (err == nil || len(x.want) == 1 || !strings.Contains(err.Error(), x.want)) {
+			t.Errorf("%s at %q: got %q, %v; want %s", x.login, x.host, got, err, x.want)
+		}
+	}
+}
+
+func TestAnAuthorityThatIsMoreThanAHost(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	for _, name := range []string{"default", "a"} {
+		c.Create(name)
+		comesTo(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
+	}
+	for authority, want := range map[string]string{
+		"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
+		"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
+		"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
+	} {
+		if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(authority)), "name"); got != want {
+			t.Errorf("%s reaches %q, %v", authority, got, err)
+		}
+	}
+}
+
+func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		if strings.Contains(string(command), "password of") {
+			t.Errorf("proposed %q", command)
+		}
+		return c.Node(1).Keyspaces.Propose(ctx, g, command)
+	})
+	conn := c.Dial(1, "default")
+	auth := pb.NewAuthClient(conn)
+	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
+	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
+	sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
+	wantCode(t, setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))), codes.InvalidArgument, "cost above")
+	for _, path := range []string{"authenticate", "user/add", "user/changepw"} {
+		wantHTTP(t, sure(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
+	}
+}
+
+// The flood is measured by the number of its passwords that are checked meanwhile, which does not depend on the machine's speed.
+func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	c.Create("victim")
+	enableAuth(t, c.Dial(1, "victim"))
+	enableAuth(t, c.Dial(1, "default"))
+	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
+	flood, stop := context.WithCancel(ctx)
+	var flooders sync.WaitGroup
+	defer flooders.Wait()
+	defer stop()
+	var checked atomic.Int64
+	const connections, each = 8, 50
+	for range connections {
+		conn := port.dial(t, "")
+		for i := range each {
+			flooders.Go(func() {
+				for flood.Err() == nil {
+					if _, err := logIn(flood, conn, fmt.Sprintf("user-%d@victim", i), "wrong"); errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+						checked.Add(1)
+					}
+				}
+			})
+		}
+	}
+	comesTo(t, nil, func() error {
+		if checked.Load() < 2 {
+			return errors.New("the flood has not begun")
+		}
+		return nil
+	})
+	before, conn := checked.Load(), port.dial(t, "")
+	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root", passwordOf("root")))), conn, "k", "v"), nil)
+	if n := checked.Load() - before; n > connections*each/4 {
+		t.Errorf("a login and a put have waited for %d wrong passwords of another keyspace", n)
+	}
+}

@@ -32,7 +32,8 @@ import (
 type power int
 
 const (
-	enter     power = 1 << iota // be anybody at all there
+	knock     power = 1 << iota // reach it
+	enter // be somebody there
 	change                      // not be read-only
 	readKeys                    // read the keys below "secret"
 	writeKeys                   // write them
@@ -40,9 +41,9 @@ const (
 	govern                      // change what only they may
 
 	nothing    power = 0
-	limited          = enter | change
-	readOnly         = enter | readKeys | inspect
-	everything       = enter | change | readKeys | writeKeys | inspect | govern
+	limited          = knock | enter | change
+	readOnly         = knock | enter | readKeys | inspect
+	everything       = knock | enter | change | readKeys | writeKeys | inspect | govern
 )
 
 // attempts has a request for every method, and what it needs. Each aims at what plantSecret has made. <x> stands for x in base64.
@@ -90,7 +91,7 @@ var attempts = map[string]struct {
 	"Health/Watch":           {nothing, `{}`},
 
 	"Auth/Authenticate":         {nothing, ``}, // not sent: the tests of logins try it
-	"Auth/AuthStatus":           {enter, `{}`},
+	"Auth/AuthStatus":           {knock, `{}`},
 	"Auth/AuthEnable":           {govern, `{}`},
 	"Auth/AuthDisable":          {govern, `{}`},
 	"Auth/UserAdd":              {govern, `{"name":"new","options":{"no_password":true}}`},
@@ -230,26 +231,28 @@ func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *e
 		{"tenant with another's token", tenant, "other", other, nothing},
 		{"reader", reader, "on", "", readOnly},
 		{"reader as root", reader, "on", root, readOnly},
-		{"reader as app", reader, "on", app, enter},
+		{"reader as app", reader, "on", app, knock | enter},
 		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly},
 		{"metrics as root", ours(pki.Rights{Scope: pki.ScopeMetrics}), "on", root, nothing},
 		{"certificate of root", foreign("root"), "on", "", everything},
 		{"certificate of app", foreign("app"), "on", "", limited},
 		{"certificate of root as app", foreign("root"), "on", app, limited},
-		{"certificate without a name", foreign(""), "on", "", nothing},
+		{"certificate without a name", foreign(""), "on", "", knock},
 		{"certificate of app with Auth off", foreign("app"), "off", "", everything},
 		{"untrusted certificate of root", foreign("root"), "other", "", nothing},
 		{"untrusted certificate with a token", foreign("root"), "other", other, nothing},
+		{"loopback", loopback, "on", "", knock},
 		{"loopback with Auth off", loopback, "off", "", everything},
 	}
 	for name, d := range map[string]door{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
 		all = append(all,
-			visitor{name, d, "on", "", nothing}, visitor{name + " as root", d, "on", root, everything},
+			visitor{name + " as root", d, "on", root, everything},
 			visitor{name + " as app", d, "on", app, limited}, visitor{name + " with another's token", d, "on", other, nothing},
 			visitor{name + " with a token that lacks its proof", d, "on", root[:strings.LastIndex(root, ".")+1], nothing},
 			visitor{name + " at an open keyspace", d, "open", "", everything})
 		if d != loopback {
-			all = append(all, visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
+			all = append(all, visitor{name, d, "on", "", nothing},
+visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
 				visitor{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
 		}
 	}

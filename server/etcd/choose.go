@@ -127,6 +127,10 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		if name, err = c.namedByHost(); err != nil {
 			return nil, err
 		}
+		// A name that is no keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
+		if _, exists := c.server.host.View().Keyspace(name); !exists && (named != "" || c.conn.credential.kind == foreignCertificate) {
+			name = ""
+		}
 		c.hostKeyspace = name
 	}
 	if name != "" && named != "" && name != named {

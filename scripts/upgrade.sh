@@ -34,5 +34,5 @@ go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$
 go test -C "$program" -count=1 -v -run '^Example' ./...
 
 go build -C "$old" -buildvcs=false -o flotilla-old ./cmd/flotilla
-go test ./integration -count=1 -v -timeout 30m -run '^(TestRollingUpgrade|TestFirstKeyspaceWaitsForTheUpgrade|TestKeyspacesDuringUpgrade|TestUpgradeGate|TestOlderBackupRestores)$' \
+go test ./integration -count=1 -v -timeout 30m -run '^(TestRollingUpgrade|TestFirstKeyspaceWaitsForTheUpgrade|TestKeyspacesDuringUpgrade|TestAuthBesideOlderNodes|TestUpgradeGate|TestOlderBackupRestores)$' \
 	-skip "${UPGRADE_SKIP:-}" -old "$old/flotilla-old"

@@ -33,7 +33,7 @@ type power int
 
 const (
 	knock     power = 1 << iota // reach it
-	enter // be somebody there
+	enter                       // be somebody there
 	change                      // not be read-only
 	readKeys                    // read the keys below "secret"
 	writeKeys                   // write them
@@ -252,7 +252,7 @@ func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *e
 			visitor{name + " at an open keyspace", d, "open", "", everything})
 		if d != loopback {
 			all = append(all, visitor{name, d, "on", "", nothing},
-visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
+				visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
 				visitor{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
 		}
 	}

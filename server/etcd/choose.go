@@ -128,7 +128,8 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 			return nil, err
 		}
 		// A name that is no keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
-		if _, exists := c.server.host.View().Keyspace(name); !exists && (named != "" || c.conn.credential.kind == foreignCertificate) {
+		view := c.server.host.View()
+		if _, exists := view.Keyspace(name); !exists && (named != "" || len(c.conn.trustedBy(view)) == 1) {
 			name = ""
 		}
 		c.hostKeyspace = name

@@ -124,24 +124,24 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 
 func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
 	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+	var link severable
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
+		if cfg.NodeID == 3 {
+			link.PacketConn, cfg.Conn = cfg.Conn, &link
+		}
+	}})
 	read := func(ctx context.Context, conn *grpc.ClientConn) error {
 		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 	}
-	leader := c.Leader("default")
-	behind, owner := leader%3+1, c.Dial(leader, "default")
-	comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(behind, "default"), "k", "v") })
-	wantError(t, upgrade.RequireUpgraded(ctx, c.Node(leader).Host), nil)
-	c.Kill(behind)
+	owner := c.Dial(1, "default")
+	wantError(t, upgrade.RequireUpgraded(ctx, c.Node(1).Host), nil)
+	comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
+	comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
+	link.severed.Store(true)
 	enableAuth(t, owner, "app")
-	app := withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app"))))
-	c.Kill(leader)
-	c.Kill(behind%3 + 1)
-	c.Restart(behind)
-	comesTo(t, nil, func() error { return read(ctx, c.Dial(behind, "default")) })
-	brief, cancel := context.WithTimeout(app, 300*time.Millisecond)
+	app, cancel := context.WithTimeout(withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
 	defer cancel()
-	err := read(brief, anotherPort(t, c.Node(behind), etcd.Config{UnsafePlain: true}).dial(t, ""))
+	err := read(app, anotherPort(t, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
 	if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 		t.Errorf("got %v, want the client to try another node with the same token", err)
 	}
@@ -181,6 +181,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 		{foreign, "", "u@a", "u", "a"},
 		{foreign, "", "u@b", "u", "b"},
 		{foreign, "b.etcd.test", "u", "u", "b"},
+		{foreign, "typo.etcd.test", "u", "u", "does not trust"},
 		{foreign, "", "u", "u", "several keyspaces trust"},
 		{foreign, "c.etcd.test", "u", "u", "does not trust"},
 		{inC, "", "u@c", "u", "c"},

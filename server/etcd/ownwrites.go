@@ -26,7 +26,8 @@ func (c *call) noteWritten(reply []byte) {
 // readSerializable is a read that needs no majority.
 func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
 	k := c.keyspace
-	if c.diagnoses || !c.conn.wrote.Load() {
+	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit // shows no data, and a watch must be able to wait for a leader
+	if permit || c.diagnoses || !c.conn.wrote.Load() {
 		if r, _ := c.server.host.Replica(k.id); r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {
 			return c.server.host.Group(k.id).QuerySerializable(ctx, query)
 		}

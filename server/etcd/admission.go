@@ -55,18 +55,22 @@ func (l *listener) admit(c *conn) (err error) {
 	if err != nil {
 		return err
 	}
-	stop := func() bool { return false }
 	if !c.expires.IsZero() {
-		stop = time.AfterFunc(time.Until(c.expires), c.cut).Stop
+		c.cutAt(c.expires)
 	}
 	context.AfterFunc(c.life, func() {
-		stop()
 		l.mu.Lock()
 		l.unseat(c)
 		l.mu.Unlock()
 		_ = c.raw.Close() // without a TLS alert, which could block
 	})
 	return nil
+}
+
+// cutAt has the connection cut at a time, unless it has ended before.
+func (c *conn) cutAt(t time.Time) {
+	timer := time.AfterFunc(time.Until(t), c.cut)
+	context.AfterFunc(c.life, func() { timer.Stop() })
 }
 
 // seat moves c to p, if the limits leave room. l.mu is held.

@@ -209,6 +209,9 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	}
 	v := t.judge(now.index, c.credential.chain, was)
 	c.verdict.Store(v)
+	if v.ends.Before(was.ends) { // a further keyspace trusts it, by an authority that ends sooner
+		c.cutAt(v.ends)
+	}
 	for _, id := range was.groups {
 		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same authority keep their clients.
 		_, still := slices.BinarySearch(v.groups, id)

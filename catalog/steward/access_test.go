@@ -1,0 +1,39 @@
+package steward
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/quictransport/pki"
+)
+
+// someKeyspaces stands for a program that has keyspaces. Changes of access call none of its methods.
+type someKeyspaces struct{ KeyspaceHost }
+
+// A command that version 0.2 cannot read would stop group 0 at such a node.
+func TestAccessWaitsForTheUpgradeGate(t *testing.T) {
+	s, m := member(t)
+	s.cfg.Keyspaces = someKeyspaces{}
+	m.view.Topology.Nodes = []catalog.Node{{ID: 2, Addr: "a:1", Generation: 5, State: catalog.NodeActive}}
+	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
+	ca, err := pki.CreateCA("theirs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, a := t.Context(), s.Admin()
+	for _, err := range []error{a.TrustAuthorities(ctx, "a", ca.Certificate), a.SetKeyspaceOpen(ctx, "a", true)} {
+		if !strings.Contains(fmt.Sprint(err), "nodes [2]") {
+			t.Errorf("with an old node: %v", err)
+		}
+	}
+	for _, err := range []error{a.DistrustAuthorities(ctx, "a"), a.SetKeyspaceOpen(ctx, "a", false)} {
+		if err != nil {
+			t.Errorf("with nothing to take away: %v", err)
+		}
+	}
+	if m.count() != 0 {
+		t.Errorf("%d proposals", m.count())
+	}
+}

@@ -25,5 +25,10 @@ tls-dir: /etc/flotilla/tls
 #etcd-listen: 0.0.0.0:2379
 #etcd-advertise: 10.0.0.1:2379
 
+# Also hears etcd clients that have a password and no certificate, and shows them a server certificate of your own.
+#etcd-passwords: true
+#etcd-cert: /etc/flotilla/etcd.crt
+#etcd-key: /etc/flotilla/etcd.key
+
 # Keyspaces keep all history until a client compacts it. If yours do not, set this on every node.
 #etcd-auto-compaction-retention: 1h

@@ -303,6 +303,9 @@ func streamErrorOf(err error) streamError {
 func writeStatus(w http.ResponseWriter, err error) {
 	body := errorBodyOf(err)
 	body.Error = body.Message
+	if body.Code == codes.Unauthenticated { // HTTP demands the header with status 401, and etcd fills it with the reason
+		w.Header().Set("WWW-Authenticate", body.Message)
+	}
 	writeJSON(w, gateway.HTTPStatusFromCode(body.Code), body)
 }
 

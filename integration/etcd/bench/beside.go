@@ -21,7 +21,11 @@ var (
 	storedKeys  = flag.Int("stored", 10_000, "beside: keys in the store")
 	connections = flag.Int("connections", 3, "beside: instances of etcd's client that the clients share")
 	leaderOnly  = flag.Bool("leader", false, "beside: talk to the leader only, not to all nodes in turn")
+	withAuth    = flag.Bool("auth", false, "beside: switch Auth on, and measure as a user who may read and write one prefix")
 )
+
+// With -auth, the load runs as loadUser, whose keys are those below loadPrefix. Root has the same password.
+const loadUser, loadPassword, loadPrefix = "load", "not a secret", "/registry/"
 
 // pool is the instances of etcd's client that the clients of a load share.
 type pool []*clientv3.Client
@@ -37,6 +41,9 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 	defer func() { err = errors.Join(err, theirs.close()) }()
 	clusters, pools := [2]*cluster{ours, theirs}, [2]pool{}
 	for i, c := range clusters {
+		if err := c.connectRoot(ctx); err != nil {
+			return err
+		}
 		if pools[i], err = c.pool(ctx); err != nil {
 			return err
 		}
@@ -63,13 +70,44 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 	return nil
 }
 
+// connectRoot sets c.root. With -auth it first makes the users and switches Auth on.
+func (c *cluster) connectRoot(ctx context.Context) (err error) {
+	if *withAuth {
+		first, err := c.connect(rig.Default)
+		if err != nil {
+			return err
+		}
+		if err := rig.AddUser(ctx, first[0], loadUser, loadPassword, loadPrefix, clientv3.PermissionType(clientv3.PermReadWrite)); err != nil {
+			return err
+		}
+		if err := rig.EnableAuth(ctx, first[0], loadPassword); err != nil {
+			return err
+		}
+	}
+	c.root, err = c.connectAs("root")
+	return err
+}
+
+// connectAs returns a client of all nodes, which logs in only with -auth.
+func (c *cluster) connectAs(user string) (*clientv3.Client, error) {
+	password := loadPassword
+	if !*withAuth {
+		user, password = "", ""
+	}
+	client, err := rig.ClientAs(user, password, rig.Default, c.Endpoints()...)
+	if err == nil {
+		c.clients = append(c.clients, client)
+	}
+	return client, err
+}
+
 func (c *cluster) pool(ctx context.Context) (p pool, err error) {
 	for range *connections {
-		client, err := rig.Client(rig.Default, c.Endpoints()...)
+		client, err := c.connectAs(loadUser)
 		if err != nil {
 			return nil, err
 		}
-		p, c.clients = append(p, client), append(c.clients, client)
+		p = append(p, client)
 		for _, addr := range c.Endpoints() {
 			st, err := client.Status(ctx, addr)
 			if err != nil {
@@ -99,11 +137,11 @@ func (c *cluster) measureShape(ctx context.Context, p pool, shape string) (r res
 	if r, err = c.measure(ctx, shape, l, lasting(*duration)); err != nil {
 		return r, err
 	}
-	last, err := p[0].Put(ctx, "compacted", "")
+	last, err := c.root.Put(ctx, "compacted", "")
 	if err != nil {
 		return r, err
 	}
-	if _, err = p[0].Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
+	if _, err = c.root.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
 		return r, err
 	}
 	cancel()

@@ -24,6 +24,7 @@ import (
 type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
+	root    *clientv3.Client // the one of them that compacts in the scenario beside
 }
 
 func start(ctx context.Context, o rig.Options) (*cluster, error) {

@@ -37,7 +37,41 @@ func dialOptions(keyspace string) []grpc.DialOption {
 
 // Client connects etcd's client to a keyspace, without TLS.
 func Client(keyspace string, endpoints ...string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: dialOptions(keyspace), Logger: zap.NewNop()})
+	return ClientAs("", "", keyspace, endpoints...)
+}
+
+// ClientAs is Client with a login, unless user is empty.
+func ClientAs(user, password, keyspace string, endpoints ...string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
+		Endpoints: endpoints, Username: user, Password: password, DialOptions: dialOptions(keyspace), Logger: zap.NewNop(),
+	})
+}
+
+// AddUser adds a user with a role of the same name, which has the given right to the keys below prefix. An empty prefix grants
+// no keys, which suits root. Without a password the user can only come in by certificate.
+func AddUser(ctx context.Context, auth clientv3.Auth, name, password, prefix string, right clientv3.PermissionType) error {
+	if _, err := auth.UserAddWithOptions(ctx, name, password, &clientv3.UserAddOptions{NoPassword: password == ""}); err != nil {
+		return err
+	}
+	if _, err := auth.RoleAdd(ctx, name); err != nil {
+		return err
+	}
+	if prefix != "" {
+		if _, err := auth.RoleGrantPermission(ctx, name, prefix, clientv3.GetPrefixRangeEnd(prefix), right); err != nil {
+			return err
+		}
+	}
+	_, err := auth.UserGrantRole(ctx, name, name)
+	return err
+}
+
+// EnableAuth adds the user root and switches Auth on.
+func EnableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) error {
+	if err := AddUser(ctx, auth, "root", rootPassword, "", 0); err != nil {
+		return err
+	}
+	_, err := auth.AuthEnable(ctx)
+	return err
 }
 
 // ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may be empty.
@@ -55,7 +89,7 @@ func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
 }
 
-// Wait blocks until every node has answered a linearizable read of the keyspace Default.
+// Wait blocks until every node has answered a linearizable read of the keyspace Default. With Auth on, ctx must carry a token.
 func (c *Cluster) Wait(ctx context.Context) error {
 	for _, m := range c.Members {
 		conn, err := Dial(Default, m.Addr)

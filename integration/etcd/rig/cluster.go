@@ -26,7 +26,7 @@ type Options struct {
 	Nodes  int
 	// Brisk shortens elections, for tests that restart nodes.
 	Brisk bool
-	// TLS makes flotilla ask etcd's clients for certificates.
+	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
 	TLS bool
 	// Flags come last on every node's command line.
 	Flags []string
@@ -96,7 +96,7 @@ func (c *Cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.TLS { // the creation has waited for a leader
+	if c.TLS { // the creation has waited for a leader, and only the caller knows how to reach an etcd with TLS
 		return nil
 	}
 	return c.Wait(ctx)
@@ -127,11 +127,15 @@ func (c *Cluster) Peers() []string { return c.each(func(m *Member) string { retu
 
 func (c *Cluster) prepareEtcd(context.Context) error {
 	initial := c.each(func(m *Member) string { return m.ID + "=http://" + m.Peer })
+	scheme := "http://"
+	if c.TLS {
+		scheme = "https://"
+	}
 	for _, m := range c.Members {
 		m.HTTP = m.Addr
 		m.args = []string{
 			"--name", m.ID, "--data-dir", m.Data, "--log-level", "error", "--enable-pprof",
-			"--listen-client-urls", "http://" + m.Addr, "--advertise-client-urls", "http://" + m.Addr,
+			"--listen-client-urls", scheme + m.Addr, "--advertise-client-urls", scheme + m.Addr,
 			"--listen-peer-urls", "http://" + m.Peer, "--initial-advertise-peer-urls", "http://" + m.Peer,
 			"--initial-cluster", strings.Join(initial, ","),
 		}

@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// everything lists what a client can see: the keys at the last revisions, the events since revision from, and the leases.
+// everything lists what a client can see: the keys at the last revisions, the events since revision from, the leases and the users.
 // It first makes one write, whose event ends the watch.
 func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 	ctx := patient(t)
@@ -43,7 +43,9 @@ func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 		must(t, err)
 		lines = append(lines, fmt.Sprint(r.ID, r.GrantedTTL, r.Keys))
 	}
-	return lines
+	users, err := c.UserList(ctx)
+	must(t, err)
+	return append(lines, users.Users...)
 }
 
 // writeHistory leads a new etcd to revision 43, with a lease and a user.
@@ -104,9 +106,7 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 		in = filepath.Join(member.Data, "member", "snap", "db")
 	}
 	admin("delete", rig.Default, "--yes")
-	if said := admin("import", rig.Default, in); strings.Contains(said, "users (1)") != (name != "empty") {
-		t.Errorf("the notice of users is wrong: %s", said)
-	}
+	admin("import", rig.Default, in)
 	admin("export", rig.Default, out+"1")
 	etcdctl(t, fleet, "snapshot", "save", out+"2")
 	ours := everything(t, connect(t, rig.Default, fleet.Endpoints()...), from)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"testing"
 
@@ -14,18 +15,26 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 )
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "first seed of TestSameAsEtcd")
-	seeds     = flag.Uint64("seeds", 2, "seeds of TestSameAsEtcd")
-	steps     = flag.Int("steps", 2000, "operations for each seed")
+	seeds     = flag.Uint64("seeds", 1, "seeds of TestSameAsEtcd, each of which is played in every setting")
+	steps     = flag.Int("steps", 2000, "operations for each seed and setting")
 )
 
-// restarts is how often a seed restarts the subject. After a restart its file answers in place of its memory.
-const restarts = 3
+// stints is the number of parts of a game. The client spends each at the next node, so it comes to each of four nodes twice.
+// Before every third part that node is restarted, after which its file answers in place of its memory.
+const stints = 8
+
+// setting is where a game is played. Of four nodes, one has no replica. With users, Auth is switched on and off during the game.
+type setting struct {
+	nodes int
+	users bool
+}
 
 // frequentSnapshots returns flags with which the subject keeps only a short log.
 func frequentSnapshots() []string {
@@ -35,26 +44,47 @@ func frequentSnapshots() []string {
 	return []string{"--snapshot-threshold", "64KiB"}
 }
 
-// TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error is the same.
+// TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error is the same, and so are headers,
+// trailers, HTTP statuses and the fate of connections.
 func TestSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			g := &game{pair: startPair(t, frequentSnapshots()...), draw: &requests{Rand: rand.New(rand.NewPCG(seed, 0)), revision: 1}}
-			g.openWatches()
-			for step := range *steps {
-				g.where = fmt.Sprintf("step %d, revision %d, compacted %d: ", step, g.draw.revision, g.draw.compacted)
-				if every := *steps/(restarts+1) + 1; step%every == every-1 {
-					g.closeWatches()
-					g.restart(step/every%2 == 1)
-					g.openWatches()
+		for i, s := range []setting{{4, true}, {4, false}, {1, true}, {1, false}} {
+			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
+				t.Parallel()
+				draw := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}
+				g := &game{pair: startPairOf(t, s.nodes, frequentSnapshots()...), draw: draw}
+				if s.users {
+					g.startUsers()
 				}
-				g.step()
-			}
-			g.closeWatches()
-			g.checkReach()
-		})
+				for stint := range stints {
+					g.playStint(stint)
+				}
+				g.checkReach()
+			})
+		}
+	}
+}
+
+func (g *game) playStint(stint int) {
+	g.moveTo(stint)
+	if stint%3 == 1 && (subject != rig.Etcd || g.users == nil) { // etcd forgets its tokens
+		g.restart(stint%2 == 0)
+	}
+	g.sweeping = g.sweeping || len(g.etcd.Members) > 1 // a physical compaction has waited for only one node
+	g.compareMember()
+	g.openWatches()
+	for step := *steps * stint / stints; step < *steps*(stint+1)/stints; step++ {
+		g.where = fmt.Sprintf("step %d, revision %d, compacted %d: ", step, g.draw.revision, g.draw.compacted)
+		if g.users != nil {
+			g.stepAsSomebody()
+		} else {
+			g.step()
+		}
+	}
+	g.closeWatches()
+	if len(g.subject.Members) > 3 && !g.subject.hasReplica(g.t) {
+		g.stintsWithoutReplica++
 	}
 }
 
@@ -64,6 +94,9 @@ type game struct {
 	draw    *requests
 	watches map[int64]*pb.WatchCreateRequest
 	events  int
+	users   *users // nil in a game without any
+
+	stintsWithoutReplica int
 
 	compactions []int64
 	sweeping    bool // the last compaction was not physical, so etcd's hash may still change
@@ -82,6 +115,12 @@ func (g *game) checkReach() {
 	}
 	if g.events < *steps/10 {
 		g.t.Errorf("only %d events were compared", g.events)
+	}
+	if len(g.subject.Members) > 3 && g.stintsWithoutReplica == 0 {
+		g.t.Error("the client never talked to a node without a replica")
+	}
+	if g.users != nil {
+		g.checkUsersReach()
 	}
 }
 
@@ -112,19 +151,25 @@ func (g *game) step() {
 	}
 }
 
-// play compares a call, mostly over gRPC and else over the JSON gateway.
-func play[R proto.Message](g *game, method, path string, request proto.Message) {
-	if !g.draw.oneIn(6) {
-		call[R](g.pair, method, request)
-		return
+// play compares a call, mostly over gRPC and else over the JSON gateway. It reports whether etcd accepted the call.
+func play[R proto.Message](g *game, method, path string, request proto.Message) bool {
+	if !g.draw.oneIn(4) {
+		_, err := call[R](g.pair, method, request)
+		return err == nil
 	}
+	return g.post(path, g.json(request)).Status == http.StatusOK
+}
+
+// json writes a request in one of the spellings that the gateway takes.
+func (g *game) json(request proto.Message) string {
 	body, err := protojson.MarshalOptions{UseProtoNames: g.draw.oneIn(2), UseEnumNumbers: g.draw.oneIn(2)}.Marshal(request)
 	must(g.t, err)
-	g.post(path, string(body))
+	return string(body)
 }
 
 // compareState ends the run if the stores have parted.
 func (g *game) compareState(after any) {
+	defer g.become(rootUser)()
 	before := g.differences
 	all, err := both(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
@@ -164,11 +209,12 @@ func (g *game) lease() {
 		play[*pb.LeaseRevokeResponse](g, pb.Lease_LeaseRevoke_FullMethodName, "/v3/lease/revoke", q)
 		g.compareState(q)
 	case 4:
-		call[*pb.LeaseKeepAliveResponse](g.pair, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: id})
+		play[*pb.LeaseKeepAliveResponse](g, pb.Lease_LeaseKeepAlive_FullMethodName, "/v3/lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
 	case 5:
-		call[*pb.LeaseLeasesResponse](g.pair, pb.Lease_LeaseLeases_FullMethodName, &pb.LeaseLeasesRequest{})
+		play[*pb.LeaseLeasesResponse](g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{})
 	default:
-		call[*pb.LeaseTimeToLiveResponse](g.pair, pb.Lease_LeaseTimeToLive_FullMethodName, &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.draw.oneIn(4)})
+		q := &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.draw.oneIn(4)}
+		play[*pb.LeaseTimeToLiveResponse](g, pb.Lease_LeaseTimeToLive_FullMethodName, "/v3/lease/timetolive", q)
 	}
 }
 
@@ -178,7 +224,7 @@ func (g *game) compact() {
 	if slices.Contains(g.fragile, q.Revision) {
 		return
 	}
-	if _, err := call[*pb.CompactionResponse](g.pair, pb.KV_Compact_FullMethodName, q); err == nil {
+	if play[*pb.CompactionResponse](g, pb.KV_Compact_FullMethodName, "/v3/kv/compaction", q) {
 		g.draw.compacted, g.compactions, g.sweeping = q.Revision, append(g.compactions, q.Revision), !q.Physical
 	}
 }
@@ -199,6 +245,7 @@ func (g *game) hash() {
 
 // underAlarm raises NOSPACE by hand for a few operations.
 func (g *game) underAlarm() {
+	defer g.become(rootUser)() // of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
 	alarm := func(actions ...pb.AlarmRequest_AlarmAction) {
 		for _, action := range actions {
 			both(g.pair, action, func(ctx context.Context, s *side) (*pb.AlarmResponse, error) {
@@ -213,22 +260,35 @@ func (g *game) underAlarm() {
 	alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_GET, pb.AlarmRequest_DEACTIVATE)
 }
 
-// openWatches opens the streams, with watch 0 on the whole history.
+// openWatches opens root's streams, with watch 0 on the whole history.
 func (g *game) openWatches() {
-	for _, s := range g.sides() {
-		var err error
-		s.watches, err = openWatchStream(g.t.Context(), s.conn)
-		must(g.t, err)
-	}
-	g.watches = map[int64]*pb.WatchCreateRequest{}
+	defer g.become(rootUser)()
+	g.openStreams()
 	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.draw.compacted + 1, PrevKv: true})
 }
 
-func (g *game) closeWatches() {
-	g.compareEvents()
+// openStreams opens a stream of watches at each side. It stays that of today's caller, whoever uses it.
+func (g *game) openStreams() {
 	for _, s := range g.sides() {
+		var err error
+		s.watches, err = openWatchStream(s.as(g.t.Context(), g.caller), s.conn)
+		must(g.t, err)
+	}
+	g.watches = map[int64]*pb.WatchCreateRequest{}
+}
+
+func (g *game) closeWatches() {
+	if len(g.watches) > 0 { // a stream without watches tells no progress
+		g.compareEvents()
+	}
+	var headers []metadata.MD
+	for _, s := range g.sides() {
+		header, err := s.watches.stream.Header()
+		must(g.t, err)
+		headers = append(headers, header)
 		s.watches.close()
 	}
+	g.same("the header of a stream of watches", headers[0], headers[1])
 }
 
 func (g *game) control(q *pb.WatchRequest) *pb.WatchResponse {
@@ -258,6 +318,7 @@ func (g *game) cancel() {
 
 // compareEvents waits until every watch has caught up, and compares what each has received.
 func (g *game) compareEvents() {
+	defer g.become(rootUser)()
 	goal := g.draw.revision + 1 // a late answer to an earlier question for progress cannot name this one
 	for _, q := range g.watches {
 		goal = max(goal, q.StartRevision) // etcd reports no progress while a watch waits for its start
@@ -272,9 +333,9 @@ func (g *game) compareEvents() {
 	})
 	for id, q := range g.watches {
 		all, _ := both(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
-			r := s.watches.take(id)
-			if s == g.etcd && q.PrevKv {
-				return r, s.addFirstPrevs(ctx, r)
+			r, firstBatch := s.watches.take(id)
+			if s.Server == rig.Etcd {
+				return r, rewatchFirstBatch(ctx, s.conn, q, r.Events[:firstBatch])
 			}
 			return r, nil
 		})
@@ -283,27 +344,6 @@ func (g *game) compareEvents() {
 	if stray := g.subject.watches.events; len(stray) > 0 {
 		g.t.Fatalf("%sevents of no watch: %v", g.where, stray)
 	}
-}
-
-// addFirstPrevs makes up for a race in etcd. It starts a watch before it notes the option prev_kv, so the first events may go out
-// without their previous pairs. This looks them up as etcd would have. No compaction has come since they were sent.
-func (s *side) addFirstPrevs(ctx context.Context, r *pb.WatchResponse) error {
-	for _, e := range r.Events {
-		if e.PrevKv != nil {
-			break
-		}
-		if e.Kv.CreateRevision == e.Kv.ModRevision {
-			continue
-		}
-		before, err := pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: e.Kv.Key, Revision: e.Kv.ModRevision - 1})
-		if err != nil && rpctypes.Error(err) != rpctypes.ErrCompacted {
-			return err
-		}
-		if len(before.GetKvs()) > 0 {
-			e.PrevKv = before.Kvs[0]
-		}
-	}
-	return nil
 }
 
 // TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several messages.

@@ -51,6 +51,10 @@ func TestEtcdctlSameAsEtcd(t *testing.T) {
 		"lease list", "lease keep-alive --once ab", "lease revoke ab", "lease timetolive ab",
 		"del k --prefix --prev-kv", "compaction 5 --physical", "alarm list", "alarm disarm", "lock --ttl 600 name echo held")
 	compare(true, "get k1 --rev 4", "get k1 --rev 99", "compaction 5", "put k v --lease ab", "put k --ignore-value", "lease revoke ab", "watch k1 --rev 2")
+	compare(false,
+		"user add root:secret", "user grant-role root root", "user add app:word", "role add app", "user grant-role app app",
+		"role grant-permission app readwrite app/ --prefix", "auth enable", "put app/k v --user app:word", "user get app --detail --user root:secret")
+	compare(true, "get app/k", "get k --user app:word", "get app/k --user app:wrong", "auth disable --user app:word")
 }
 
 func wantMatch(t *testing.T, line, got, pattern string) {
@@ -123,7 +127,7 @@ func TestEtcdctl(t *testing.T) {
 	awaitKeys(t, mirror, "key", 2)
 }
 
-// TestEtcdctlIsReferred: what concerns the whole cluster or its users is refused, with a pointer to flotilla's own way.
+// TestEtcdctlIsReferred: what concerns the whole cluster is refused, with a pointer to flotilla's own way.
 func TestEtcdctlIsReferred(t *testing.T) {
 	onlyFlotilla(t)
 	t.Parallel()
@@ -131,7 +135,7 @@ func TestEtcdctlIsReferred(t *testing.T) {
 	urls := " --peer-urls http://" + c.Members[0].Peer
 	for _, line := range []string{
 		"member add new" + urls, "member update 1" + urls, "member remove 1", "member promote 1", "move-leader 1",
-		"downgrade validate 3.6", "auth enable", "user add someone --no-password", "role add some",
+		"downgrade validate 3.6",
 	} {
 		wantMatch(t, line, transcript(t, c, line), `(?s)flotilla.*exit status`)
 	}

@@ -3,8 +3,12 @@ package etcd
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"net/http/httptrace"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,23 +26,72 @@ func request(ctx context.Context, m *rig.Member, method, path, body string) (*ht
 	return web.Do(q)
 }
 
-// webAnswer is what a client of the gateway looks at.
+// send makes an HTTP request with the caller's token, and tells whether that took a new connection.
+func (p *pair) send(s *side, method, path, body string) (r *http.Response, newConnection bool) {
+	p.t.Helper()
+	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { newConnection = !c.Reused }}
+	q, err := http.NewRequestWithContext(httptrace.WithClientTrace(p.t.Context(), trace), method, "http://"+s.node.Addr+path, strings.NewReader(body))
+	must(p.t, err)
+	if token := s.tokens[p.caller]; token != "" {
+		q.Header.Set("Authorization", token)
+	}
+	r, err = s.web.Do(q)
+	must(p.t, err)
+	return r, newConnection
+}
+
+// webAnswer is what a client of the gateway sees.
 type webAnswer struct {
-	Status      int
-	ContentType string
-	Body        any
+	Status          int
+	Header, Trailer http.Header
+	Body            any
+	// NewConnection says that the last answer has ended its connection, and Closes that this one announces the end.
+	NewConnection, Closes bool
+}
+
+// headOf describes an answer without its body. It leaves out the headers that depend on the time and on the length of ids,
+// those for web pages, which etcd invites and a keyspace refuses, and the content type of the call that etcd's gateway makes inside.
+func headOf(r *http.Response) webAnswer {
+	header := r.Header.Clone()
+	maps.DeleteFunc(header, func(name string, _ []string) bool {
+		return strings.HasPrefix(name, "Access-Control-") ||
+			slices.Contains([]string{"Date", "Content-Length", "X-Content-Type-Options", "Grpc-Metadata-Content-Type"}, name)
+	})
+	return webAnswer{Status: r.StatusCode, Header: header, Trailer: r.Trailer, Closes: r.Close}
+}
+
+// readAnswer reads r to its end.
+func (s *side) readAnswer(r *http.Response) (webAnswer, error) {
+	defer r.Body.Close()
+	raw, err := io.ReadAll(r.Body)
+	a := headOf(r)
+	if json.Unmarshal(raw, &a.Body) != nil {
+		a.Body = string(raw)
+	}
+	s.blurJSON(a.Body)
+	return a, err
 }
 
 // blurJSON replaces the values that differ between any two servers. They must be strings all the same.
-func blurJSON(v any) any {
+func (s *side) blurJSON(v any) any {
 	switch v := v.(type) {
 	case []any:
 		for _, element := range v {
-			blurJSON(element)
+			s.blurJSON(element)
 		}
 	case map[string]any:
 		if text, ok := v["error"].(string); ok && v["message"] == text { // a keyspace adds it for clients written for etcd 3.5
 			delete(v, "error")
+		}
+		if v["grpc_code"] != nil && v["grpc_code"] == v["code"] { // and these to the error of a stream
+			maps.DeleteFunc(v, func(name string, _ any) bool { return name == "grpc_code" || strings.HasPrefix(name, "http_") })
+		}
+		if token, ok := v["token"].(string); ok {
+			v["token"] = s.noteToken(token)
+		}
+		for _, name := range []string{"keys", "leases"} {
+			set, _ := v[name].([]any)
+			slices.SortFunc(set, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 		}
 		blurred := []string{"cluster_id", "member_id", "raft_term"}
 		if v["grantedTTL"] != nil {
@@ -50,7 +103,7 @@ func blurJSON(v any) any {
 			}
 		}
 		for _, field := range v {
-			blurJSON(field)
+			s.blurJSON(field)
 		}
 	}
 	return v
@@ -58,41 +111,40 @@ func blurJSON(v any) any {
 
 func (p *pair) fetch(s *side, method, path, body string) webAnswer {
 	p.t.Helper()
-	r, err := request(p.t.Context(), s.Members[0], method, path, body)
+	r, newConnection := p.send(s, method, path, body)
+	a, err := s.readAnswer(r)
 	must(p.t, err)
-	defer r.Body.Close()
-	raw, err := io.ReadAll(r.Body)
-	must(p.t, err)
-	a := webAnswer{Status: r.StatusCode, ContentType: r.Header.Get("Content-Type")}
-	if json.Unmarshal(raw, &a.Body) != nil {
-		a.Body = string(raw)
-	}
-	blurJSON(a.Body)
+	a.NewConnection = newConnection
 	return a
 }
 
-// post compares a call of the gateway.
-func (p *pair) post(path, body string) {
+// post compares a call of the gateway, and returns etcd's answer.
+func (p *pair) post(path, body string) webAnswer {
 	p.t.Helper()
-	p.same(path+" "+body, p.fetch(p.etcd, http.MethodPost, path, body), p.fetch(p.subject, http.MethodPost, path, body))
+	want := p.fetch(p.etcd, http.MethodPost, path, body)
+	p.same(path+" "+body, want, p.fetch(p.subject, http.MethodPost, path, body))
+	return want
 }
 
-// postStream opens a streamed call of the gateway. Each call of the result compares the next message.
-func (p *pair) postStream(path, body string) (next func()) {
+// postStream opens a streamed call of the gateway and compares its head. Each call of next compares a message.
+func (p *pair) postStream(path, body string) (next, leave func()) {
+	p.t.Helper()
+	var answers [2]*http.Response
 	var streams [2]*json.Decoder
 	for i, s := range p.sides() {
-		r, err := request(p.t.Context(), s.Members[0], http.MethodPost, path, body)
-		must(p.t, err)
-		p.t.Cleanup(func() { _ = r.Body.Close() })
-		streams[i] = json.NewDecoder(r.Body)
+		answers[i], _ = p.send(s, http.MethodPost, path, body)
+		streams[i] = json.NewDecoder(answers[i].Body)
 	}
+	leave = func() { _, _ = answers[0].Body.Close(), answers[1].Body.Close() }
+	p.t.Cleanup(leave)
+	p.same(path+" "+body, headOf(answers[0]), headOf(answers[1]))
 	return func() {
 		p.t.Helper()
 		var want, got any
 		must(p.t, streams[0].Decode(&want))
 		must(p.t, streams[1].Decode(&got))
-		p.same(path+" "+body, blurJSON(want), blurJSON(got))
-	}
+		p.same(path+" "+body, p.etcd.blurJSON(want), p.subject.blurJSON(got))
+	}, leave
 }
 
 // TestGatewaySameAsEtcd sends JSON as Patroni and APISIX write it. In base64, L3Mv is "/s/", L3Mw its end, and L3MvbA== "/s/l".
@@ -100,7 +152,7 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p := startPair(t)
 	p.post("/v3/kv/range", `{"key":"L3Mv","range_end":"L3Mw","serializable":true}`)
-	next := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":2,"filters":[],"prev_kv":true}}`)
+	next, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":2,"filters":[],"prev_kv":true}}`)
 	next()
 	p.post("/v3/lease/grant", `{"TTL":3000,"ID":7}`)
 	const lead = `{"compare":[{"key":"L3MvbA==","target":"VALUE","value":"bWU="}],
@@ -129,10 +181,12 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	next()
 	p.post("/v3/kv/compaction", `{"revision":"4"}`)
 	p.post("/v3/kv/range", `{"key":"L3Mv","revision":2}`)
-	compacted := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":"2"}}`)
+	compacted, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":"2"}}`)
 	compacted()
 	compacted()
-	p.postStream("/v3/watch", `{"create_request":{"key":"L3Mw","range_end":"L3Mv"}}`)()
+	refused, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mw","range_end":"L3Mv"}}`)
+	refused()
+	p.post("/v3/auth/user/add", `{"name":"patroni","options":{"no_password":true}}`) // a keyspace without users gives everybody a token
 	p.post("/v3/auth/authenticate", `{"name":"patroni","password":"none"}`)
 	p.post("/v3/maintenance/alarm", `{}`)
 	p.post("/v3/lease/grant", `{"TTL":3000,"ID":9}`)

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"slices"
@@ -14,18 +15,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 )
-
-// side is one of the two servers of a pair.
-type side struct {
-	*rig.Cluster
-	conn    *grpc.ClientConn
-	member  uint64
-	watches *watchStream
-}
 
 // pair sends each request to etcd and to the subject, and compares the answers.
 type pair struct {
@@ -34,23 +29,40 @@ type pair struct {
 	where         string         // for messages
 	outcomes      map[string]int // by the text of etcd's error
 	differences   int
+	// caller is the user whose token goes with each request, if that user has one.
+	caller string
 	// vagueCodes accepts any code where etcd says Unknown.
 	vagueCodes bool
 }
 
 // maxDifferences ends a test, since one difference tends to cause the next.
-const maxDifferences = 8
+var maxDifferences = flag.Int("differences", 8, "differences from etcd at which a test ends")
 
+// startPair starts one node of each server.
 func startPair(t *testing.T, subjectFlags ...string) *pair {
-	startSide := func(server *rig.Program, flags ...string) *side {
-		s := &side{Cluster: startOne(t, server, flags...)}
-		s.conn = dial(t, s.Members[0])
-		st, err := pb.NewMaintenanceClient(s.conn).Status(patient(t), &pb.StatusRequest{})
-		must(t, err)
-		s.member = st.Header.MemberId
-		return s
+	return startPairOf(t, 1, subjectFlags...)
+}
+
+// startPairOf starts so many nodes of the subject, and as many of etcd up to three. A keyspace has three replicas.
+func startPairOf(t *testing.T, nodes int, subjectFlags ...string) *pair {
+	p := &pair{t: t, outcomes: map[string]int{}, caller: rootUser}
+	p.etcd, p.subject = startSide(t, rig.Etcd, nodes), startSide(t, subject, nodes, subjectFlags...)
+	p.moveTo(0)
+	return p
+}
+
+// become makes user the caller, until the result is called.
+func (p *pair) become(user string) (back func()) {
+	before := p.caller
+	p.caller = user
+	return func() { p.caller = before }
+}
+
+// moveTo takes the client to another node of each side, and waits until that has caught up.
+func (p *pair) moveTo(node int) {
+	for _, s := range p.sides() {
+		s.moveTo(p.t, s.Members[node%len(s.Members)])
 	}
-	return &pair{t: t, etcd: startSide(rig.Etcd), subject: startSide(subject, subjectFlags...), outcomes: map[string]int{}}
 }
 
 func (p *pair) sides() []*side { return []*side{p.etcd, p.subject} }
@@ -62,8 +74,8 @@ func (p *pair) same(request, want, got any) {
 	if diff == "" {
 		return
 	}
-	p.t.Errorf("%s%T %.1500s\n(-etcd +subject) %.2500s", p.where, request, fmt.Sprint(request), diff)
-	if p.differences++; p.differences == maxDifferences {
+	p.t.Errorf("%sas %q at node %s: %T %.1500s\n(-etcd +subject) %.2500s", p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
+	if p.differences++; p.differences == *maxDifferences {
 		p.t.FailNow()
 	}
 }
@@ -73,8 +85,8 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), rig.Patience)
 	defer cancel()
-	want, wantErr := ask(ctx, p.etcd)
-	got, gotErr := ask(ctx, p.subject)
+	want, wantErr := ask(p.etcd.as(ctx, p.caller), p.etcd)
+	got, gotErr := ask(p.subject.as(ctx, p.caller), p.subject)
 	p.outcomes[status.Convert(wantErr).Message()]++
 	if wantErr != nil || gotErr != nil {
 		if p.vagueCodes && status.Code(wantErr) == codes.Unknown && gotErr != nil {
@@ -94,14 +106,26 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 	return want, nil
 }
 
-// call compares a call with one request. The messages of a streamed answer are merged.
+// envelope is what a client of gRPC sees around the messages of a call.
+type envelope struct {
+	// Header is empty if the call ended with trailers alone, which is when gRPC may retry it.
+	Header, Trailer metadata.MD
+	NewConnection   bool
+}
+
+// call compares a call with one request, and its envelope. The messages of a streamed answer are merged.
 func call[R proto.Message](p *pair, method string, request proto.Message) (R, error) {
 	p.t.Helper()
-	return both(p, request, func(ctx context.Context, s *side) (answer R, err error) {
+	envelopes := map[*side]envelope{}
+	answer, err := both(p, request, func(ctx context.Context, s *side) (answer R, err error) {
 		answer = answer.ProtoReflect().New().Interface().(R)
 		stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
-		if err == nil {
-			err = stream.SendMsg(request)
+		if err != nil {
+			return answer, err
+		}
+		defer func() { envelopes[s] = s.envelopeOf(stream) }()
+		if err = stream.SendMsg(request); errors.Is(err, io.EOF) { // the server has answered before it read all
+			err = nil
 		}
 		for err == nil {
 			part := answer.ProtoReflect().New().Interface()
@@ -112,9 +136,20 @@ func call[R proto.Message](p *pair, method string, request proto.Message) (R, er
 		}
 		return answer, err
 	})
+	p.same(request, envelopes[p.etcd], envelopes[p.subject])
+	return answer, err
 }
 
-// blur removes what two etcds would not agree on either: identities, terms, elapsed time, and the order of sets.
+// envelopeOf describes a stream that has ended.
+func (s *side) envelopeOf(stream grpc.ClientStream) envelope {
+	header, _ := stream.Header()
+	from, _ := peer.FromContext(stream.Context())
+	before := s.dialledFrom
+	s.dialledFrom = from.LocalAddr.String()
+	return envelope{Header: header, Trailer: stream.Trailer(), NewConnection: s.dialledFrom != before}
+}
+
+// blur removes what two etcds would not agree on either: identities, terms, tokens, elapsed time, and the order of sets.
 func (s *side) blur(answer proto.Message) {
 	if a, ok := answer.(interface{ GetHeader() *pb.ResponseHeader }); ok && a.GetHeader() != nil {
 		h := a.GetHeader()
@@ -130,6 +165,8 @@ func (s *side) blur(answer proto.Message) {
 		}
 	case *pb.LeaseLeasesResponse:
 		slices.SortFunc(a.Leases, func(x, y *pb.LeaseStatus) int { return slices.Compare([]int64{x.ID}, []int64{y.ID}) })
+	case *pb.AuthenticateResponse:
+		a.Token = s.noteToken(a.Token)
 	case *pb.AlarmResponse:
 		for _, alarm := range a.Alarms {
 			alarm.MemberID -= s.member
@@ -137,16 +174,17 @@ func (s *side) blur(answer proto.Message) {
 	}
 }
 
-// restart stops or kills the subject, and starts it again.
+// restart stops or kills the subject's node that the client talks to, and starts it again.
 func (p *pair) restart(kill bool) {
-	m := p.subject.Members[0]
-	must(p.t, p.subject.conn.Close())
+	m := p.subject.node
+	p.subject.disconnect()
 	if kill {
 		must(p.t, m.Kill())
 	} else {
 		must(p.t, m.Stop(patient(p.t)))
 	}
 	must(p.t, m.Start())
-	must(p.t, p.subject.Wait(p.t.Context()))
-	p.subject.conn = dial(p.t, m)
+	for _, s := range p.sides() { // at etcd too, so that both have new connections
+		s.moveTo(p.t, s.node)
+	}
 }

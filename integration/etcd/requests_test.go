@@ -13,6 +13,9 @@ import (
 type requests struct {
 	*rand.Rand
 	revision, compacted int64 // of the store
+	// noEmptyRanges leaves out ranges that end at or before their first key. Whether etcd permits one to a user depends on how
+	// the user's rights are cut into permissions. A keyspace asks for the right to that key.
+	noEmptyRanges bool
 }
 
 // keys are twelve, because etcd's sort keeps ties in the order of their keys only up to that number.
@@ -56,7 +59,10 @@ func (r *requests) span() (key, end []byte) {
 	case 4:
 		return []byte{0}, []byte{0}
 	}
-	if bytes.Compare(key, end) > 0 && !r.oneIn(5) {
+	if r.noEmptyRanges && bytes.Equal(key, end) {
+		return key, nil
+	}
+	if bytes.Compare(key, end) > 0 && (r.noEmptyRanges || !r.oneIn(5)) {
 		return end, key
 	}
 	return key, end

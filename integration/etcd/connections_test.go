@@ -1,0 +1,169 @@
+package etcd
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// rawPost writes a request by hand, since Go's client hides how it uses connections.
+func rawPost(path, body string, headers ...string) string {
+	headers = append(headers, "Host: localhost", fmt.Sprint("Content-Length: ", len(body)))
+	return "POST " + path + " HTTP/1.1\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n" + body
+}
+
+// exchange is what came of some bytes on a connection of their own.
+type exchange struct {
+	Answers []webAnswer
+	// Usable says that the connection has served another request afterwards.
+	Usable bool
+}
+
+// exchange sends text, and reads so many answers.
+func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
+	conn, err := net.Dial("tcp", s.node.Addr)
+	must(t, err)
+	defer conn.Close()
+	must(t, conn.SetDeadline(time.Now().Add(rig.Patience)))
+	must(t, errorOf(io.WriteString(conn, text)))
+	from, method := bufio.NewReader(conn), strings.Fields(text)[0]
+	for range answers {
+		r, err := http.ReadResponse(from, &http.Request{Method: method})
+		must(t, err)
+		a, err := s.readAnswer(r)
+		must(t, err)
+		e.Answers = append(e.Answers, a)
+	}
+	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`)) // the answer tells
+	r, err := http.ReadResponse(from, nil)
+	if e.Usable = err == nil && r.StatusCode == http.StatusOK; err == nil {
+		must(t, r.Body.Close())
+	}
+	return e
+}
+
+// TestConnectionsSameAsEtcd compares what lies around the messages, at each of four nodes.
+func TestConnectionsSameAsEtcd(t *testing.T) {
+	t.Parallel()
+	p := startPairOf(t, 4)
+	call[*pb.LeaseGrantResponse](p, pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{ID: 7, TTL: 3000})
+	for node := range 4 {
+		p.moveTo(node)
+		p.compareExchanges()
+		p.compareOddCalls()
+		p.compareHalfClosedStreams()
+	}
+}
+
+func (p *pair) compareExchanges() {
+	const key = `{"key":"YQ=="}`
+	anyBody := func(a *webAnswer) { a.Body = nil }                 // a parser's message, or a version
+	anyType := func(a *webAnswer) { a.Header.Del("Content-Type") } // etcd calls its JSON plain text
+	alsoHead := func(a *webAnswer) { a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD")) }
+	for _, c := range []struct {
+		name, text string
+		answers    int
+		blur       func(*webAnswer)
+	}{
+		{"a put", rawPost("/v3/kv/put", key), 1, nil},
+		{"a refused put", rawPost("/v3/kv/put", `{}`), 1, nil},
+		{"Connection: close", rawPost("/v3/kv/range", key, "Connection: close"), 1, nil},
+		{"HTTP/1.0", strings.Replace(rawPost("/v3/kv/range", key), "1.1", "1.0", 1), 1, nil},
+		{"HTTP/1.0 with keep-alive", strings.Replace(rawPost("/v3/kv/range", key, "Connection: keep-alive"), "1.1", "1.0", 1), 1, nil},
+		{"two requests at once", rawPost("/v3/kv/put", key) + rawPost("/v3/kv/range", key), 2, nil},
+		{"Expect", rawPost("/v3/kv/range", key, "Expect: 100-continue"), 2, nil},
+		{"a body in chunks", "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n7\r\n" + key[:7] + "\r\n7\r\n" + key[7:] + "\r\n0\r\n\r\n", 1, nil},
+		{"curl's content type", rawPost("/v3/kv/range", key, "Content-Type: application/x-www-form-urlencoded", "Accept: */*"), 1, nil},
+		{"an offer of gzip", rawPost("/v3/kv/range", key, "Accept-Encoding: gzip"), 1, nil},
+		{"an offer of trailers", rawPost("/v3/kv/range", key, "TE: trailers"), 1, nil},
+		{"hasleader", rawPost("/v3/kv/range", key, "Grpc-Metadata-Hasleader: true"), 1, nil},
+		{"a token while Auth is off", rawPost("/v3/kv/range", key, "Authorization: forged.1"), 1, nil},
+		{"a query", rawPost("/v3/kv/range?timeout=5", key), 1, nil},
+		{"a keep-alive", rawPost("/v3/lease/keepalive", `{"ID":7}`), 1, nil},
+		{"a keep-alive of no lease", rawPost("/v3/lease/keepalive", `{"ID":8}`), 1, nil},
+		{"broken JSON", rawPost("/v3/kv/put", `{"key":`), 1, anyBody},
+		{"an unknown call", rawPost("/v3/kv/none", key), 1, nil},
+		{"an old prefix", rawPost("/v3alpha/kv/range", key), 1, nil},
+		{"GET of a call", "GET /v3/kv/range HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
+		{"the API v2", "GET /v2/keys HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
+		{"/version", "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyBody},
+		{"/health", "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyType},
+		{"/health as HAProxy asks", "GET /health HTTP/1.0\r\n\r\n", 1, anyType},
+		{"POST of /health", rawPost("/health", ""), 1, alsoHead},
+		{"/livez", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
+		{"/readyz", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
+	} {
+		want, got := p.etcd.exchange(p.t, c.text, c.answers), p.subject.exchange(p.t, c.text, c.answers)
+		if c.blur != nil {
+			c.blur(&want.Answers[0])
+			c.blur(&got.Answers[0])
+		}
+		p.same(c.name, want, got)
+	}
+}
+
+// compareOddCalls makes calls of gRPC that fail before they reach the store. The connection outlives them.
+func (p *pair) compareOddCalls() {
+	call[*pb.PutResponse](p, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 3<<20)})
+	call[*grpc_health_v1.HealthCheckResponse](p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{Service: "unknown"})
+	for _, method := range []string{"/etcdserverpb.KV/None", "/none.Service/Range"} {
+		var codes []string
+		for _, s := range p.sides() {
+			codes = append(codes, status.Code(s.conn.Invoke(patient(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String())
+		}
+		p.same(method, codes[0], codes[1])
+	}
+	for _, pairs := range [][]string{
+		{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader},
+		{rpctypes.MetadataClientAPIVersionKey, "3.4"},
+		{rpctypes.TokenFieldNameGRPC, "forged.1"},
+		{"traceparent", strings.Repeat("x", 8000)},
+	} {
+		both(p, pairs[0], func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
+			return pb.NewKVClient(s.conn).Range(metadata.AppendToOutgoingContext(ctx, pairs...), &pb.RangeRequest{Key: []byte("a")})
+		})
+	}
+	call[*pb.RangeResponse](p, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte("a")})
+}
+
+// compareHalfClosedStreams ends the client's half of two streams. A watch goes on, and a stream of keep-alives answers all and ends.
+func (p *pair) compareHalfClosedStreams() {
+	both(p, "a half-closed watch", func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+		w, err := openWatchStream(ctx, s.conn)
+		must(p.t, err)
+		defer w.close()
+		must(p.t, errorOf(w.control(ctx, createWatch(&pb.WatchCreateRequest{Key: []byte("a")}))))
+		must(p.t, w.stream.CloseSend())
+		must(p.t, errorOf(pb.NewKVClient(s.conn).Put(ctx, &pb.PutRequest{Key: []byte("a")})))
+		return w.await(ctx, nil, func(*pb.WatchResponse) bool { return true })
+	})
+	var transcripts [2][]any
+	for i, s := range p.sides() {
+		stream, err := pb.NewLeaseClient(s.conn).LeaseKeepAlive(patient(p.t))
+		must(p.t, err)
+		for _, id := range []int64{7, 8, 7} {
+			must(p.t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
+		}
+		for must(p.t, stream.CloseSend()); err == nil; {
+			var r *pb.LeaseKeepAliveResponse
+			r, err = stream.Recv()
+			transcripts[i] = append(transcripts[i], fmt.Sprint(r.GetID(), r.GetTTL(), err))
+		}
+		transcripts[i] = append(transcripts[i], s.envelopeOf(stream))
+	}
+	p.same("half-closed keep-alives", transcripts[0], transcripts[1])
+}

@@ -1,0 +1,351 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"io"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+// The callers of a game with users. The forger has a token that no server has issued, and nobody has none.
+const (
+	rootUser = "root"
+	forger   = "forger"
+	nobody   = ""
+)
+
+var (
+	ordinaryUsers = []string{"alice", "bob", "carol@example.com"}
+	ordinaryRoles = []string{"one", "two", "three"}
+	// grantable are the ranges of permissions. Some touch or overlap, so that only several together cover a request, and the last
+	// two are invalid. They are few, so that a revocation often names one that was granted.
+	grantable = [][2]string{
+		{"\x00", "\x00"},
+		{"\x00", "a"},
+		{"a", "b"},
+		{"a", ""},
+		{"a\x00", "a/2"},
+		{"a/2", "\xff"},
+		{"b", "\x00"},
+		{"b/1", ""},
+		{"b", "a"},
+		{"", "a"},
+	}
+)
+
+// users is what a game knows of the Auth store.
+type users struct {
+	enabled   bool
+	passwords map[string]string
+	// stepsOn and stepsOff count the steps with Auth on and off, and writes those of ordinary users with Auth on that changed keys.
+	stepsOn, stepsOff, writes int
+}
+
+// playAuth compares a call of the Auth service, given the name of its method and its path below /v3/auth/.
+func playAuth[R proto.Message](g *game, method, path string, request proto.Message) bool {
+	return play[R](g, "/etcdserverpb.Auth/"+method, "/v3/auth/"+path, request)
+}
+
+// startUsers makes users with differing rights, and switches Auth on.
+func (g *game) startUsers() {
+	g.users = &users{passwords: map[string]string{}}
+	for _, s := range g.sides() {
+		s.tokens[forger] = "forged.1"
+	}
+	g.authStatus()
+	g.enable() // fails for want of root
+	g.provide()
+}
+
+// provide undoes enough of the random changes that Auth is on, and that every user exists, may do something, and has a token.
+func (g *game) provide() {
+	g.provideUser(rootUser, rootUser)
+	for i, user := range ordinaryUsers {
+		role := ordinaryRoles[i]
+		playAuth[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
+		g.grantPermission(role, authpb.Permission_READWRITE, grantable[[]int{0, 2, 6}[i]])
+		g.provideUser(user, role)
+	}
+	g.enable()
+	for _, user := range ordinaryUsers {
+		g.login(user, g.users.passwords[user])
+	}
+}
+
+func (g *game) provideUser(user, role string) {
+	if _, exists := g.users.passwords[user]; !exists {
+		g.addUser(user, false)
+		g.changePassword(user, true)
+	}
+	g.grantRole(user, role)
+}
+
+// stepAsSomebody is a step of a game with users.
+func (g *game) stepAsSomebody() {
+	r, u := g.draw, g.users
+	if r.oneIn(50) {
+		g.changeUsers()
+	}
+	defer g.become(g.someCaller())()
+	r.noEmptyRanges = u.enabled && g.caller != rootUser
+	before := r.revision
+	switch n := r.IntN(100); {
+	case n < 8:
+		g.askAuth()
+	case n < 10:
+		g.askMaintenance()
+	case n < 12:
+		g.watchAsCaller()
+	case n < 14:
+		g.watchOverJSON()
+	default:
+		g.step()
+	}
+	if !u.enabled {
+		u.stepsOff++
+	} else if u.stepsOn++; g.caller != rootUser && r.revision == before+1 {
+		u.writes++
+	}
+}
+
+func (g *game) someCaller() string {
+	if g.draw.oneIn(4) {
+		return oneOf(g.draw, rootUser, rootUser, rootUser, nobody, forger)
+	}
+	return oneOf(g.draw, ordinaryUsers...)
+}
+
+func (g *game) someUser() string {
+	if g.draw.oneIn(5) {
+		return oneOf(g.draw, rootUser, rootUser, "", "unknown")
+	}
+	return oneOf(g.draw, ordinaryUsers...)
+}
+
+func (g *game) someRole() string {
+	if g.draw.oneIn(6) {
+		return oneOf(g.draw, rootUser, rootUser, "", "unknown")
+	}
+	return oneOf(g.draw, ordinaryRoles...)
+}
+
+// changeUsers plays a run of random changes. Root's watches are closed meanwhile, since root may get a new token.
+func (g *game) changeUsers() {
+	g.closeWatches()
+	if !g.users.enabled && g.draw.oneIn(2) || g.draw.oneIn(6) {
+		g.provide()
+	}
+	for range 12 {
+		back := g.become(oneOf(g.draw, rootUser, rootUser, rootUser, g.someCaller()))
+		g.changeAuth()
+		back()
+		g.authStatus() // its revision counts the changes
+	}
+	for _, user := range ordinaryUsers {
+		if !g.draw.oneIn(3) { // the others try their old tokens
+			g.login(user, g.users.passwords[user])
+		}
+	}
+	g.openWatches()
+}
+
+func (g *game) changeAuth() {
+	r, user, role, span := g.draw, g.someUser(), g.someRole(), oneOf(g.draw, grantable...)
+	switch n := r.IntN(100); {
+	case n < 25:
+		g.grantPermission(role, authpb.Permission_Type(r.enum(3)), span)
+	case n < 40:
+		q := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(span[0]), RangeEnd: []byte(span[1])}
+		playAuth[*pb.AuthRoleRevokePermissionResponse](g, "RoleRevokePermission", "role/revoke", q)
+	case n < 54:
+		g.grantRole(user, role)
+	case n < 66:
+		playAuth[*pb.AuthUserRevokeRoleResponse](g, "UserRevokeRole", "user/revoke", &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
+	case n < 74:
+		playAuth[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
+	case n < 78:
+		playAuth[*pb.AuthRoleDeleteResponse](g, "RoleDelete", "role/delete", &pb.AuthRoleDeleteRequest{Role: role})
+	case n < 83:
+		g.addUser(user, user != rootUser && r.oneIn(2))
+	case n < 87:
+		if playAuth[*pb.AuthUserDeleteResponse](g, "UserDelete", "user/delete", &pb.AuthUserDeleteRequest{Name: user}) {
+			delete(g.users.passwords, user)
+		}
+	case n < 93:
+		g.changePassword(user, !r.oneIn(4))
+	case n < 95:
+		playAuth[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", &pb.AuthRoleGrantPermissionRequest{Name: role})
+	case n < 98:
+		g.enable()
+	default:
+		if playAuth[*pb.AuthDisableResponse](g, "AuthDisable", "disable", &pb.AuthDisableRequest{}) {
+			g.users.enabled = false
+		}
+	}
+}
+
+func (g *game) enable() {
+	if playAuth[*pb.AuthEnableResponse](g, "AuthEnable", "enable", &pb.AuthEnableRequest{}) && !g.users.enabled {
+		g.users.enabled = true
+		g.loginRoot()
+	}
+}
+
+// loginRoot replaces a token that has lost its worth. The game needs root to compare the stores.
+func (g *game) loginRoot() {
+	if !g.login(rootUser, g.users.passwords[rootUser]) {
+		g.t.Fatal(g.where, "root cannot log in")
+	}
+}
+
+// login shows no token, as etcd's client does not.
+func (g *game) login(user, password string) bool {
+	if len(g.users.passwords) == 0 { // a keyspace without users gives everybody a token
+		return false
+	}
+	defer g.become(nobody)()
+	ok := playAuth[*pb.AuthenticateResponse](g, "Authenticate", "authenticate", &pb.AuthenticateRequest{Name: user, Password: password})
+	for _, s := range g.sides() {
+		if ok {
+			s.tokens[user] = s.issued
+		}
+	}
+	return ok
+}
+
+func (g *game) somePassword() string {
+	return oneOf(g.draw, "secret", "pässword", strings.Repeat("x", 72))
+}
+
+func (g *game) addUser(user string, noPassword bool) {
+	q := &pb.AuthUserAddRequest{Name: user, Password: g.somePassword()}
+	if noPassword || g.draw.oneIn(2) {
+		q.Options = &authpb.UserAddOptions{NoPassword: noPassword}
+	}
+	if playAuth[*pb.AuthUserAddResponse](g, "UserAdd", "user/add", q) {
+		g.users.passwords[user] = q.Password
+	}
+}
+
+// changePassword sends the password or its hash. That is of the least cost, which keeps the game's many logins quick.
+func (g *game) changePassword(user string, hashed bool) {
+	password := g.somePassword()
+	q := &pb.AuthUserChangePasswordRequest{Name: user, Password: password}
+	if hashed {
+		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
+		must(g.t, err)
+		q.Password, q.HashedPassword = "", base64.StdEncoding.EncodeToString(hash)
+	}
+	if !playAuth[*pb.AuthUserChangePasswordResponse](g, "UserChangePassword", "user/changepw", q) {
+		return
+	}
+	if g.users.passwords[user] = password; user == rootUser && g.users.enabled {
+		g.loginRoot()
+	}
+}
+
+func (g *game) grantRole(user, role string) {
+	playAuth[*pb.AuthUserGrantRoleResponse](g, "UserGrantRole", "user/grant", &pb.AuthUserGrantRoleRequest{User: user, Role: role})
+}
+
+func (g *game) grantPermission(role string, right authpb.Permission_Type, span [2]string) {
+	q := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: right, Key: []byte(span[0]), RangeEnd: []byte(span[1])}}
+	playAuth[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", q)
+}
+
+func (g *game) authStatus() {
+	playAuth[*pb.AuthStatusResponse](g, "AuthStatus", "status", &pb.AuthStatusRequest{})
+}
+
+// askAuth plays a call of the Auth service that changes nothing.
+func (g *game) askAuth() {
+	switch g.draw.IntN(10) {
+	case 0, 1, 2:
+		// Etcd would take a caller without a login for the user with the empty name, who asks about itself.
+		playAuth[*pb.AuthUserGetResponse](g, "UserGet", "user/get", &pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")})
+	case 3, 4, 5:
+		playAuth[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.someRole()})
+	case 6:
+		playAuth[*pb.AuthUserListResponse](g, "UserList", "user/list", &pb.AuthUserListRequest{})
+	case 7:
+		playAuth[*pb.AuthRoleListResponse](g, "RoleList", "role/list", &pb.AuthRoleListRequest{})
+	case 8:
+		g.authStatus()
+	default:
+		g.login(g.someUser(), oneOf(g.draw, g.somePassword(), "", "wrong"))
+	}
+}
+
+// askMaintenance compares who may make the calls whose answers differ between any two servers.
+func (g *game) askMaintenance() {
+	method := oneOf(g.draw, pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_Alarm_FullMethodName,
+		pb.Maintenance_Snapshot_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Cluster_MemberList_FullMethodName)
+	var request proto.Message = &emptypb.Empty{}
+	if method == pb.Cluster_MemberList_FullMethodName { // a keyspace asks for no login before any other list of members
+		request = &pb.MemberListRequest{Linearizable: true}
+	}
+	both(g.pair, method, func(ctx context.Context, s *side) (*emptypb.Empty, error) {
+		stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
+		if err != nil {
+			return nil, err
+		}
+		for _ = stream.SendMsg(request); err == nil; { // a failure to send shows when receiving
+			err = stream.RecvMsg(&emptypb.Empty{})
+		}
+		if errors.Is(err, io.EOF) {
+			err = nil
+		}
+		return &emptypb.Empty{}, err
+	})
+}
+
+// watchAsCaller sets root's streams aside, and watches a few writes on streams of the caller.
+func (g *game) watchAsCaller() {
+	etcd, subject, watches := g.etcd.watches, g.subject.watches, g.watches
+	g.openStreams()
+	for range 4 {
+		g.watch(g.draw.watch())
+	}
+	back := g.become(rootUser)
+	g.write()
+	g.write()
+	back()
+	g.closeWatches()
+	g.etcd.watches, g.subject.watches, g.watches = etcd, subject, watches
+}
+
+// watchOverJSON compares whether the gateway lets the caller watch.
+func (g *game) watchOverJSON() {
+	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.draw.watch())))
+	created()
+	leave()
+}
+
+func (g *game) checkUsersReach() {
+	u := g.users
+	g.t.Logf("%d steps with Auth on and %d with it off; %d writes of ordinary users", u.stepsOn, u.stepsOff, u.writes)
+	if *steps < 2000 {
+		return
+	}
+	if u.stepsOn < *steps/4 || u.writes < *steps/50 {
+		g.t.Error("ordinary users did too little with Auth on")
+	}
+	for _, err := range []error{
+		rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthFailed, rpctypes.ErrUserNotFound,
+		rpctypes.ErrRoleNotFound, rpctypes.ErrRoleAlreadyExist, rpctypes.ErrRoleNotGranted, rpctypes.ErrPermissionNotGranted, rpctypes.ErrInvalidAuthMgmt,
+	} {
+		if g.outcomes[err.Error()] == 0 {
+			g.t.Errorf("no operation met %q", err)
+		}
+	}
+}

@@ -170,6 +170,10 @@ func (c *call) admittedTo(k *keyspace) bool {
 func (c *call) proves(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
 	s := c.server
 	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
+		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
+			k.tokens.forget(digest)
+			return false, nil
+		}
 		return true, nil
 	}
 	if time.Since(t.issued).Abs() > tokenLife {
@@ -190,6 +194,18 @@ func (c *call) proves(k *keyspace, t token, digest tokenDigest) (proven bool, _ 
 		}
 	})
 	return proven, err
+}
+
+// hasEnded reports whether k refuses the login of t. It does so with every request anyway. But a former user could keep a token in
+// use for ever, and with it take a share of the keyspace's connections and limits.
+func (c *call) hasEnded(k *keyspace, t token) bool {
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
+	defer cancel()
+	as := c.under(ctx)
+	defer as.dropAnswer()
+	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
+	_, err := as.permit(mvccwire.NeedUser, nil, nil)
+	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
 }
 
 // known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.

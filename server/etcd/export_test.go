@@ -57,3 +57,16 @@ func (s *Server) RoomForStrangers(n int) {
 	defer s.listener.mu.Unlock()
 	s.listener.maxStrangers = n
 }
+
+// AgeTokens has the server recheck every token at its next use.
+func (s *Server) AgeTokens() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.keyspaces {
+		k.tokens.mu.Lock()
+		for d, last := range k.tokens.times {
+			k.tokens.times[d] = tokenTimes{used: last.used}
+		}
+		k.tokens.mu.Unlock()
+	}
+}

@@ -35,7 +35,7 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 }
 
 // enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
-func enableAuth(t *testing.T, owner *grpc.ClientConn, users ...string) {
+func enableAuth(t testing.TB, owner *grpc.ClientConn, users ...string) {
 	t.Helper()
 	ctx, auth := t.Context(), pb.NewAuthClient(owner)
 	comesTo(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
@@ -114,6 +114,13 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 	wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
 	app := withToken(ctx, sure(logIn(ctx, stranger, "app", "new")))
 	wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
+	c.Node(1).Server.AgeTokens()
+	for token, want := range map[context.Context]bool{old: false, app: true} {
+		// The keyspace does not check this call, but names itself only to those who are let in.
+		if got := sure(pb.NewClusterClient(stranger).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
+			t.Errorf("after a recheck, let in is %v", got)
+		}
+	}
 
 	sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
 	wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)

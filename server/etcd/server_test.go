@@ -36,7 +36,7 @@ func sure[T any](v T, err error) T {
 
 func errOf[T any](_ T, err error) error { return err }
 
-func wantError(t *testing.T, got, want error) {
+func wantError(t testing.TB, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got error %v, want %v", got, want)
@@ -51,7 +51,7 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 }
 
 // comesTo repeats try until it returns want.
-func comesTo(t *testing.T, want error, try func() error) {
+func comesTo(t testing.TB, want error, try func() error) {
 	t.Helper()
 	err := try()
 	for deadline := time.Now().Add(time.Minute); !errors.Is(err, want) && time.Now().Before(deadline); err = try() {

@@ -29,6 +29,8 @@ const (
 	signedStart = "flotilla etcd token 1\x00"
 	// tokenLife is how long a node accepts a token after it was issued, or last used at that node. It is etcd's default.
 	tokenLife = 5 * time.Minute
+	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
+	tokenRecheck = time.Minute
 	// maxTokensInUse bounds the tokens that a node remembers for one keyspace.
 	maxTokensInUse = 1 << 14
 	// maxTokenChain bounds the certificates in a token.
@@ -154,31 +156,51 @@ func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
 // for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
 // request and ends tokenLife after it was issued.
 type tokensInUse struct {
-	mu       sync.Mutex
-	lastUsed map[tokenDigest]time.Time
+	mu    sync.Mutex
+	times map[tokenDigest]tokenTimes
 }
+
+type tokenTimes struct{ used, checked time.Time }
 
 // use reports whether a token is in use, and then gives it its full time again.
 func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	last, found := u.lastUsed[d]
-	if !found || now.Sub(last) > tokenLife {
+	last, found := u.times[d]
+	if !found || now.Sub(last.used) > tokenLife {
 		return false
 	}
-	u.lastUsed[d] = now
+	u.times[d] = tokenTimes{now, last.checked}
 	return true
+}
+
+// dueForRecheck reports true for a token once in each tokenRecheck.
+func (u *tokensInUse) dueForRecheck(d tokenDigest, now time.Time) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	last, found := u.times[d]
+	if !found || now.Sub(last.checked) < tokenRecheck {
+		return false
+	}
+	u.times[d] = tokenTimes{last.used, now}
+	return true
+}
+
+func (u *tokensInUse) forget(d tokenDigest) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	delete(u.times, d)
 }
 
 func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.lastUsed == nil {
-		u.lastUsed = map[tokenDigest]time.Time{}
+	if u.times == nil {
+		u.times = map[tokenDigest]tokenTimes{}
 		time.AfterFunc(tokenLife/5, u.sweep)
 	}
-	if len(u.lastUsed) < maxTokensInUse {
-		u.lastUsed[d] = now
+	if len(u.times) < maxTokensInUse {
+		u.times[d] = tokenTimes{now, now}
 	}
 }
 
@@ -186,13 +208,13 @@ func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 func (u *tokensInUse) sweep() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for d, last := range u.lastUsed {
-		if time.Since(last) > tokenLife {
-			delete(u.lastUsed, d)
+	for d, last := range u.times {
+		if time.Since(last.used) > tokenLife {
+			delete(u.times, d)
 		}
 	}
-	if len(u.lastUsed) == 0 {
-		u.lastUsed = nil
+	if len(u.times) == 0 {
+		u.times = nil
 		return
 	}
 	time.AfterFunc(tokenLife/5, u.sweep)

@@ -90,8 +90,8 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		for i := range 2 * maxTokensInUse {
 			u.add(tokenDigest{byte(i), byte(i >> 8)}, time.Now())
 		}
-		if len(u.lastUsed) > maxTokensInUse {
-			t.Errorf("%d tokens are kept", len(u.lastUsed))
+		if len(u.times) > maxTokensInUse {
+			t.Errorf("%d tokens are kept", len(u.times))
 		}
 		for range 5 {
 			if time.Sleep(tokenLife - time.Second); !u.use(used, time.Now()) {
@@ -104,7 +104,7 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		time.Sleep(2 * tokenLife)
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		if u.lastUsed != nil {
+		if u.times != nil {
 			t.Error("a keyspace at rest keeps tokens")
 		}
 	})

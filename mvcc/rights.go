@@ -114,8 +114,8 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	return nil, mvccwire.ErrPermissionDenied
 }
 
-// permit refuses an access unless the caller's roles together allow it for every key that s could hold. As in etcd, a range that
-// ends before it begins needs the right to its first key.
+// permit refuses an access unless the caller's roles together allow it for every key that s could hold. A range that ends
+// before it begins holds none, and needs the right to its first key.
 func (d *draft) permit(a access, s span) error {
 	for key := s.key; d.caller.limited; {
 		end, err := d.allowedUntil(a, key)

@@ -50,7 +50,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	defer owner.dropAnswer()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
-	user, state, err := owner.findUser(r.Name, to.short)
+	user, state, err := owner.findUser(r.Name, to.short, false)
 	if err != nil {
 		return nil, err
 	}
@@ -78,16 +78,51 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
+// chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since Prometheus cannot ask for a token.
+// A replica's own state decides, because a scrape must succeed without a leader. A password that was right is remembered like a
+// token, together with its hash, so that thousands of tenants' scrapes cost no bcrypt and a new password ends the old one.
+func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
+	c.keyspace = c.server.noKeyspace(c.conn.rights)
+	to, err := c.chooseForLogin(name)
+	k := to.keyspace
+	if !c.conn.isStranger() {
+		return k, err
+	} else if isMismatch(err) {
+		k = c.keyspace
+	} else if err != nil {
+		return nil, err
+	}
+	q, err := c.server.passwords.join(queueName{k.id, true})
+	if err != nil {
+		return nil, err
+	}
+	defer q.leave()
+	owner := c.asOwner(k)
+	defer owner.dropAnswer()
+	_, state, err := owner.findUser(name, to.short, true)
+	if err != nil {
+		return nil, err
+	}
+	known, now := digestOf(string(state.Hash)+" "+password), time.Now()
+	if open := !state.Enabled && k.group != nil && c.admittedTo(k); !open && (!state.Enabled || !k.tokens.use(known, now)) {
+		if err := c.checkPassword(q, state.Credentials, password); err != nil {
+			return nil, err
+		}
+		k.tokens.add(known, now)
+	}
+	return k, c.conn.settle(k)
+}
+
 // findUser returns the user of a login: the one with the whole name, or else the one with the short name, if that is not empty.
-func (c *call) findUser(whole, short string) (user string, state authState, err error) {
+func (c *call) findUser(whole, short string, stale bool) (user string, state authState, err error) {
 	if c.keyspace.group == nil {
 		return "", state, nil
 	}
-	state, err = c.askAuth(mvccwire.AskCredentials(whole), false)
+	state, err = c.askAuth(mvccwire.AskCredentials(whole), stale)
 	if err != nil || state.Found || short == "" || !state.Enabled {
 		return whole, state, err
 	}
-	state, err = c.askAuth(mvccwire.AskCredentials(short), false)
+	state, err = c.askAuth(mvccwire.AskCredentials(short), stale)
 	return short, state, err
 }
 

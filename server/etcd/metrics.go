@@ -31,7 +31,12 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) {
-	if c.keyspace, err = c.choose(); err != nil {
+	if name, password, given := r.BasicAuth(); given {
+		c.keyspace, err = c.chooseByPassword(name, password)
+	} else {
+		c.keyspace, err = c.choose()
+	}
+	if err != nil {
 		return err
 	}
 	if !c.requests().take(1) {
@@ -46,6 +51,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 			return err
 		}
 	}
+	c.caller = nil
 	var all series
 	c.addReplica(&all)
 	if err := c.take(scrapeMemory); err != nil {
@@ -79,6 +85,7 @@ func (c *call) addReplica(all *series) {
 	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.", float64(position.Commit))
 	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.", float64(position.Applied))
 	ask := c.under(ctx)
+	ask.diagnoses = true
 	defer ask.dropAnswer()
 	summary, err := ask.summary(true)
 	if err != nil {

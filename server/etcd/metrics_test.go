@@ -10,8 +10,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
 	"flotilla"
+	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -98,4 +100,35 @@ func TestMetricsShowALostLeader(t *testing.T) {
 	if after := scrape(t, c, follower, "default")[changes]; after <= before {
 		t.Errorf("%s went from %v to %v over an election", changes, before, after)
 	}
+}
+
+func TestAStrangerScrapesWithAPassword(t *testing.T) {
+	c := etcdtest.Start(t, etcdtest.Options{})
+	c.Create("locked")
+	owner := c.Dial(1, "locked")
+	enableAuth(t, owner, "prometheus")
+	comesToMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
+
+	url := "http://" + anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
+	want := func(name, password string, code int, text string) {
+		t.Helper()
+		r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))
+		if name != "" {
+			r.SetBasicAuth(name, password)
+		}
+		wantHTTP(t, r, code, text)
+	}
+	const failed = "authentication failed"
+	password := passwordOf("prometheus")
+	want("", "", http.StatusBadRequest, "user name is empty")
+	for range 2 { // the second time, the password is remembered
+		want("prometheus@locked", password, http.StatusOK, "etcd_server_quota_backend_bytes")
+		want("prometheus@locked", "wrong", http.StatusBadRequest, failed)
+	}
+	for _, name := range []string{"root@locked", "prometheus", "prometheus@missing"} {
+		want(name, password, http.StatusBadRequest, failed)
+	}
+	root := metadata.AppendToOutgoingContext(t.Context(), "token", sure(logIn(t.Context(), owner, "root", passwordOf("root"))))
+	sure(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
+	want("prometheus@locked", password, http.StatusBadRequest, failed)
 }

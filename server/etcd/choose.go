@@ -38,8 +38,8 @@ var unprovenLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
 func (c *call) choose() (*keyspace, error) {
-	text := strings.TrimPrefix(c.token, "Bearer ")
-	t, isToken := parseToken(text)
+	shown := c.conn.readToken(c.token)
+	t, isToken := shown.token, shown.ours
 	k, err := c.keyspaceFor(t.keyspace)
 	switch {
 	case isMismatch(err) && (isToken || c.conn.isStranger()), isToken && err == nil && t.clusterID != k.clusterID:
@@ -49,7 +49,7 @@ func (c *call) choose() (*keyspace, error) {
 	}
 	proven := false
 	if t.proof != "" {
-		if proven, err = c.proves(k, t, digestOf(text)); err != nil {
+		if proven, err = c.proves(k, t, shown.digest); err != nil {
 			return nil, err
 		}
 	}

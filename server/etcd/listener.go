@@ -170,6 +170,8 @@ type conn struct {
 	// chosen is the keyspace of the latest request, and named what its host name has said.
 	chosen atomic.Pointer[keyspace]
 	named  atomic.Pointer[hostChoice]
+	// shown is the token of the latest request that had one.
+	shown atomic.Pointer[shownToken]
 	// unassigned counts the calls under way that count for no keyspace.
 	unassigned atomic.Int32
 	// wrote says that a write was answered on this connection.

@@ -152,6 +152,32 @@ type tokenDigest [sha256.Size]byte
 
 func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
 
+// shownToken is what a client has sent as its token, taken apart. Nothing in it is proven.
+type shownToken struct {
+	header string
+	token  token
+	// ours is false if header is no token of flotilla.
+	ours   bool
+	digest tokenDigest
+}
+
+var noToken shownToken
+
+// readToken takes a header apart, unless the connection has sent the same one last.
+func (c *conn) readToken(header string) *shownToken {
+	if header == "" {
+		return &noToken
+	}
+	if last := c.shown.Load(); last != nil && last.header == header {
+		return last
+	}
+	text := strings.TrimPrefix(header, "Bearer ")
+	shown := &shownToken{header: header, digest: digestOf(text)}
+	shown.token, shown.ours = parseToken(text)
+	c.shown.Store(shown)
+	return shown
+}
+
 // tokensInUse are the proven tokens of one keyspace that this node has seen within tokenLife. They need no second check, and last
 // for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
 // request and ends tokenLife after it was issued.

@@ -67,7 +67,7 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 		}
 		op := protocol.KeyspaceOp(kind)
 		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
-		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport) {
+		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport || op == protocol.KeyspaceAccess) {
 			t.Errorf("keyspace operation %d: %v", op, err)
 		}
 	}

@@ -118,6 +118,6 @@ func TestCertificatesChoose(t *testing.T) {
 		}
 		wantMatch(t, "the gateway", read(), `"b2YgYQ=="`)
 		config.GetClientCertificate = nil
-		wantMatch(t, "the gateway without a certificate", read(), "^failed: ")
+		wantMatch(t, "the gateway without a certificate", read(), `^{"error":"flotilla: no client certificate was shown.*"code":16`)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -166,7 +167,7 @@ func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found 
 // try adds the candidate to the signers if the chain is valid with it as the root.
 func (v *verdict) try(c candidate, chain []*x509.Certificate) {
 	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
-		if _, weak := err.(x509.InsecureAlgorithmError); weak { //nolint:errorlint // it is returned bare
+		if _, weak := errors.AsType[x509.InsecureAlgorithmError](err); weak {
 			v.fault = err
 		}
 		return

@@ -1,17 +1,12 @@
 package etcd
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
-	"time"
-
-	"flotilla/integration/etcd/rig"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -35,12 +30,10 @@ type exchange struct {
 
 // exchange sends text, and reads so many answers.
 func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
-	conn, err := net.Dial("tcp", s.node.Addr)
-	must(t, err)
+	conn := s.dialWeb(t)
 	defer conn.Close()
-	must(t, conn.SetDeadline(time.Now().Add(rig.Patience)))
 	must(t, errorOf(io.WriteString(conn, text)))
-	from, method := bufio.NewReader(conn), strings.Fields(text)[0]
+	from, method := conn.answers, strings.Fields(text)[0]
 	for range answers {
 		r, err := http.ReadResponse(from, &http.Request{Method: method})
 		must(t, err)

@@ -1,16 +1,19 @@
 package etcd
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
-	"net/http/httptrace"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla/integration/etcd/rig"
 )
@@ -26,18 +29,32 @@ func request(ctx context.Context, m *rig.Member, method, path, body string) (*ht
 	return web.Do(q)
 }
 
-// send makes an HTTP request with the caller's token, and tells whether that took a new connection.
-func (p *pair) send(s *side, method, path, body string) (r *http.Response, newConnection bool) {
-	p.t.Helper()
-	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { newConnection = !c.Reused }}
-	q, err := http.NewRequestWithContext(httptrace.WithClientTrace(p.t.Context(), trace), method, "http://"+s.node.Addr+path, strings.NewReader(body))
+// webConn is one connection to the gateway. Go's client is no use for telling whether a server keeps connections: on a busy machine
+// it gives some up by itself.
+type webConn struct {
+	net.Conn
+	answers *bufio.Reader
+}
+
+func (s *side) dialWeb(t *testing.T) *webConn {
+	conn, err := net.Dial("tcp", s.node.Addr)
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	must(t, conn.SetDeadline(time.Now().Add(rig.Patience)))
+	return &webConn{conn, bufio.NewReader(conn)}
+}
+
+// send makes a request on conn with the caller's token, and reads the head of the answer.
+func (p *pair) send(s *side, conn *webConn, method, path, body string) (*http.Response, error) {
+	q, err := http.NewRequest(method, "http://"+s.node.Addr+path, strings.NewReader(body))
 	must(p.t, err)
 	if token := s.tokens[p.caller]; token != "" {
 		q.Header.Set("Authorization", token)
 	}
-	r, err = s.web.Do(q)
-	must(p.t, err)
-	return r, newConnection
+	if err := errors.Join(conn.SetDeadline(time.Now().Add(rig.Patience)), q.Write(conn)); err != nil {
+		return nil, err
+	}
+	return http.ReadResponse(conn.answers, q)
 }
 
 // webAnswer is what a client of the gateway sees.
@@ -111,7 +128,16 @@ func (s *side) blurJSON(v any) any {
 
 func (p *pair) fetch(s *side, method, path, body string) webAnswer {
 	p.t.Helper()
-	r, newConnection := p.send(s, method, path, body)
+	if s.web == nil {
+		s.web = s.dialWeb(p.t)
+	}
+	r, err := p.send(s, s.web, method, path, body)
+	newConnection := err != nil
+	if newConnection {
+		s.web = s.dialWeb(p.t)
+		r, err = p.send(s, s.web, method, path, body)
+	}
+	must(p.t, err)
 	a, err := s.readAnswer(r)
 	must(p.t, err)
 	a.NewConnection = newConnection
@@ -131,12 +157,13 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 	p.t.Helper()
 	var answers [2]*http.Response
 	var streams [2]*json.Decoder
+	conns := [2]*webConn{p.etcd.dialWeb(p.t), p.subject.dialWeb(p.t)}
 	for i, s := range p.sides() {
-		answers[i], _ = p.send(s, http.MethodPost, path, body)
-		streams[i] = json.NewDecoder(answers[i].Body)
+		r, err := p.send(s, conns[i], http.MethodPost, path, body)
+		must(p.t, err)
+		answers[i], streams[i] = r, json.NewDecoder(r.Body)
 	}
-	leave = func() { _, _ = answers[0].Body.Close(), answers[1].Body.Close() }
-	p.t.Cleanup(leave)
+	leave = func() { _, _ = conns[0].Close(), conns[1].Close() }
 	p.same(path+" "+body, headOf(answers[0]), headOf(answers[1]))
 	return func() {
 		p.t.Helper()

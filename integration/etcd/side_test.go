@@ -3,7 +3,6 @@ package etcd
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"testing"
 
@@ -22,7 +21,7 @@ type side struct {
 	member      uint64 // the id of node
 	conn        *grpc.ClientConn
 	dialledFrom string // the client's address in the last call over conn
-	web         *http.Client
+	web         *webConn
 	watches     *watchStream
 	// tokens has the last token of each user, which may have lost its worth since. issued is the token in the last answer that had one.
 	tokens map[string]string
@@ -37,10 +36,7 @@ func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *s
 			flags = append(flags, "--election-timeout", "3000")
 		}
 	}
-	s := &side{Cluster: start(t, rig.Options{Server: server, Nodes: nodes, Flags: flags}), tokens: map[string]string{}}
-	s.web = &http.Client{Transport: &http.Transport{}, Timeout: rig.Patience}
-	t.Cleanup(s.web.CloseIdleConnections)
-	return s
+	return &side{Cluster: start(t, rig.Options{Server: server, Nodes: nodes, Flags: flags}), tokens: map[string]string{}}
 }
 
 // as adds the token of user, if there is one.
@@ -61,7 +57,10 @@ func (s *side) disconnect() {
 	if s.conn != nil {
 		_ = s.conn.Close()
 	}
-	s.web.CloseIdleConnections()
+	if s.web != nil {
+		_ = s.web.Close()
+		s.web = nil
+	}
 }
 
 // moveTo connects to m. After the linearizable read, m knows all that the client has done at other nodes.

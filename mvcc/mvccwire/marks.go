@@ -26,6 +26,14 @@ func (m ClaimMark) Append(b []byte) []byte {
 	return AppendBytes(b, claimField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
 
+// WithoutMarks returns a message without the marks at its start.
+func WithoutMarks(message []byte) []byte {
+	for f := (Fields{Rest: message}); f.Next() && (f.Number == claimField || f.Number == callerField); {
+		message = f.Rest
+	}
+	return message
+}
+
 // ReadClaimMark returns the mark of a command, if it has one. Key is part of command.
 func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	if len(command) == 0 || Op(command[0]) != OpTxn {

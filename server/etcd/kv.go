@@ -27,6 +27,11 @@ func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	}
 }
 
+// txn drops the claim marks that a client has written. Replicas believe a mark whatever the rights of its caller.
+func (c *call) txn(message []byte) (encoded, error) {
+	return checked(mvccwire.OpTxn)(c, mvccwire.WithoutMarks(message))
+}
+
 func hasRangeEnd(rangeRequest []byte) bool {
 	const rangeEnd = 2
 	var fields [rangeEnd + 1][]byte

@@ -52,7 +52,7 @@ var api = []method{
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
 	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: checked(mvccwire.OpPut), writes: true, takesTurns: true},
 	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: checked(mvccwire.OpDeleteRange), writes: true, takesTurns: true},
-	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: checked(mvccwire.OpTxn), takesTurns: true},
+	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).txn, takesTurns: true},
 	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: checked(mvccwire.OpCompact), writes: true, messages: "Compaction"},
 
 	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true},

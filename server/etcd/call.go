@@ -129,9 +129,13 @@ func (c *call) serve(m *method) (err error) {
 		defer func() { counted.end(err) }()
 	} else {
 		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
-		defer c.conn.unassigned.Add(-1)
-		if c.conn.unassigned.Add(1) > maxUnassignedCalls && c.conn.rights == (pki.Rights{}) {
-			return rpctypes.ErrGRPCRequestTooManyRequests
+		if c.conn.rights == (pki.Rights{}) {
+			from := originOf(c.conn.raw)
+			defer c.conn.unassigned.Add(-1)
+			if c.conn.unassigned.Add(1) > maxUnassignedCalls || !c.server.unassigned.take(from) {
+				return rpctypes.ErrGRPCRequestTooManyRequests
+			}
+			defer c.server.unassigned.release(from)
 		}
 	}
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -32,7 +33,8 @@ type Server struct {
 	// methods are found by their gRPC name.
 	methods map[string]*method
 	// usage is the sum over all keyspaces.
-	usage usage
+	usage      usage
+	unassigned unassignedCalls
 	// passwords hashes and checks passwords, and signatures checks the proofs of tokens.
 	passwords, signatures *slowWork
 
@@ -75,6 +77,9 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
+	connections, calls := roomForStrangers(node.Tenant(strangersGroup).Memory)
+	s.listener.maxStrangers = min(s.listener.maxStrangers, connections)
+	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
 	refuser := newRefuser()

@@ -1,0 +1,52 @@
+package etcd
+
+import (
+	"net/netip"
+	"sync"
+
+	"flotilla/internal/budget"
+)
+
+// maxUnassigned bounds the calls of all connections without rights that count for no keyspace, unless memory is short.
+const maxUnassigned = 2048
+
+// unassignedCalls counts those calls by the machine that makes them. Anybody can keep one going, as a stream of health checks or a
+// login that never arrives, and the logins of all tenants need the same memory. So machines share the calls as keyspaces share a
+// node's: the second half is only for those that have few.
+type unassignedCalls struct {
+	all gauge
+
+	mu sync.Mutex
+	// of has only the machines with calls under way.
+	of map[netip.Prefix]*gauge
+}
+
+// roomForStrangers returns how many connections and calls fit into the strangers' account, so that neither leaves the other nothing.
+func roomForStrangers(memory *budget.Account) (connections, calls int) {
+	most := memory.Most()
+	return int(min(max(most/4/connMemory, 1), maxStrangers)), int(min(max(most/2/(streamWindow+streamMemory), 2), maxUnassigned))
+}
+
+// take counts a call if there is room for it. The caller must then call release.
+func (u *unassignedCalls) take(from netip.Prefix) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	machine := u.of[from]
+	if machine == nil {
+		machine = &gauge{limit: u.all.limit, sum: &u.all}
+	}
+	if !machine.take(1) {
+		return false
+	}
+	u.of[from] = machine
+	return true
+}
+
+func (u *unassignedCalls) release(from netip.Prefix) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	machine := u.of[from]
+	if machine.add(-1); machine.amount.Load() == 0 {
+		delete(u.of, from)
+	}
+}

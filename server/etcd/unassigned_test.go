@@ -1,0 +1,53 @@
+package etcd_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Memory: 128 << 20})
+	enableAuth(t, c.Dial(1, "default"))
+	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
+	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
+	conn := sure(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return otherMachine.DialContext(ctx, "tcp", addr) })))
+	defer conn.Close()
+	check := func(conn *grpc.ClientConn) error {
+		return errOf(healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}))
+	}
+	wantError(t, check(conn), nil)
+
+	var flood [10]*grpc.ClientConn
+	for i := range flood {
+		flood[i] = port.dial(t, "")
+		wantError(t, check(flood[i]), nil)
+	}
+	comesTo(t, nil, func() error { // until the flood's machine is refused on a connection that has no call
+		for _, conn := range flood[1:] {
+			for range 64 {
+				_, _ = conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.Auth_Authenticate_FullMethodName)
+			}
+		}
+		if status.Code(check(flood[0])) != codes.ResourceExhausted {
+			return errors.New("there is still room")
+		}
+		return nil
+	})
+	token, err := logIn(ctx, conn, "root", passwordOf("root"))
+	wantError(t, err, nil)
+	wantError(t, tryPut(withToken(ctx, token), conn, "k", "v"), nil)
+}

@@ -37,6 +37,10 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 	if request.Linearizable || !c.conn.isStranger() {
 		return nil, c.loginNeeded()
 	}
+	var err error
+	if c.hostKeyspace, err = c.namedByHost(); err != nil { // with a token, choose keeps the name only if that keyspace exists
+		return nil, err
+	}
 	response := &pb.MemberListResponse{Header: &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())}, Members: c.members()}
 	for _, m := range response.Members {
 		m.PeerURLs = nil

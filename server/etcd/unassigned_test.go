@@ -2,8 +2,10 @@ package etcd_test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"net"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,6 +15,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -24,7 +27,9 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn := sure(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return otherMachine.DialContext(ctx, "tcp", addr) })))
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return otherMachine.DialContext(ctx, "tcp", addr)
+		})))
 	defer conn.Close()
 	check := func(conn *grpc.ClientConn) error {
 		return errOf(healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}))
@@ -50,4 +55,19 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	token, err := logIn(ctx, conn, "root", passwordOf("root"))
 	wantError(t, err, nil)
 	wantError(t, tryPut(withToken(ctx, token), conn, "k", "v"), nil)
+}
+
+func TestTheMembersTellAStrangerNothingOfKeyspaces(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{})
+	c.Create("real")
+	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
+	madeUp := withToken(t.Context(), "flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".")
+	urlUnder := func(name string) string {
+		members := sure(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
+		return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
+	}
+	if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {
+		t.Errorf("the URL is %s if the keyspace exists, and %s if not", there, missing)
+	}
 }

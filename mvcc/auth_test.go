@@ -392,3 +392,17 @@ func BenchmarkRights(b *testing.B) {
 		b.Run("put/"+who, func(b *testing.B) { measure(b, func(int) { r.expect(nil, puts[0]) }) })
 	}
 }
+
+func TestARememberedReadServesOneUserUntilRightsChange(t *testing.T) {
+	r := start(t, mvcc.Options{}).guard()
+	r.expect(nil, addUser("bob"))
+	get := request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a1")})
+	must(t, r.serve(as(ann, get)))
+	if err := r.serve(as(mvccwire.Caller{User: "bob"}, get)); err != mvccwire.ErrPermissionDenied {
+		t.Errorf("bob reads after ann: %v", err)
+	}
+	r.expect(nil, auth(&pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "app"}))
+	if err := r.serve(as(ann, get)); err != mvccwire.ErrPermissionDenied {
+		t.Errorf("ann reads without her role: %v", err)
+	}
+}

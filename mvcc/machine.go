@@ -26,6 +26,8 @@ type Machine struct {
 	progress atomic.Uint64                       // see Progress
 	attached atomic.Pointer[func() (end func())] // what Attach was given
 
+	lastRead atomic.Pointer[readable]
+
 	// The locks, in the order in which they are taken.
 	filing  sync.Mutex // held while a file is written
 	writing sync.Mutex // held while the next view is made

@@ -20,7 +20,7 @@ func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
 // meter. A nil meter allows everything.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (answer []byte, err error) {
 	err = m.read(func(d *draft) error {
-		d.meter, d.isQuery = meter, true
+		d.meter, d.isQuery, d.lastRead = meter, true, &m.lastRead
 		err := d.answerQuery(split(request))
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault

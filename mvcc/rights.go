@@ -23,6 +23,18 @@ type caller struct {
 	lease   int64
 }
 
+// readable is an interval that a user may read at one Auth revision. A machine keeps the last one that a query has found, because
+// the seek costs a read of one key a tenth of its time, and most keyspaces have one busy user. Commands never use it: their seeks
+// count as work, which must be the same on all replicas.
+type readable struct {
+	revision uint64
+	user     string
+	interval
+}
+
+// maxReadable bounds the bytes of the keys in a readable.
+const maxReadable = 1 << 10
+
 // identify sets d.caller for a request, and refuses one whose caller may do nothing.
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
@@ -102,12 +114,21 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	if last.has(key) {
 		return last.end, nil
 	}
+	remembers := d.lastRead != nil && a == reading
+	if remembers {
+		if r := d.lastRead.Load(); r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
+			return r.end, nil
+		}
+	}
 	for role := range d.caller.roles {
 		d.step()
 		if d.work += lookupSteps; d.exhausted() && !d.isQuery {
 			return nil, mvccwire.ErrTooMuchWork
 		}
 		if *last = d.intervalAt(role, a, key); last.begin != nil {
+			if remembers && len(last.begin)+len(last.end) <= maxReadable {
+				d.lastRead.Store(&readable{d.Auth.Revision, d.caller.name, interval{bytes.Clone(last.begin), bytes.Clone(last.end)}})
+			}
 			return last.end, nil
 		}
 	}

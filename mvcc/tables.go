@@ -21,6 +21,8 @@ type draft struct {
 	exact   bool        // whether the current command is one of mvccwire.Exact
 	notices []notice
 	caller  caller // of the current request
+	// lastRead is the machine's during a query, and otherwise nil.
+	lastRead *atomic.Pointer[readable]
 	answers
 	metering
 

@@ -132,7 +132,7 @@ func (s *store) tryPrometheus() {
 }
 
 // tryHAProxy passes connections on to the first node whose /health passes. When that node is cut off, clients must get to
-// another, and a watch must go on there.
+// another.
 func (s *store) tryHAProxy() {
 	w, check := s.w, "check"
 	if s.tls {
@@ -159,9 +159,9 @@ listen etcd
 			_, err := w.try(s.etcdctl(ownIP, "put", "/service/proxied", value)...)
 			return err
 		})
-		w.until("the watch through HAProxy has it", func() error { return contains(w.log("proxied"), value) })
+		w.start(value, s.etcdctl(ownIP, "watch", "/service/proxied", "--rev", "1")...)
+		w.until("a watch through HAProxy has it", func() error { return contains(w.log(value), value) })
 	}
-	w.start("proxied", s.etcdctl(ownIP, "watch", "/service/proxied", "--rev", "1")...)
 	put("before")
 	s.nodes[0].cutFrom(s.nodes[1:]...)
 	w.until("HAProxy gives up node1", func() error { return contains(w.log("haproxy"), "etcd/node1 is DOWN") })

@@ -84,6 +84,9 @@ func (d database) start(s *store, r release, timings settings) {
 		},
 	})
 	w.run("install", "-d", "-o", "nobody", dir)
+	// Where pyOpenSSL is installed, Debian 12's Patroni cannot leave a watch over TLS, and stays on a cut-off node of etcd too.
+	// Python finds this module first, because Patroni is started in its directory.
+	w.write("OpenSSL.py", "raise ImportError('hidden from Patroni')\n")
 	w.start(d.name, d.on("setpriv", "--reuid", "nobody", "--regid", "nogroup", "--clear-groups",
 		"env", "PYTHONPATH="+r.dir+":"+debian.dir, "python3", "-m", "patroni", config)...)
 }

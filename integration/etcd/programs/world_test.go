@@ -67,7 +67,8 @@ func measured(t *testing.T, body func(*world) time.Duration) (result time.Durati
 	// The shell is the world's first process. It collects the orphans, among them PostgreSQL's postmaster.
 	cmd := exec.Command("unshare", "--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "bash", "-c", `"$@"; exit $?`, "world",
 		os.Args[0], "-test.run", pattern, "-subject", *subject, "-long="+strconv.FormatBool(*long))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	// Linux shares the processors by session, and Patroni must keep its deadlines beside a build.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Env = append(os.Environ(), homeVariable+"="+dir, "FLOTILLA_BIN="+path(t, rig.Flotilla))
 	if *long || *subject == "etcd" {
 		cmd.Env = append(cmd.Env, "ETCD_BIN="+path(t, rig.Etcd))
@@ -195,7 +196,7 @@ func (w *world) log(name string) string {
 // until waits for check to pass, and fails the test with its last error after rig.Patience.
 func (w *world) until(what string, check func() error) {
 	w.Helper()
-	for deadline := time.Now().Add(rig.Patience); ; rig.Pause(w.Context(), 200*time.Millisecond) {
+	for deadline := time.Now().Add(rig.Patience); ; rig.Pause(w.Context(), 300*time.Millisecond) {
 		err := check()
 		if err == nil {
 			w.note("%s", what)

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -92,11 +93,20 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	}
 	scope, unknown := c.conn.rights.Scope, c.conn.isStranger() && asksForLogin(err)
 	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && errors.Is(err, noSuchKeyspace(DefaultKeyspace)) {
-		if err = nil; !s.host.Serving() {
+		if err = nil; !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
 			err = rpctypes.ErrGRPCNoLeader
 		}
 	}
 	return nil, err
+}
+
+// reachesMajority makes a linearizable read of group 0. A load balancer in front of clients with passwords has no login, so it may
+// learn nothing of a keyspace, but it must give up a node that is cut off.
+func (s *Server) reachesMajority(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
+	defer cancel()
+	_, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil)
+	return err == nil
 }
 
 // health serves /health, with etcd's parameters serializable and exclude.

@@ -189,7 +189,7 @@ func (c *call) proves(k *keyspace, t token, digest tokenDigest) (proven bool, _ 
 	}
 	err = c.compute(q, func() {
 		now := time.Now()
-		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View().Identity.ClusterID, k.id); proven {
+		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
 			k.tokens.add(digest, now)
 		}
 	})

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -111,14 +112,14 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 }
 
 // proves reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
-func (t token) proves(own *pki.Credentials, cluster wire.ClusterID, group flotilla.GroupID) bool {
+func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
 	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
 	var fields [3][]byte
 	if err != nil || mvccwire.Decode(proof, nil, fields[:]) != nil {
 		return false
 	}
 	chain, err := x509.ParseCertificates(fields[2])
-	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, chain) {
+	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, view, chain) {
 		return false
 	}
 	algorithm := x509.PureEd25519
@@ -128,12 +129,17 @@ func (t token) proves(own *pki.Credentials, cluster wire.ClusterID, group flotil
 	case *rsa.PublicKey:
 		algorithm = x509.SHA256WithRSAPSS
 	}
-	return chain[0].CheckSignature(algorithm, t.signed(cluster, group), fields[1]) == nil
+	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[1]) == nil
 }
 
-// isNodeOf reports whether chain is that of a node of the same cluster as own.
-func isNodeOf(own *pki.Credentials, chain []*x509.Certificate) bool {
-	if name, err := pki.NameOf(chain[0]); err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
+// isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps a valid certificate, but
+// does not count.
+func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate) bool {
+	name, err := pki.NameOf(chain[0])
+	if err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
+		return false
+	}
+	if n, known := view.Topology.Find(name.Node); known && n.State == catalog.NodeRemoved {
 		return false
 	}
 	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
@@ -143,7 +149,7 @@ func isNodeOf(own *pki.Credentials, chain []*x509.Certificate) bool {
 	for _, between := range chain[1:] {
 		options.Intermediates.AddCert(between)
 	}
-	_, err := chain[0].Verify(options)
+	_, err = chain[0].Verify(options)
 	return err == nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"flotilla/catalog"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -40,8 +41,10 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		parsed, _ := parseToken(made.text())
 		return parsed
 	}
+	view := new(catalog.View)
+	view.Identity.ClusterID, view.Topology.Nodes = cluster, []catalog.Node{{ID: 3, State: catalog.NodeRemoved}}
 	good := signedBy(peer)
-	if !good.proves(own, cluster, 7) || good.proves(own, cluster, 8) || good.proves(own, wire.ClusterID{2}, 7) {
+	if !good.proves(own, view, 7) || good.proves(own, view, 8) || good.proves(own, &catalog.View{}, 7) {
 		t.Error("a token must hold for its own cluster and group, and for no other")
 	}
 	_, edwards, _ := ed25519.GenerateKey(nil)
@@ -55,7 +58,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		der, _ := x509.CreateCertificate(rand.Reader, &template, &root, key.Public(), key)
 		cas, _ := x509.ParseCertificates(rootDER)
 		node := &pki.Credentials{Name: peer.Name, CAs: cas, Certificate: tls.Certificate{PrivateKey: key, Certificate: [][]byte{der}}}
-		if !signedBy(node).proves(node, cluster, 7) {
+		if !signedBy(node).proves(node, view, 7) {
 			t.Errorf("the token of a %T does not hold", key)
 		}
 	}
@@ -67,6 +70,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	for name, bad := range map[string]token{
 		"a client":          signedBy(load(ca.IssueClient("test", time.Hour))),
 		"a tenant":          signedBy(load(ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour))),
+		"a removed node":    signedBy(load(ca.IssueNode("test", 3, nil, time.Hour))),
 		"another cluster":   signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
 		"another authority": signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
 		"another user":      edited(func(t *token) { t.user = "root" }),
@@ -75,7 +79,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		"half a proof":      edited(func(t *token) { t.proof = t.proof[:len(t.proof)/2] }),
 		"no proof":          edited(func(t *token) { t.proof = "" }),
 	} {
-		if bad.proves(own, cluster, 7) {
+		if bad.proves(own, view, 7) {
 			t.Errorf("%s: the token holds", name)
 		}
 	}

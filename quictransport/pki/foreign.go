@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -46,6 +47,7 @@ func ParseAuthorities(file []byte) (authorities []*x509.Certificate, skipped []e
 // it can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
 	switch e, failed := errors.AsType[*Error](checkAuthority(c, "")); {
+	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer): // it has no mark of an authority; openssl makes such ones for clients
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:

@@ -51,3 +51,16 @@ func TestKeyspaceCertificateHasNoCommonName(t *testing.T) {
 		t.Errorf("%v, %v", b.Certificate.Subject, err)
 	}
 }
+
+func TestACertificateOfVersion1IsAnAuthorityOnlyIfItIsARoot(t *testing.T) {
+	a, _ := CreateCA("a")
+	client, _ := a.IssueClient("a", time.Hour)
+	root, leaf := *a.Certificate, *client.Certificate
+	root.Version, root.KeyUsage, leaf.Version, leaf.KeyUsage = 1, 0, 1, 0
+	if err := CheckAuthority(&root); err != nil {
+		t.Error(err)
+	}
+	if CheckAuthority(&leaf) == nil {
+		t.Error("a client's certificate passes for an authority")
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -33,13 +34,13 @@ const (
 	follows = "a secondary, and following a leader"
 )
 
-// pair starts a primary and a replica that has a row from it. Both talk to the node watched, and know the others.
+// pair starts a primary and a replica that has a row from it. Both know all nodes, and begin with one that is not in avoid.
 // timings are Patroni's ttl, loop_wait and retry_timeout, or empty for its defaults.
-func (s *store) pair(r release, timings settings, watched *host) (primary, replica database) {
+func (s *store) pair(r release, timings settings, avoid ...*host) (primary, replica database) {
 	primary, replica = database{s.w.host("pg1", 11)}, database{s.w.host("pg2", 12)}
-	// Patroni takes a node at random and stays with it while that answers.
-	primary.refuse(s.others(watched)...)
-	replica.refuse(s.others(watched)...)
+	// Patroni takes a node at random and stays with it while that answers. With a password, each refused node costs it 5 s.
+	primary.refuse(avoid...)
+	replica.refuse(avoid...)
 	primary.start(s, r, timings)
 	s.w.until("pg1 is the primary", func() error { return primary.is("primary") })
 	primary.sql("create table notes as select 'first' as note")
@@ -48,11 +49,25 @@ func (s *store) pair(r release, timings settings, watched *host) (primary, repli
 	replica.awaitNotes("first")
 	for _, d := range []database{primary, replica} {
 		d.heal()
-		s.w.until(d.name+" watches "+watched.name, func() error {
-			return contains(s.w.run(d.on("ss", "-Htn", "state", "established", "dport", "2379")...), watched.ip+":2379")
-		})
+		if n := d.watched(s); slices.Contains(avoid, n) {
+			s.w.Fatalf("%s watches %s", d.name, n.name)
+		}
 	}
 	return primary, replica
+}
+
+// watched returns the node to which Patroni has two connections: one for its watch, and one for its requests.
+func (d database) watched(s *store) (node *host) {
+	d.w.until(d.name+" watches a node", func() error {
+		connections := d.w.run(d.on("ss", "-Htn", "state", "established", "dport", "2379")...)
+		for _, node = range s.nodes {
+			if strings.Count(connections, node.ip+":2379") >= 2 {
+				return nil
+			}
+		}
+		return errors.New("its connections: " + connections)
+	})
+	return node
 }
 
 func (d database) start(s *store, r release, timings settings) {

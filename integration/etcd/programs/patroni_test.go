@@ -18,12 +18,12 @@ func TestPatroni(t *testing.T) {
 			t.Parallel()
 			isolated(t, func(w *world) {
 				s := w.store(*subject, way)
-				watched := s.nodes[0]
-				primary, replica := s.pair(debian, settings{"ttl": 20, "loop_wait": 2, "retry_timeout": 9}, watched)
+				primary, replica := s.pair(debian, settings{"ttl": 20, "loop_wait": 2, "retry_timeout": 9})
+				watched := replica.watched(s)
 				watched.cutFrom(s.others(watched)...)
 				primary.signal(syscall.SIGKILL)
 				replica.awaitPromotion()
-				w.must(contains(w.run(s.etcdctl(s.nodes[1].ip, "get", prefix+"demo/leader")...), replica.name))
+				w.must(contains(w.run(s.etcdctl(s.others(watched)[0].ip, "get", prefix+"demo/leader")...), replica.name))
 			})
 		})
 	}
@@ -58,7 +58,7 @@ func TestFailoverBesideEtcd(t *testing.T) {
 					if fault.follower {
 						watched = s.others(watched)[0]
 					}
-					primary, replica := s.pair(r, settings{}, watched)
+					primary, replica := s.pair(r, settings{}, s.others(watched)...)
 					logged := primary.mark()
 					primary.awaitRenewal(logged)
 					fault.hit(watched, s.others(watched), []*host{primary.host, replica.host})
@@ -89,7 +89,7 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 		s := w.store(server, byCertificate)
 		stale := s.leader(s.nodes)
 		healthy := s.others(stale)
-		old, primary := s.pair(recent, settings{}, healthy[0])
+		old, primary := s.pair(recent, settings{}, stale)
 		if s.leader(s.nodes) != stale {
 			w.Fatal("the leader changed without a fault")
 		}

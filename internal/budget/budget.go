@@ -82,6 +82,9 @@ func (a *Account) Used() int64 {
 	return a.used
 }
 
+// Ample reports whether so little of the node's budget is in use that giving memory back early helps nobody.
+func (a *Account) Ample() bool { return a.budget.Used() <= a.budget.limit/reservePart }
+
 // Crowds reports whether a request of another account waits for memory, and that account holds less than a.
 func (a *Account) Crowds() bool {
 	b := a.budget

@@ -125,7 +125,9 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	case err != nil || t.method.converses:
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
-	default: // etcd answers a unary call without waiting for the end. Until that comes, the window is paid for.
+	// etcd answers a unary call without waiting for the end, so the window stays paid for. To learn of the end takes a goroutine,
+	// which is worth its time only when memory is in demand.
+	case !t.window.hold.Account().Ample():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
 	if err == nil && compressed {

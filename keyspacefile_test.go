@@ -107,13 +107,17 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 			all := etcdRequest(mvccwire.OpRange, "a", "z")
 			want, err := c.hosts[1].Group(id).Query(t.Context(), all)
 			check(t, err)
+			_, err = c.hosts[1].Group(id).Snapshot(t.Context())
+			check(t, err)
 			stop()
 			snapshots, _ := filepath.Glob(filepath.Join(c.dirOf(1), "snap", id.String(), "*.snap"))
 			if len(snapshots) == 0 {
 				t.Fatal("the keyspace has no snapshot")
 			}
 			for _, file := range snapshots {
-				damage(t, file, at, 1)
+				info, err := os.Stat(file)
+				check(t, err)
+				damage(t, file, min(at, info.Size()-1), 1) // an early snapshot may be short
 			}
 			stop = c.openWithStore(1)
 			for range 2 {

@@ -29,6 +29,9 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		leader, err := c.hosts[1].Group(1).WaitLeader(ctx)
 		check(t, err)
 		followers := slices.DeleteFunc(slices.Clone(placed.Voters), func(id flotilla.NodeID) bool { return id == leader })
+		if first, _ := c.hosts[1].Group(0).WaitLeader(ctx); first == followers[0] { // a transfer needs the leader of group 0
+			slices.Reverse(followers)
+		}
 		lagging, away := followers[0], 1+2+3+4-leader-followers[0]-followers[1]
 		add(t, c.hosts[leader], 1, 1)
 		pauseFor(t, time.Second)

@@ -15,6 +15,7 @@ func TestGateIsPassedAtFirstUseAlthoughANodeIsDown(t *testing.T) {
 			c.open(2)
 			c.await(1)
 			c.await(2)
+			pauseFor(t, time.Second) // until both have applied the new epoch
 		}
 		restart() // so that no running node has met node 3
 		if upgrade.Passed(c.hosts[1]) {

@@ -101,6 +101,8 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		if err := core.TransferTo(t.to); err != nil {
 			g.transfer = g.transfer[:len(g.transfer)-1]
 			t.answer(outcome{err: g.typed(err)})
+		} else if g.view.Load().leader == t.to { // this node has taken over while the request waited, so no change will settle it
+			g.settleTransfers(t.to)
 		}
 	})
 }

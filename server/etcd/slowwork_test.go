@@ -46,6 +46,8 @@ func TestSlowWorkKeepsToItsShareAndTakesTurns(t *testing.T) {
 			waited := time.Since(began)
 			flood.Wait()
 			time.Sleep(time.Second) // the last rest
+			w.mu.Lock()
+			defer w.mu.Unlock()
 			if used := float64(busy.Load()) / float64(period); used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {
 				t.Errorf("%+v: used %.2f processors, another queue waited %v, %d queues are left", x, used, waited, len(w.queues))
 			}

@@ -24,6 +24,7 @@ var storeys = map[string]int{
 	"internal/crashpoint": -1,
 	"internal/writeback":  -1,
 	"internal/bell":       -1,
+	"internal/highest":    -1,
 	"internal/pause":      -1,
 	"raft/wire":           -1,
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"flotilla/internal/highest"
 	"flotilla/raft/wire"
 )
 
@@ -18,14 +19,8 @@ type seen struct{ index, term atomic.Uint64 }
 
 func (s *seen) note(index Index, term Term) {
 	if s != nil {
-		raise(&s.index, uint64(index))
-		raise(&s.term, uint64(term))
-	}
-}
-
-func raise(n *atomic.Uint64, to uint64) {
-	for was := n.Load(); was < to && !n.CompareAndSwap(was, to); {
-		was = n.Load()
+		highest.Raise(&s.index, uint64(index))
+		highest.Raise(&s.term, uint64(term))
 	}
 }
 

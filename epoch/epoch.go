@@ -13,6 +13,8 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+
+	"flotilla/internal/highest"
 )
 
 // Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0.
@@ -91,8 +93,8 @@ func (h *Holder) Stamp() Stamp {
 // Apply moves the applied epoch to e; a lower or equal e changes nothing. Call it after the catalog's
 // transaction is durable.
 func (h *Holder) Apply(e Epoch) {
-	raise(&h.observed, e) // first: observed is never below applied
-	raise(&h.applied, e)
+	highest.Raise(&h.observed, uint64(e)) // first: observed is never below applied
+	highest.Raise(&h.applied, uint64(e))
 }
 
 // Observe records an epoch heard from an authenticated peer and reports whether the observed epoch rose. It rises to at most
@@ -108,7 +110,7 @@ func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	if e-applied > MaxJump {
 		return false, fmt.Errorf("observe epoch %d over %d: %w", e, applied, ErrImplausible)
 	}
-	return raise(&h.observed, applied+min(e-applied, maxLead)), nil
+	return highest.Raise(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
 }
 
 // Admit checks a frame's stamp: nil, *StaleError, or ErrImplausible. An admitted stamp is observed. One that
@@ -141,17 +143,4 @@ func (h *Holder) Administrable() error {
 		return &BehindError{Applied: s.Applied, Observed: s.Observed}
 	}
 	return nil
-}
-
-// raise moves v up to e and reports whether it moved.
-func raise(v *atomic.Uint64, e Epoch) bool {
-	for {
-		old := v.Load()
-		if uint64(e) <= old {
-			return false
-		}
-		if v.CompareAndSwap(old, uint64(e)) {
-			return true
-		}
-	}
 }

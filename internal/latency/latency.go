@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"flotilla/internal/highest"
 )
 
 // Buckets is the number of bounded buckets. Their bounds double from 125 µs to about 16 s.
@@ -90,9 +92,7 @@ func (r *Recent) Observe(now time.Time, d time.Duration) {
 	}
 	s.count.Add(1)
 	s.sum.Add(int64(d))
-	for old := s.longest.Load(); int64(d) > old && !s.longest.CompareAndSwap(old, int64(d)); {
-		old = s.longest.Load()
-	}
+	highest.Raise(&s.longest, int64(d))
 }
 
 // Before returns the whole seconds before now, oldest first.

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/highest"
 	"flotilla/internal/latency"
 	"flotilla/raft/wire"
 )
@@ -88,8 +89,7 @@ type Stats struct {
 func (c *counters) turn(d time.Duration) {
 	c.turns.Add(1)
 	c.turnNanos.Add(uint64(d))
-	for old := c.turnMax.Load(); int64(d) > old && !c.turnMax.CompareAndSwap(old, int64(d)); old = c.turnMax.Load() {
-	}
+	highest.Raise(&c.turnMax, int64(d))
 	i := 0
 	for i < len(turnBounds) && d > turnBounds[i] {
 		i++

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 
+	"flotilla/internal/highest"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -18,9 +19,7 @@ import (
 func (c *call) noteWritten(reply []byte) {
 	c.conn.wrote.Store(true)
 	answer, _ := mvccwire.ReadAnswer(reply) // the caller sees to a refusal
-	for was := c.keyspace.written.Load(); was < answer.Revision && !c.keyspace.written.CompareAndSwap(was, answer.Revision); {
-		was = c.keyspace.written.Load()
-	}
+	highest.Raise(&c.keyspace.written, answer.Revision)
 }
 
 // readSerializable is a read that needs no majority.

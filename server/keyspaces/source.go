@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/highest"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
 )
@@ -108,9 +109,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	}
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
-	for was := s.term.Load(); was < uint64(h.term) && !s.term.CompareAndSwap(was, uint64(h.term)); {
-		was = s.term.Load()
-	}
+	highest.Raise(&s.term, uint64(h.term))
 	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}

@@ -95,7 +95,8 @@ type loginTarget struct {
 	contradicts bool
 }
 
-// chooseForLogin returns where a login with this name leads.
+// chooseForLogin returns where a login with this name leads. A stranger who names a wrong keyspace is led to c.keyspace, which
+// stands for none, and there fails like a wrong password.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
@@ -105,6 +106,9 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
 		to.short, to.contradicts = "", c.hostKeyspace == ""
+	}
+	if c.conn.isStranger() && isMismatch(err) {
+		to.keyspace, err = c.keyspace, nil
 	}
 	return to, err
 }

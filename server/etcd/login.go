@@ -32,16 +32,12 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	if err := decode(message, &r); err != nil {
 		return nil, err
 	}
-	stranger := c.conn.isStranger()
 	to, err := c.chooseForLogin(r.Name)
-	k := to.keyspace
-	if stranger && isMismatch(err) {
-		k, err = c.keyspace, nil
-	}
 	if err != nil {
 		return nil, err
 	}
-	q, err := c.server.passwords.join(queueName{k.id, stranger})
+	k := to.keyspace
+	q, err := c.server.passwords.join(queueName{k.id, c.conn.isStranger()})
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +51,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		return nil, err
 	}
 	t := token{keyspace: k.name, clusterID: k.clusterID}
-	if !state.Enabled && k.group != nil && c.admittedTo(k) {
+	if c.needsNoPassword(k, state) {
 		switch {
 		case to.contradicts:
 			return nil, errTwoKeyspaces
@@ -85,12 +81,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
 	k := to.keyspace
-	if !c.conn.isStranger() {
+	if err != nil || !c.conn.isStranger() {
 		return k, err
-	} else if isMismatch(err) {
-		k = c.keyspace
-	} else if err != nil {
-		return nil, err
 	}
 	q, err := c.server.passwords.join(queueName{k.id, true})
 	if err != nil {
@@ -104,13 +96,18 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 	known, now := digestOf(string(state.Hash)+" "+password), time.Now()
-	if open := !state.Enabled && k.group != nil && c.admittedTo(k); !open && (!state.Enabled || !k.tokens.use(known, now)) {
+	if !c.needsNoPassword(k, state) && (!state.Enabled || !k.tokens.use(known, now)) {
 		if err := c.checkPassword(q, state.Credentials, password); err != nil {
 			return nil, err
 		}
 		k.tokens.add(known, now)
 	}
 	return k, c.conn.settle(k)
+}
+
+// needsNoPassword reports whether k exists, has Auth off, and is open to the caller.
+func (c *call) needsNoPassword(k *keyspace, state authState) bool {
+	return !state.Enabled && k.group != nil && c.admittedTo(k)
 }
 
 // findUser returns the user of a login: the one with the whole name, or else the one with the short name, if that is not empty.

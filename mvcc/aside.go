@@ -30,9 +30,6 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 	return flotilla.GroupID(n), suffix, ours && err == nil && strconv.FormatUint(n, 10) == number
 }
 
-// Group returns the group whose replica m is.
-func (m *Machine) Group() flotilla.GroupID { return m.group }
-
 // SetAside is Close for a replica that is to be made anew. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
 	if m.failure() == nil { // otherwise it is closed, or the file is in doubt already

@@ -36,7 +36,7 @@ func (n *Node) dropLeftovers() {
 
 // Close keeps the file if the replica ends only to be made anew, as after damage to its log. dropLeftovers removes it later.
 func (m machine) Close() error {
-	if !m.node.hosted.Load() || m.node.awaits(m.Group()) {
+	if !m.node.hosted.Load() || m.node.awaits(m.group) {
 		return m.SetAside()
 	}
 	return m.Machine.Close()

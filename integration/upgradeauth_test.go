@@ -2,7 +2,6 @@ package integration
 
 import (
 	"bufio"
-	"bytes"
 	"net/http"
 	"strings"
 	"testing"
@@ -10,21 +9,7 @@ import (
 
 // The upgraded node has no replica of the keyspace, so replicas that know nothing of Auth answer all that it asks.
 func TestAuthBesideOlderNodes(t *testing.T) {
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
-	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
-		t.Skip("the older program has no keyspaces")
-	}
-	c := prepareCluster(t, 4)
-	for _, n := range c.nodes {
-		var err error
-		if n.etcd, err = c.reservePort("tcp"); err != nil {
-			t.Fatal(err)
-		}
-		n.bin = *oldBinary
-	}
-	c.startAll(t)
+	c := startOlderKeyspaceCluster(t, 4)
 	k := c.keyspaceWithout(t, 1)
 	c.stopAndIdentify(t, 1)
 	c.nodes[0].bin = c.bin

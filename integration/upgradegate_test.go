@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -15,21 +14,7 @@ import (
 // TestUpgradeGate follows a cluster from version 0.2 through the gate. Before it, a node can go back. After it, the older program
 // is turned away from a directory that has passed the gate, from one that has missed it, and from an empty one.
 func TestUpgradeGate(t *testing.T) {
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
-	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
-		t.Skip("the older program has no keyspaces")
-	}
-	c := prepareCluster(t, 3)
-	for _, n := range c.nodes {
-		var err error
-		if n.etcd, err = c.reservePort("tcp"); err != nil {
-			t.Fatal(err)
-		}
-		n.bin = *oldBinary
-	}
-	c.startAll(t)
+	c := startOlderKeyspaceCluster(t, 3)
 	k := c.newKeyspace(t, "gate")
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "value": []byte("v")})
 	restart := func(id int, bin string, wantPassed bool) {

@@ -13,21 +13,16 @@ import (
 	"testing"
 )
 
-// A keyspace in TestKeyspacesDuringUpgrade has this many large keys. Together they are more than one slice of history.
-const largeKeys, largeValue = 3, 512 << 10
-
-// TestKeyspacesDuringUpgrade upgrades four nodes one by one. A keyspace has three replicas, so its voters go through every mix of
-// versions, and one node serves it without a replica. At each step the keyspaces are used at every node, under the first voter and
-// under the last, and groups are deleted.
-func TestKeyspacesDuringUpgrade(t *testing.T) {
+// startOlderKeyspaceCluster starts nodes of the older program, each with an etcd port. The cluster's own bin stays the new program.
+func startOlderKeyspaceCluster(t *testing.T, nodes int) *testCluster {
+	t.Helper()
 	if *oldBinary == "" {
 		t.Skip("needs an older program: run scripts/upgrade.sh")
 	}
 	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
 		t.Skip("the older program has no keyspaces")
 	}
-	c := prepareCluster(t, 4)
-	newBinary := c.bin
+	c := prepareCluster(t, nodes)
 	for _, n := range c.nodes {
 		var err error
 		if n.etcd, err = c.reservePort("tcp"); err != nil {
@@ -36,6 +31,17 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 		n.bin = *oldBinary
 	}
 	c.startAll(t)
+	return c
+}
+
+// A keyspace in TestKeyspacesDuringUpgrade has this many large keys. Together they are more than one slice of history.
+const largeKeys, largeValue = 3, 512 << 10
+
+// TestKeyspacesDuringUpgrade upgrades four nodes one by one. A keyspace has three replicas, so its voters go through every mix of
+// versions, and one node serves it without a replica. At each step the keyspaces are used at every node, under the first voter and
+// under the last, and groups are deleted.
+func TestKeyspacesDuringUpgrade(t *testing.T) {
+	c := startOlderKeyspaceCluster(t, 4)
 	spaces := []keyspace{c.keyspaceWithout(t, 1), c.keyspaceWithout(t, 4)}
 	for _, k := range spaces {
 		c.fillLarge(t, k)
@@ -44,7 +50,7 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 	}
 	for upgraded := 1; upgraded <= c.Size(); upgraded++ {
 		c.stopAndIdentify(t, upgraded)
-		c.nodes[upgraded-1].bin = newBinary
+		c.nodes[upgraded-1].bin = c.bin
 		c.startNode(t, upgraded)
 		c.surveysAll(t, upgraded)
 		for _, k := range spaces {

@@ -34,8 +34,8 @@ func (s *View) Bars(version string) bool {
 	return s.Upgraded && !strings.HasSuffix(version, upgradedMark)
 }
 
-// Doubtful returns the nodes that may apply a log and of which fit does not hold. A node that an operator has only announced does not
-// count, because it is checked when it joins.
+// Doubtful returns the nodes for which fit is false. It leaves out those that apply no log: removed nodes, and nodes that an
+// operator has only announced, which are checked when they join.
 func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	for _, n := range s.Topology.Nodes {
 		mustJoin := n.State == NodeListed && !s.Eligible(n)

@@ -164,8 +164,8 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 	return err
 }
 
-// permitPut also asks for the other keys of the put's lease, as etcd does: whoever attaches a key could keep others from renewing
-// or revoking the lease.
+// permitPut also requires the right to write the other keys of the put's lease, as etcd does. Renewing or revoking a lease takes
+// rights to all its keys, so a user who could attach a key to a foreign lease would lock its owner out.
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
 	if err == nil && p.lease != d.caller.lease {

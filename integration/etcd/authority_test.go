@@ -20,7 +20,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// authority is the certificate authority that a tenant had for its etcd, and of which flotilla knows nothing.
+// authority is a tenant's own certificate authority, as it had one for its etcd. It is made without flotilla's code.
 type authority struct {
 	t    *testing.T
 	dir  string

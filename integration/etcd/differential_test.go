@@ -267,7 +267,7 @@ func (g *game) openWatches() {
 	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.draw.compacted + 1, PrevKv: true})
 }
 
-// openStreams opens a stream of watches at each side. It stays that of today's caller, whoever uses it.
+// openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even after that has changed.
 func (g *game) openStreams() {
 	for _, s := range g.sides() {
 		var err error

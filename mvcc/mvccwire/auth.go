@@ -53,7 +53,7 @@ func cutCallerMark(message []byte) (mark, rest []byte, found bool) {
 	}
 	f := Fields{Rest: message}
 	if !f.Next() {
-		return nil, message, true // whoever decodes the rest finds the fault
+		return nil, message, true // the field is malformed; it stays in rest, so that decoding rest fails
 	}
 	return f.Bytes, f.Rest, true
 }

@@ -22,7 +22,8 @@ const (
 	newKeyspace flotilla.GroupID = 0
 )
 
-// offer is a node's answer to roomService. It has sizes because a node also admits writes to keyspaces of which it has no replica.
+// offer is a node's answer to roomService: the room on its disk, and the sizes of its keyspaces. The asking node needs the sizes
+// for roomFor, because it also admits writes to keyspaces of which it has no replica.
 type offer struct {
 	room  int64
 	sizes map[flotilla.GroupID]int64

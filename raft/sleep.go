@@ -78,7 +78,7 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 			continue
 		}
 		m := to(f.Node(), wire.MsgSleep)
-		m.Commit = c.commit
+		m.Commit, m.Reject = c.commit, f.Unfit
 		c.send(m)
 	}
 	c.asleep = true
@@ -149,7 +149,7 @@ func (c *Core) wakeFor(m *wire.Message) {
 // present returns a heartbeat reply with our commit index, which wakes the leader.
 func (c *Core) present() wire.Message {
 	m := to(c.leader, wire.MsgHeartbeatReply)
-	m.Index, m.Hint = c.commit, 1
+	m.Index, m.Hint, m.Reject = c.commit, 1, c.unfit
 	return m
 }
 
@@ -184,13 +184,17 @@ func (c *Core) successionDelay() int {
 	return int(delay)
 }
 
-// followSleep falls asleep if we have the leader's commit index and nothing pending. Otherwise it wakes the leader.
+// followSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly take us for
+// unfit. Otherwise it wakes the leader.
 func (c *Core) followSleep(m wire.Message) error {
 	if err := c.heed(&m); err != nil {
 		return err
 	}
 	p := &c.persist
-	if m.Commit == c.commit && c.verified >= c.commit && p.done == p.issued && !p.dirty && len(c.reads.asked) == 0 && !c.install.active {
+	caughtUp := m.Commit == c.commit && c.verified >= c.commit
+	pending := p.done != p.issued || p.dirty || len(c.reads.asked) > 0 || c.install.active
+	misjudged := m.Reject && !c.unfit
+	if caughtUp && !pending && !misjudged {
 		c.asleep = true
 		return nil
 	}

@@ -9,13 +9,23 @@ import "flotilla/raft/wire"
 //   - It declines an order to campaign, unless the leader that gives the order is unfit too.
 //   - It campaigns one election timeout later than others. It does campaign, because its log may be the only one that can win.
 //
+// A sleeping group sends no heartbeats, and its leader must still learn when a follower is fit again. So a follower that becomes
+// fit in its sleep wakes the group, and a fit one does not obey a MsgSleep which says that the leader takes it for unfit.
+//
 // Safety depends on none of this.
 
 // byUnfitLeader is MsgTimeoutNow's Context when its sender is unfit.
 const byUnfitLeader = 1
 
 // SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host calls TransferTo.
-func (c *Core) SetUnfit(unfit bool) { c.unfit = unfit }
+// The host must keep calling it for an unfit replica that sleeps.
+func (c *Core) SetUnfit(unfit bool) {
+	recovered := c.unfit && !unfit
+	c.unfit = unfit
+	if recovered && c.asleep && c.role == Follower {
+		c.Rouse()
+	}
+}
 
 // UnfitFollowers returns the followers of a leader that declined the leadership when they were last heard. Unlike Status, it
 // allocates only if there are any.

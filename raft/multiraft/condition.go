@@ -122,9 +122,9 @@ func (w *worker) heedCondition(g *group) {
 		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now})
 		g.changed()
 	}
-	unfit := w.unfit(g)
-	g.core.SetUnfit(unfit)
-	if !unfit || g.view.Load().role != raft.Leader {
+	g.rest.unfit = w.unfit(g)
+	g.core.SetUnfit(g.rest.unfit)
+	if !g.rest.unfit || g.view.Load().role != raft.Leader {
 		return
 	}
 	// A new leader has yet to hear which followers are fit, and may have a moment's replay left.

@@ -12,6 +12,7 @@ type restState struct {
 	ticking   bool          // it is in worker.ticking
 	slept     bool          // since its view last changed, so other replicas may sleep in reliance on that view
 	commanded bool          // a command was written to the log since storeCommit
+	unfit     bool          // as the core was told last; it is ticked until it is fit, so that its leader hears of that
 	awakeFor  int           // ticks for which it stays awake after a request
 	watched   int           // ticks since it woke or a member came into doubt; a follower must have answered within them
 	members   []wire.NodeID // the other members, as the beacons count them
@@ -99,7 +100,7 @@ func (g *group) rests() bool {
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
 	v := g.view.Load()
-	return g.snaps.idle() && (v.role != raft.Leader || len(v.members.Learners) == 0)
+	return g.snaps.idle() && !g.rest.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
 
 // noteWake publishes that g's core has woken, if it has.

@@ -275,6 +275,36 @@ func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
 	}
 }
 
+// Placement hands no group to a follower that is taken for unfit, so the group would never get its preferred leader.
+func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
+	wantUnfit := func(t *testing.T, d dormitory, want ...wire.NodeID) {
+		t.Helper()
+		d.pass(10)
+		if s, _ := d.on(1).GroupStatus(1); !s.Asleep || !slices.Equal(s.Unfit, want) {
+			t.Fatalf("asleep: %v, unfit: %v, want true and %v", s.Asleep, s.Unfit, want)
+		}
+	}
+	withSlowFollower := func(t *testing.T) dormitory {
+		d := newDormitory(t, 1, nil)
+		d.on(3).pace.slow.Store(true)
+		return d
+	}
+	t.Run("while the group sleeps", func(t *testing.T) {
+		d := withSlowFollower(t)
+		wantUnfit(t, d, 3)
+		d.on(3).pace.slow.Store(false)
+		wantUnfit(t, d)
+	})
+	t.Run("between its last reply and the sleep", func(t *testing.T) {
+		d := withSlowFollower(t)
+		deliver := d.withhold(wire.MsgSleep)
+		d.on(3).pace.slow.Store(false)
+		d.pass(1)
+		deliver()
+		wantUnfit(t, d)
+	})
+}
+
 // withhold takes the next two messages of a type off the network, and returns a function that delivers them.
 func (d dormitory) withhold(kind wire.MessageType) (deliver func()) {
 	var held []wire.Message

@@ -231,7 +231,7 @@ func (c *call) find(name string) (*keyspace, error) {
 	if catalog.CheckKeyspaceName(name) != nil {
 		return nil, noSuchKeyspace(name)
 	}
-	lookups := &s.noKeyspace(c.conn.rights).requests
+	lookups := &s.noKeyspace(c.conn.rights).lookups
 	if !lookups.take(1) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}

@@ -57,6 +57,25 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	wantError(t, tryPut(withToken(ctx, token), conn, "k", "v"), nil)
 }
 
+// Without a majority, a lookup of a name that is not in the catalog waits until it times out.
+func TestLookupsOfMissingKeyspacesLeaveRoomForLogins(t *testing.T) {
+	t.Parallel()
+	const limit = 4
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true, Limits: etcd.Limits{KeyspaceRequests: limit}})
+	c.Kill(2)
+	c.Kill(3)
+	guesser, outcomes := port.dial(t, "missing.example.com"), make(chan error, limit+1)
+	for range limit + 1 {
+		go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
+	}
+	if err := <-outcomes; status.Code(err) != codes.ResourceExhausted {
+		t.Fatalf("a lookup beyond the limit ended with %v", err)
+	}
+	// A health check counts where a login does, and needs no leader.
+	wantError(t, errOf(healthpb.NewHealthClient(port.dial(t, "")).Check(ctx, &healthpb.HealthCheckRequest{})), nil)
+}
+
 func TestTheMembersTellAStrangerNothingOfKeyspaces(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})

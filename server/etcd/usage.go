@@ -20,6 +20,9 @@ const (
 // usage is what one connection, the clients of one keyspace, or all clients hold at this node.
 type usage struct {
 	requests, streams, requestBytes gauge
+	// lookups are the calls that wait to hear whether their keyspace exists. Anybody can make them, so they must not use up the
+	// requests that the logins of all tenants share.
+	lookups gauge
 	// unreadLists are the bytes of answers to scans that wait for their clients, and unread those of other answers.
 	unread, unreadLists gauge
 	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
@@ -47,7 +50,8 @@ func (s *Server) keyspaceUsage() usage {
 	return usage{
 		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
 		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
-		unreadLists: all.unreadLists.part(l.KeyspaceBytes), scans: semaphore.NewWeighted(maxScans), writes: writes,
+		unreadLists: all.unreadLists.part(l.KeyspaceBytes), lookups: all.requests.part(l.KeyspaceRequests),
+		scans: semaphore.NewWeighted(maxScans), writes: writes,
 	}
 }
 

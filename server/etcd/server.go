@@ -72,8 +72,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		cfg: cfg, host: node.Host(), node: node, propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
 		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{}, administrable: node.Host().Administrable,
 	}
-	processors := float64(runtime.GOMAXPROCS(0))
-	s.passwords, s.signatures = newSlowWork(passwordShare*processors, waitingPasswords), newSlowWork(signatureShare*processors, waitingSignatures)
+	processors := runtime.GOMAXPROCS(0)
+	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(signatureShare, processors, waitingSignatures)
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }

@@ -16,8 +16,13 @@ import (
 //
 // So there are few slots, and a queue may hold half of them at most. Queues get the free slots in turn. Where the slots are more
 // than the processors that the work may use, a slot rests after each computation.
+//
+// One processor is always left free. Go looks at its sockets only every 10 ms while all processors are busy, and each step of
+// every tenant's write would wait for that.
 type slowWork struct {
 	slots chan struct{}
+	// computing has an element for each slot whose computation runs. Only on two processors or fewer is that a further bound.
+	computing chan struct{}
 	// rest is how long a slot stays taken after a computation, as a multiple of the time that it took.
 	rest float64
 	// places bounds the calls in one queue.
@@ -43,10 +48,14 @@ type workQueue struct {
 	users int
 }
 
-// newSlowWork returns work that keeps that many processors busy at most.
-func newSlowWork(processors float64, places int) *slowWork {
-	slots := max(2, math.Floor(processors))
-	return &slowWork{slots: make(chan struct{}, int(slots)), rest: max(slots/processors-1, 0), places: places, queues: map[queueName]*workQueue{}}
+// newSlowWork returns work that keeps a share of the processors busy at most.
+func newSlowWork(share float64, processors, places int) *slowWork {
+	allowed := share * float64(processors)
+	slots := max(2, math.Floor(allowed))
+	return &slowWork{
+		slots: make(chan struct{}, int(slots)), computing: make(chan struct{}, max(processors-1, 1)),
+		rest: max(slots/allowed-1, 0), places: places, queues: map[queueName]*workQueue{},
+	}
 }
 
 // join takes a place in a queue, or fails at once if that is full. The caller must call leave.
@@ -88,8 +97,10 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 		<-q.turns
 		return false
 	}
+	q.work.computing <- struct{}{} // waits for one computation at most
 	began := time.Now()
 	compute()
+	<-q.work.computing
 	q.count(1)
 	time.AfterFunc(time.Duration(q.work.rest*float64(time.Since(began))), func() {
 		<-q.work.slots

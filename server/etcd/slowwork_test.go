@@ -17,14 +17,15 @@ import (
 func TestSlowWorkKeepsToItsShareAndTakesTurns(t *testing.T) {
 	const hash, period = 60 * time.Millisecond, time.Minute
 	for _, x := range []struct {
-		processors, want float64
-		flooded          int
-		wait             time.Duration
+		processors int
+		want       float64
+		flooded    int
+		wait       time.Duration
 	}{
-		{1, 0.5, 1, 0}, {1, 1, 5, 6 * hash}, {0.5, 0.5, 5, 12 * hash}, {8, 4, 1, 0}, {8, 8, 5, 2 * hash},
+		{2, 0.5, 1, hash}, {2, 1, 5, 6 * hash}, {1, 0.5, 5, 12 * hash}, {16, 4, 1, 0}, {16, 8, 5, 2 * hash},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newSlowWork(x.processors, 100)
+			w := newSlowWork(0.5, x.processors, 100)
 			ctx, stop := context.WithTimeout(t.Context(), period)
 			defer stop()
 			var busy atomic.Int64
@@ -55,8 +56,22 @@ func TestSlowWorkKeepsToItsShareAndTakesTurns(t *testing.T) {
 	}
 }
 
+func TestSlowWorkLeavesAProcessorFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, began := newSlowWork(0.5, 2, 1), time.Now()
+		var both sync.WaitGroup
+		for id := range flotilla.GroupID(2) {
+			q, _ := w.join(queueName{keyspace: id})
+			both.Go(func() { q.run(t.Context(), func() { time.Sleep(time.Second) }) })
+		}
+		if both.Wait(); time.Since(began) != 2*time.Second {
+			t.Errorf("two computations of a second took %v on two processors, want one after the other", time.Since(began))
+		}
+	})
+}
+
 func TestAFullQueueRefusesOnlyItsOwn(t *testing.T) {
-	w := newSlowWork(1, 1)
+	w := newSlowWork(0.5, 2, 1)
 	_, first := w.join(queueName{keyspace: 1})
 	_, second := w.join(queueName{keyspace: 1})
 	_, other := w.join(queueName{keyspace: 2})

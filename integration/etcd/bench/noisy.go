@@ -17,7 +17,7 @@ import (
 
 var (
 	noisyLoads   = flag.String("noisy-loads", "writer,lister,import", "noisy: what the busy tenant does")
-	noisyClients = flag.Int("noisy-clients", 100, "noisy: clients of the writer; the lister has a tenth as many")
+	noisyClients = flag.Int("noisy-clients", 100, "noisy, guesses: clients of the writer and of the flood; the lister has a tenth as many")
 	noisyMiB     = flag.Int("noisy-mib", 128, "noisy: about the size of the import")
 )
 
@@ -93,7 +93,7 @@ func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFu
 	default:
 		return nil, fmt.Errorf("no load is called %q", kind)
 	}
-	return func(ctx context.Context, c *cluster) (float64, error) { return c.noise(ctx, kind) }, nil
+	return func(ctx context.Context, c *cluster) (float64, error) { return noiseFromOutside(ctx, kind, c.Endpoints()...) }, nil
 }
 
 // importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for each node.
@@ -114,10 +114,10 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 // noiseAt is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
 const noiseAt = "BENCH_NOISE_AT"
 
-// noise works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
-func (c *cluster) noise(ctx context.Context, kind string) (perSecond float64, err error) {
+// noiseFromOutside works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
+func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), noiseAt+"="+kind+" "+strings.Join(c.Endpoints(), ","))
+	cmd.Env = append(os.Environ(), noiseAt+"="+kind+" "+strings.Join(endpoints, ","))
 	out, err := rig.Output(cmd)
 	if err != nil {
 		return 0, err
@@ -125,7 +125,7 @@ func (c *cluster) noise(ctx context.Context, kind string) (perSecond float64, er
 	return strconv.ParseFloat(out, 64)
 }
 
-// makeNoise is the process that noise starts. It prints its requests per second.
+// makeNoise is the process that noiseFromOutside starts. It prints its requests per second.
 func makeNoise(ctx context.Context, order string) error {
 	kind, endpoints, _ := strings.Cut(order, " ")
 	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)
@@ -138,11 +138,15 @@ func makeNoise(ctx context.Context, order string) error {
 	running, stop := context.WithTimeout(ctx, *duration)
 	defer stop()
 	l := pool{client}.puts(*noisyClients, *fleetKeys, 0)
-	if kind == "lister" {
+	switch kind {
+	case "lister":
 		*storedKeys = listedKeys
 		l = pool{client}.ranges(max(*noisyClients/10, 1), listedKeys)
+	case "guesser":
+		l = guessPasswords(client, *noisyClients)
 	}
+	began := time.Now()
 	ms, err := l.run(ctx, running)
-	fmt.Print(float64(len(ms)) / duration.Seconds())
+	fmt.Print(float64(len(ms)) / time.Since(began).Seconds())
 	return err
 }

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// loginEvery is the time between the logins of the tenant that knows its password.
+const loginEvery = 250 * time.Millisecond
+
+// guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node gets a flood of wrong
+// passwords. For comparison the same flood goes to an etcd of its own, which shares only the machine with them.
+func guesses(ctx context.Context, c *cluster) (err error) {
+	_, quiet, err := c.tenants(ctx, *neighbours)
+	if err != nil {
+		return err
+	}
+	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, apart.close()) }()
+	if _, err := c.Admin(ctx, "keyspace", "create", "honest"); err != nil {
+		return err
+	}
+	honest, err := c.protect(ctx, "honest")
+	if err != nil {
+		return err
+	}
+	for _, at := range []*cluster{c, apart} {
+		if _, err := at.protect(ctx, rig.Default); err != nil {
+			return err
+		}
+	}
+	logins := load{clients: 1, every: loginEvery, op: func(ctx context.Context, _ int) error {
+		_, err := honest.Authenticate(ctx, "root", loadPassword)
+		return err
+	}}
+	for range *rounds {
+		for _, flooded := range []*cluster{nil, c, apart} {
+			if err := c.measureGuesses(ctx, quiet, logins, flooded); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// protect switches Auth on in a keyspace, and returns a client of the first node that has not logged in.
+func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Client, error) {
+	client, err := rig.Client(keyspace, c.Members[0].Addr)
+	if err != nil {
+		return nil, err
+	}
+	c.clients = append(c.clients, client)
+	return client, rig.EnableAuth(ctx, client, loadPassword)
+}
+
+// measureGuesses prints one measurement of c, with a flood at flooded or, if that is nil, without one.
+func (c *cluster) measureGuesses(ctx context.Context, quiet, logins load, flooded *cluster) error {
+	what, flood := "no flood", lasting(*duration)
+	if flooded != nil {
+		flood = func(ctx context.Context) error {
+			rate, err := noiseFromOutside(ctx, "guesser", flooded.Members[0].Addr)
+			what = fmt.Sprintf("%.0f guesses a second at %s", rate, flooded.Server.Name)
+			return err
+		}
+	}
+	var ofLogins result
+	ofWrites, err := c.measure(ctx, "guesses", quiet, func(ctx context.Context) (err error) {
+		ofLogins, err = c.measure(ctx, "guesses-logins", logins, flood)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Printf("%s: %s; logins median %.0f ms, p99 %.0f ms; our nodes use %.2f cores\n", what, ofWrites.speed(), ofLogins[p50], ofLogins[p99], ofWrites[cores])
+	return c.calm()
+}
+
+// guessPasswords is clients that log in as root with a wrong password. Being turned away is what they expect.
+func guessPasswords(client *clientv3.Client, clients int) load {
+	return load{clients: clients, op: func(ctx context.Context, _ int) error {
+		switch _, err := client.Authenticate(ctx, "root", "wrong"); {
+		case err == nil:
+			return errors.New("a wrong password was accepted")
+		case errors.Is(err, rpctypes.ErrAuthFailed), errors.Is(err, rpctypes.ErrTooManyRequests):
+			return nil
+		default:
+			return err
+		}
+	}}
+}

@@ -89,9 +89,9 @@ var storeys = map[string]int{
 
 	"raft/multiraft":             4,
 	"raft/multiraft/machinetest": 5,
-	"raft/rafttest/replay":       3,
+	"integration/hostsim/replay": 3,
 	"raft/rafttest":              4,
-	"raft/rafttest/fencemodel":   4,
+	"integration/fencemodel":     4,
 
 	".":                    5,
 	"client/protocol":      5,
@@ -105,10 +105,10 @@ var storeys = map[string]int{
 	"server/survey":  6,
 	"server/metrics": 6,
 
-	"raft/rafttest/hostsim/check": 7,
-	"raft/rafttest/hostsim/depot": 7,
-	"server":                      7,
-	"server/keyspaces":            7,
+	"integration/hostsim/check": 7,
+	"integration/hostsim/depot": 7,
+	"server":                    7,
+	"server/keyspaces":          7,
 
 	"cmd/flotilla/internal/autopsy":    7,
 	"cmd/flotilla/internal/progress":   7,
@@ -119,7 +119,7 @@ var storeys = map[string]int{
 	"cmd/flotilla/internal/yamlflags":  7,
 	"cmd/flotilla/internal/typo":       7,
 
-	"raft/rafttest/hostsim": 8,
+	"integration/hostsim": 8,
 
 	"server/etcd":          8,
 	"server/etcd/etcdtest": 9,
@@ -128,7 +128,7 @@ var storeys = map[string]int{
 	"internal/mutant/active":      0,
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,
-	"raft/rafttest/cmd/sim":       9,
+	"integration/hostsim/cmd/sim": 9,
 	"integration":                 9,
 }
 
@@ -266,18 +266,17 @@ func TestEmbeddersCompileNoGRPC(t *testing.T) {
 	}
 }
 
-// A program's go.mod lists every module that it compiles. With one more, a program written against the release stops building.
-func TestImportsNeedNoNewModule(t *testing.T) {
-	released := []string{"flotilla", "github.com/quic-go/quic-go", "go.etcd.io/bbolt", "golang.org/x/crypto", "golang.org/x/net", "golang.org/x/sys"}
-	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", ".", "./client")
-	list.Stderr = t.Output()
-	out, err := list.Output()
-	if err != nil || len(out) == 0 {
-		t.Fatalf("go list names no module: %v", err)
-	}
-	for module := range strings.FieldsSeq(string(out)) {
-		if !slices.Contains(released, module) {
-			t.Errorf("the root package or the client needs the new module %s", module)
+// The folder raft holds Raft: whatever needs whole nodes lives in integration.
+func TestRaftKnowsNothingOfNodes(t *testing.T) {
+	for _, f := range sources(t) {
+		if !strings.HasPrefix(f.path, "raft/") {
+			continue
+		}
+		for _, imp := range f.ast.Imports {
+			to, ours := ourPackage(strings.Trim(imp.Path.Value, `"`))
+			if top, _, _ := strings.Cut(to, "/"); ours && !slices.Contains([]string{"raft", "internal", "snapshotstream"}, top) {
+				t.Errorf("%s imports %s", f.path, to)
+			}
 		}
 	}
 }

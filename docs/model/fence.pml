@@ -12,7 +12,7 @@
  * its sender; nodes crash at every point; with LIAR a fourth party holds a valid certificate and stamps its frames as it
  * likes, for ever. Raft itself is assumed (one leader in a term, a committed entry stays): raft/rafttest proves that.
  *
- * Properties, under the names that raft/rafttest/fencemodel uses for the same ones checked on the real code:
+ * Properties, under the names that integration/fencemodel uses for the same ones checked on the real code:
  *
  *   OneHolder            an epoch belongs to one term, so to one leader
  *   RisesByOne           the epoch is the number of terms that counted their own bump, no more, no less

@@ -4,7 +4,7 @@ package mutant
 var keyspaceFaults = []Mutant{
 	{
 		Name: "keyspace-revision-without-change", Breaks: "makes a revision of a transaction that changes nothing",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/apply.go",
 			"d.Revision = d.now()",
@@ -13,7 +13,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/lease.go",
 			"d.change(d.latest(key), mvccwire.KeyValue{Key: key})",
@@ -22,7 +22,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-watch-gap", Breaks: "drops the revision that finds a queue full",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/watch/hub.go",
 			"w.next = e.Revision",
@@ -31,7 +31,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-watch-repetition", Breaks: "sends a slow watch its events again",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/watch/hub.go",
 			"if !w.stream.admit(e.Revision, bytes) {",
@@ -40,7 +40,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-early-progress", Breaks: "reports progress to a watch that is behind",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/watch/progress.go",
 			"w.in == &h.live &&",
@@ -49,7 +49,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-renewal-overruled", Breaks: "expires a lease that was renewed after the proposal",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/lease.go",
 			"l.Stamp != stamp {",
@@ -58,7 +58,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-no-grace", Breaks: "lets a new leader expire leases at once",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/expiry/expiry.go",
 			"if term != 0 {",
@@ -67,7 +67,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "keyspace-leases-forgotten", Breaks: "never expires the leases that a start finds in the file",
-		Killer: "raft/rafttest/hostsim TestKeyspaces",
+		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/expiry/expiry.go",
 			"now); !known {",

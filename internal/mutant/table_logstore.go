@@ -67,7 +67,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-unsynced", Breaks: "acknowledges a record without a sync",
-		Killer: "raft/rafttest/hostsim TestSmoke",
+		Killer: "integration/hostsim TestSmoke",
 		Edits: []Edit{{
 			"raft/logstore/journal/writer.go",
 			"w.err = w.file.Sync()",
@@ -76,7 +76,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-overrun", Breaks: "overwrites records that bbolt lacks",
-		Killer: "raft/rafttest/hostsim TestSmoke",
+		Killer: "integration/hostsim TestSmoke",
 		Edits: []Edit{{
 			"raft/logstore/journal/writer.go",
 			"if head+n > oldest {",
@@ -85,7 +85,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-takes-torn", Breaks: "takes a torn record for a whole one",
-		Killer: "raft/rafttest/hostsim TestSmoke",
+		Killer: "integration/hostsim TestSmoke",
 		Edits: []Edit{{
 			"raft/logstore/journal/scan.go",
 			"ok && s != want {",
@@ -94,7 +94,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-takes-recycled", Breaks: "takes a record of the last round for the next one",
-		Killer: "raft/rafttest/hostsim TestSmoke",
+		Killer: "integration/hostsim TestSmoke",
 		Edits: []Edit{{
 			"raft/logstore/journal/scan.go",
 			"if ok && s.seq == seq {",

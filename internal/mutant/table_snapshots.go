@@ -49,7 +49,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "import-members", Breaks: "imports a state with the members that it had elsewhere",
-		Killer: "raft/rafttest/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreWhole",
 		Edits: []Edit{{
 			"snapshotstream/shelf.go",
 			"state := State{Index: h.Index, Term: h.Term, Membership: members,",

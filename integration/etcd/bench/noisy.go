@@ -93,7 +93,9 @@ func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFu
 	default:
 		return nil, fmt.Errorf("no load is called %q", kind)
 	}
-	return func(ctx context.Context, c *cluster) (float64, error) { return noiseFromOutside(ctx, kind, c.Endpoints()...) }, nil
+	return func(ctx context.Context, c *cluster) (float64, error) {
+		return noiseFromOutside(ctx, kind, c.Endpoints()...)
+	}, nil
 }
 
 // importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for each node.

@@ -60,7 +60,7 @@ func wholePackage(pkg string) check {
 
 // broad are the proofs that know nothing of single faults, with what each is given to find one.
 func broad(p mutant.Proof) check {
-	const sim = "raft/rafttest/cmd/sim"
+	const sim = "integration/hostsim/cmd/sim"
 	switch p {
 	case mutant.ByTranscripts:
 		return check{name: "transcripts", source: "raft.test", args: []string{"-test.run", "^TestTranscripts$"}, passed: regexp.MustCompile(`(?m)^PASS$`)}

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 

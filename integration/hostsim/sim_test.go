@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/raft/rafttest/replay"
+	"flotilla/integration/hostsim/replay"
 )
 
 func TestMain(m *testing.M) {
@@ -47,7 +47,7 @@ func TestSmoke(t *testing.T) {
 		}
 		r := Simulate(seed)
 		if r.Err != nil {
-			t.Fatalf("seed %d: %v\nreplay: go run ./raft/rafttest/cmd/sim -seed %d -v", seed, r.Err, seed)
+			t.Fatalf("seed %d: %v\nreplay: go run ./integration/hostsim/cmd/sim -seed %d -v", seed, r.Err, seed)
 		}
 		sum = sum.Plus(r.Stats)
 	}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/raft/rafttest/hostsim"
+	"flotilla/integration/hostsim"
 )
 
 // found is what a search has come to.

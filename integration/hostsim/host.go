@@ -10,13 +10,13 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
+	"flotilla/integration/hostsim/depot"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/raft"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/rafttest"
-	"flotilla/raft/rafttest/hostsim/depot"
 	"flotilla/raft/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"flotilla/raft/rafttest/hostsim/check"
-	"flotilla/raft/rafttest/replay"
+	"flotilla/integration/hostsim/check"
+	"flotilla/integration/hostsim/replay"
 	"flotilla/raft/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/snapshottest"
 )

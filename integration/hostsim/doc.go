@@ -24,6 +24,6 @@
 // same Result.Hash. One to three times per run the faults stop and the cluster must heal: one leader per group, equal states,
 // successful writes. At the end every caller must have an answer. A few runs have no faults and must keep their first leaders.
 //
-//	go run ./raft/rafttest/cmd/sim -seeds 1000     # look for a failing seed
-//	go run ./raft/rafttest/cmd/sim -seed 17 -v     # replay one, with its trace
+//	go run ./integration/hostsim/cmd/sim -seeds 1000     # look for a failing seed
+//	go run ./integration/hostsim/cmd/sim -seed 17 -v     # replay one, with its trace
 package hostsim

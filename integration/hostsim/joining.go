@@ -10,8 +10,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/steward"
+	"flotilla/integration/hostsim/depot"
 	"flotilla/raft/logstore/logstoretest"
-	"flotilla/raft/rafttest/hostsim/depot"
 	"flotilla/raft/wire"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"
-	"flotilla/raft/rafttest/hostsim/check"
 )
 
 // keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and resumes at any node.

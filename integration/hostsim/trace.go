@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/integration/hostsim/replay"
 	"flotilla/raft/rafttest"
-	"flotilla/raft/rafttest/replay"
 	"flotilla/raft/wire"
 )
 

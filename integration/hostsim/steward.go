@@ -7,9 +7,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
+	"flotilla/integration/hostsim/check"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 )
 
 // longestTTL is in seconds. It exceeds the grace that a new leader gives.

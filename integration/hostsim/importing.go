@@ -9,9 +9,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/raft/rafttest/replay"
+	"flotilla/integration/hostsim/replay"
 )
 
 // keyspacePlan is the plan of a seed, shorter, with a busy keyspace and many crashes.

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"io"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 

@@ -5,12 +5,12 @@ import (
 	"os"
 	"time"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 

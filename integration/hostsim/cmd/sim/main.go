@@ -1,8 +1,8 @@
 // Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with its trace.
 //
-//	go run ./raft/rafttest/cmd/sim -seeds 1000              # seeds 1 to 1000, stops at the first failure
-//	go run ./raft/rafttest/cmd/sim -seed 17 -v              # replays one seed, every event in a line
-//	go run ./raft/rafttest/cmd/sim -seeds 500 -replay-check 20 # and 20 of them once more in another process
+//	go run ./integration/hostsim/cmd/sim -seeds 1000              # seeds 1 to 1000, stops at the first failure
+//	go run ./integration/hostsim/cmd/sim -seed 17 -v              # replays one seed, every event in a line
+//	go run ./integration/hostsim/cmd/sim -seeds 500 -replay-check 20 # and 20 of them once more in another process
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"flotilla/raft/rafttest/hostsim"
+	"flotilla/integration/hostsim"
 )
 
 // options are the flags.
@@ -86,6 +86,6 @@ func verdict(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true
 	}
-	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./raft/rafttest/cmd/sim -seed %d -v\n", r.Seed, r.Err, r.Seed)
+	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./integration/hostsim/cmd/sim -seed %d -v\n", r.Seed, r.Err, r.Seed)
 	return false
 }

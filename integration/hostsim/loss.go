@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/raft/rafttest/hostsim/depot"
+	"flotilla/integration/hostsim/depot"
 	"flotilla/raft/wire"
 )
 

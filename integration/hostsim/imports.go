@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -5,9 +5,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/rafttest/hostsim/check"
 	"flotilla/raft/wire"
 )
 

@@ -42,7 +42,7 @@ var multiraftFaults = []Mutant{
 		Name: "accept-removed-node", Breaks: "hears a removed node that asks for votes",
 		Killer: "raft/multiraft TestRemovedNodeIsTold",
 		Edits: []Edit{{
-			"raft/multiraft/quarantine.go",
+			"raft/multiraft/handler.go",
 			"if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {",
 			"if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote || FAULT {",
 		}},

@@ -15,7 +15,7 @@ var sleepFaults = []Mutant{
 		Name: "sleep-beacon-outlives-leader", Breaks: "raises no alarm for a replica that leaves service",
 		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone", Also: ByHosts,
 		Edits: []Edit{{
-			"raft/multiraft/feed.go",
+			"raft/multiraft/group.go",
 			"if g.rest.slept {",
 			"if g.rest.slept && !FAULT {",
 		}},

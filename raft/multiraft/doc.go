@@ -15,4 +15,81 @@
 //	result, err := e.Propose(ctx, 7, []byte("command"))
 //	answer, err := e.Query(ctx, 7, []byte("request"))
 //	err = e.Close(ctx)
+//
+// # Files
+//
+// The loop:
+//
+//	engine.go           Engine, New, Start, AddGroup; the ticker
+//	config.go           Config and its defaults
+//	ports.go            what the engine needs from outside: transport, log, state machine, snapshot store
+//	limits.go           the bounds, each with its reason
+//	group.go            one replica: its fields, who owns them, and the room for its waiting requests
+//	worker.go           the goroutine that owns the cores of some groups
+//	turn.go             one pass of a worker, phase by phase
+//	inbox.go            how other goroutines hand work to a worker
+//	outbox.go           outgoing messages, batched by peer; those that may wait a millisecond
+//	handler.go          incoming messages and peer events; refusals; messages that arrive before their replica exists
+//	leadership.go       what follows a change of leader; how long a proposal waits for a leader that was replaced
+//	overload.go         slower ticks for a worker that cannot keep up
+//	stepper.go          the same loop without goroutines, for simulators
+//
+// Requests:
+//
+//	request.go          the states that every request goes through, here or at the leader
+//	caller.go           waiting for an outcome, and giving up
+//	proposal.go         Propose; proposals that wait for their commit
+//	pack.go             many commands in one log entry
+//	read.go             Query; read index rounds; asking the leader when this replica cannot apply
+//	query.go            calling the machine to answer a read
+//	watcher.go          waiting for an applied index
+//	forward.go          sending a request to another node, and serving one that came from there
+//	membership.go       changing the members; promoting learners
+//	transfer.go         handing the leadership over, and choosing to whom
+//
+// Writing the log:
+//
+//	logwriter.go        the goroutine that commits the updates of all groups together
+//	disk.go             a disk that hangs, is slow, or has failed and halts the node
+//	fulldisk.go         a full disk: what waits, and what may use the reserve
+//
+// Applying:
+//
+//	apply.go            from committed entries to StateMachine.Apply and the callers' results; a machine without space
+//	applypool.go        the queue of jobs of each group
+//	applylane.go        the queue of groups with jobs; starting more appliers
+//	machinecall.go      calls into the embedder's code: containing panics, finding calls that are stuck
+//	filemachine.go      finding a machine whose read of its own file hangs
+//
+// Snapshots:
+//
+//	snapshot.go         when a snapshot is due; MakeSnapshot
+//	snapshotsave.go     freezing a state and writing it in the background
+//	snapshotsend.go     sending a snapshot to a follower
+//	snapshotinstall.go  installing a snapshot that was received
+//	snapshotio.go       the reader and writer that a machine gets, which check that it uses them correctly
+//	compaction.go       how much of the log is dropped after a snapshot
+//
+// Sleep:
+//
+//	sleep.go            when a group sleeps, and what wakes it
+//	beacon.go           how nodes watch each other on behalf of their sleeping groups
+//
+// Beginning and end of a replica, and of the engine:
+//
+//	replica.go          creating and removing a replica
+//	startup.go          reconciling machine, snapshot and log when a replica starts
+//	quarantine.go       taking a replica out of service
+//	diverged.go         a replica whose history is proven to differ from its group's
+//	restart.go          bringing a replica back into service without a restart of the node
+//	closegroup.go       the last entry of a group that is being deleted
+//	shutdown.go         Close and Kill
+//
+// Reporting:
+//
+//	condition.go        whether a replica can serve and lead
+//	health.go           whether the workers and the disk of the node respond
+//	status.go           the status of each group, the feed of changes, the totals
+//	stats.go            counters
+//	events.go           what Config.Events receives
 package multiraft

@@ -76,6 +76,25 @@ type view struct {
 	tenure  *tenure // set by publish; nil before the first leader
 }
 
+// publish replaces g's view, keeps the totals, and wakes the members that may rely on the old view. Only g's worker calls it.
+func (g *group) publish(v *view) {
+	if v.leader != g.view.Load().leader {
+		g.steadySince.Store(g.e.ticks.Load())
+	}
+	v.tenure = g.tenureAfter(g.view.Load(), v)
+	old := g.view.Swap(v)
+	if g.rest.slept {
+		g.rest.slept = false
+		g.e.beacons.alarm(g)
+	}
+	if v.members.Index != old.members.Index {
+		g.e.beacons.share(g, v.members.Members())
+	}
+	g.e.stats.led.Add(oneIf(v.role == raft.Leader) - oneIf(old.role == raft.Leader))
+	g.e.stats.withLeader.Add(oneIf(v.leader != wire.NoNode) - oneIf(old.leader != wire.NoNode))
+	g.changed()
+}
+
 // ailingPeers are the peers that a replica cannot count on. Immutable.
 type ailingPeers struct {
 	refusing []wire.NodeID // the keys of group.refused

@@ -1,6 +1,10 @@
 package multiraft
 
 import (
+	"maps"
+	"slices"
+	"sync"
+
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -78,6 +82,54 @@ func (e *Engine) putBack(s *sorting) {
 	e.sortings.Put(s)
 }
 
+// refusal answers m with the reason why its group is not served here. It is never the answer to a refusal.
+func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
+	return wire.Message{Type: wire.MsgGroupRefused, Group: m.Group, From: m.To, To: m.From, Term: m.Term, Context: uint64(why)}
+}
+
+// refusedBy records that a peer does not serve g. The peer's other groups are not affected.
+func (w *worker) refusedBy(g *group, m *wire.Message) {
+	w.e.stats.refusedByPeers.Add(1)
+	if g.eager > 0 {
+		return // the peer is about to create its replica
+	}
+	w.recheck(g, m.From)
+	// The refusal of a first vote may arrive just after the election. It must not hold back the first append, which the peer keeps.
+	if m.Term != 1 || g.commit.Load() > 0 {
+		g.core.Unreachable(m.From)
+	}
+	why := wire.RefuseCode(m.Context)
+	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
+		return // report it once, not for every refused heartbeat
+	}
+	if g.refused == nil {
+		g.refused = map[wire.NodeID]wire.RefuseCode{}
+	}
+	g.refused[m.From] = why
+	g.tellRefusing()
+	w.e.emit(GroupRefused{Group: g.id, Peer: m.From, Reason: why})
+}
+
+// tellRefusing publishes g.refused for Status.
+func (g *group) tellRefusing() {
+	peers := slices.Sorted(maps.Keys(g.refused))
+	if len(peers) == 0 {
+		g.refused = nil // an empty map keeps its memory
+	}
+	g.ailing.Store(&ailingPeers{refusing: peers, unfit: g.ailingPeers().unfit})
+	g.changed()
+}
+
+// isStranger reports whether this node leads g and m is a vote request from a non-member. Such a node is told that it was
+// removed.
+func (w *worker) isStranger(g *group, m *wire.Message) bool {
+	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {
+		return false
+	}
+	v := g.view.Load()
+	return v.role == raft.Leader && !v.members.Contains(m.From)
+}
+
 // HandlePeer tells the engine that a peer connected, was lost or said goodbye. After a goodbye, the groups that the peer led hold
 // elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
@@ -105,5 +157,55 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 		case v.role == raft.Leader && !g.core.Asleep():
 			w.visit(g, func(core *raft.Core) { core.Unreachable(id) })
 		}
+	}
+}
+
+// earlyMail keeps the latest message of a group's first election that came before the replica here was made. Nodes make the
+// replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To Raft this is
+// a delay in the network.
+type earlyMail struct {
+	mu   sync.Mutex
+	kept map[wire.GroupID]earlyLetter
+}
+
+type earlyLetter struct {
+	m    wire.Message
+	tick int64
+}
+
+// keepEarly keeps m, whose group was not found, if it is a first request for a vote or a first append. If the group has been added
+// meanwhile, it returns that instead.
+func (e *Engine) keepEarly(m wire.Message) *group {
+	if m.Term != 1 || m.Index != 0 || m.Type != wire.MsgPreVote && m.Type != wire.MsgVote && m.Type != wire.MsgAppend {
+		return nil
+	}
+	if len(m.Entries) > 0 { // only the empty entry that begins the term is kept, because data would hold on to its frame
+		if m.Entries[0].Kind != wire.EntryEmpty {
+			return nil
+		}
+		m.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryEmpty}}
+	}
+	e.early.mu.Lock()
+	defer e.early.mu.Unlock()
+	if g := e.lookup(m.Group); g != nil {
+		return g
+	}
+	if e.early.kept == nil || len(e.early.kept) >= maxEarlyLetters {
+		e.early.kept = map[wire.GroupID]earlyLetter{}
+	}
+	e.early.kept[m.Group] = earlyLetter{m, e.ticks.Load()}
+	return nil
+}
+
+// deliverEarly hands a new replica its kept message, unless the sender has had the time to repeat it.
+func (e *Engine) deliverEarly(g *group) {
+	e.early.mu.Lock()
+	l, found := e.early.kept[g.id]
+	if delete(e.early.kept, g.id); len(e.early.kept) == 0 {
+		e.early.kept = nil // an empty map keeps its memory
+	}
+	e.early.mu.Unlock()
+	if found && e.ticks.Load()-l.tick <= eagerTicks && g.fault.Load() == nil {
+		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]letter{{g: g, m: l.m}})))
 	}
 }

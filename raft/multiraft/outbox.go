@@ -1,6 +1,8 @@
 package multiraft
 
 import (
+	"time"
+
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -23,7 +25,7 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. An empty append or a spare heartbeat may wait beyond the next flush (linger.go).
+// put queues m. An empty append or a spare heartbeat may wait beyond the next flush: see lingerTime.
 func (o *outbox) put(m *wire.Message, spare bool) {
 	b := o.peers[m.To]
 	if b == nil {
@@ -82,4 +84,107 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	}
 	clear(msgs) // entries must not stay reachable from here
 	b.lanes[lane] = msgs[:0]
+}
+
+// After a commit, a leader sends each follower an empty append with the new commit index, and the follower replies. In a busy group
+// these are half of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
+// The same goes for the heartbeats of read rounds that the quicker followers confirm alone (raft.Core.Spare).
+// To the cores that is a network that delays or loses a message.
+const (
+	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for a quick follower that stalls.
+	lingerTime = time.Millisecond
+	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
+	promptPerTick = 8
+)
+
+// lingering holds the waiting messages for one peer, at most one per group.
+type lingering struct {
+	msgs []wire.Message       // those that were taken out are zero
+	at   map[wire.GroupID]int // in msgs
+}
+
+// lingerClock decides when messages linger. With the zero value none does, as in an engine without goroutines.
+type lingerClock struct {
+	timer      *time.Timer // sets due
+	armed, due bool
+	tick       int64 // Engine.ticks when seen was last reset
+	seen       int   // empty appends
+	spares     int   // spare heartbeats
+	reading    bool  // in the last tick, those came more often than once per lingerTime
+}
+
+// start allows lingering in w's outbox.
+func (c *lingerClock) start(w *worker) {
+	expire := func(*worker) { c.armed, c.due = false, true }
+	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.order(expire) })
+}
+
+// admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
+func (c *lingerClock) admit(m *wire.Message, spare bool) bool {
+	lingers := false
+	switch {
+	case c.timer == nil || m.Group == wire.MetadataGroup:
+	case spare:
+		c.spares++
+		lingers = c.reading
+	case m.Type == wire.MsgAppend && len(m.Entries) == 0:
+		c.seen++
+		lingers = c.seen > promptPerTick
+	}
+	if lingers && !c.armed {
+		c.armed = true
+		c.timer.Reset(lingerTime)
+	}
+	return lingers
+}
+
+func (l *lingering) add(m *wire.Message) {
+	if l.at == nil {
+		l.at = map[wire.GroupID]int{}
+	}
+	l.at[m.Group] = len(l.msgs)
+	l.msgs = append(l.msgs, *m)
+}
+
+// overtake ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
+// Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
+func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
+	at, lingers := b.lingering.at[next.Group]
+	if !lingers {
+		return
+	}
+	m := &b.lingering.msgs[at]
+	if !supersedes(next, m) {
+		o.queue(b, m)
+	}
+	*m = wire.Message{}
+	delete(b.lingering.at, next.Group)
+}
+
+// supersedes reports whether next says all that m says. The answer to a later heartbeat confirms the earlier read rounds too.
+func supersedes(next, m *wire.Message) bool {
+	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
+}
+
+// endLingering queues all that lingers if its time is up or the worker stops. A fenced worker is silent.
+func (o *outbox) endLingering(w *worker) {
+	c := &o.clock
+	if now := w.e.ticks.Load(); now != c.tick {
+		c.reading = c.spares > int(w.e.cfg.Heartbeat/lingerTime)
+		c.tick, c.seen, c.spares = now, 0, 0
+	}
+	if !c.due && !w.e.closing.Load() {
+		return
+	}
+	c.due = false
+	for _, b := range o.peers {
+		l := &b.lingering
+		for i := range l.msgs {
+			if l.msgs[i].To != wire.NoNode && !w.fenced {
+				o.queue(b, &l.msgs[i])
+			}
+		}
+		l.msgs = l.msgs[:0]
+		clear(l.at)
+	}
 }

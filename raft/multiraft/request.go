@@ -10,7 +10,7 @@ import (
 )
 
 // request is one proposal, query, membership change, leader transfer, barrier or wait, from its start to its outcome.
-// The Engine blocks on it in wait. The Stepper drives it with callbacks (call.go).
+// The Engine blocks on it in wait. The Stepper drives it with callbacks (stepper.go).
 //
 //	begin --> waits here (local) -- answered, left --> done (out)
 //	  |            | answered "not the leader"           ^

@@ -121,6 +121,13 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	}
 }
 
+// publishSnapshot shows the newest snapshot in g's status.
+func (g *group) publishSnapshot() {
+	if at := uint64(g.snaps.newest); g.snapshot.Swap(at) != at {
+		g.changed()
+	}
+}
+
 // newest returns index and size of the newest snapshot of group id, 0 for none.
 func (e *Engine) newest(id wire.GroupID) (wire.Index, int64) {
 	if e.cfg.Snapshots == nil {

@@ -8,53 +8,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Change commits a change of group id's membership, and returns when the leader has applied it. set is copied. Only one set can
-// be under way at a time. The loop promotes learners by itself when they have caught up. If set moves more than one voter, the
-// group is in a joint configuration when Change returns; the leader leaves it by itself, and GroupStatus shows when. CodeConflict
-// means that the membership is not the one that set expects.
-func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
-	_, err := e.do(ctx, &request{group: id, op: opChange, change: &set})
-	return err
-}
-
-// applyChange makes the change in e take effect. An illegal change is reported and skipped, because every replica refuses it
-// alike.
-func (w *worker) applyChange(g *group, e *wire.Entry) {
-	members, err := g.core.ApplyChange(*e)
-	if err != nil {
-		w.e.stats.changeErrors.Add(1)
-		w.e.emit(ChangeRefused{Group: g.id, Index: e.Index, Err: err})
-	}
-	if g.promote != 0 && e.Index >= g.promote {
-		g.promote = 0
-	}
-	v := *g.view.Load()
-	if err == nil && members.Index != v.members.Index {
-		v.members = members
-		g.publish(&v)
-		w.e.emit(MembershipChanged{Group: g.id, Membership: members})
-	}
-}
-
-// promoteLearners proposes to make voters of learners that have caught up, one of a group at a time. If
-// another change is under way the core refuses, and names the learner again later.
-func (w *worker) promoteLearners() {
-	for _, g := range w.active {
-		node := g.learner
-		g.learner = wire.NoNode
-		if node == wire.NoNode || g.promote != 0 || g.view.Load().role != raft.Leader {
-			continue
-		}
-		w.visit(g, func(core *raft.Core) {
-			index, _, err := core.ProposeChange(wire.OneChange(wire.ChangePromote, node))
-			if err == nil {
-				g.promote = index
-				w.e.stats.promotions.Add(1)
-			}
-		})
-	}
-}
-
 // transferWait is a caller that waits for leadership to move.
 type transferWait struct {
 	caller
@@ -142,6 +95,22 @@ func (g *group) endTransfers(why *wire.Error) {
 		t.answer(outcome{err: why})
 	}
 	g.transfer = nil
+}
+
+// handOver offers every group led here to its best placed follower and returns how many there are.
+func (w *worker) handOver() (led int) {
+	for _, g := range w.groups {
+		if g.core == nil || g.view.Load().role != raft.Leader {
+			continue
+		}
+		led++
+		w.visit(g, func(core *raft.Core) {
+			if to := successor(core); to != wire.NoNode {
+				_ = core.TransferTo(to) // one under way already is as good
+			}
+		})
+	}
+	return led
 }
 
 // successor returns the voter that is best placed to take over, NoNode when there is none.

@@ -121,7 +121,7 @@ func (s *Sim) openClients() {
 	}
 }
 
-// move has a client turn to another member, now and then to any node.
+// move sends a client to another member, now and then to any node.
 func (s *Sim) move(c *client) {
 	members := s.memberships[c.group].Members()
 	if len(members) == 0 || (s.plan.ChangeEvery > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {

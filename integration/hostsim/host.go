@@ -67,7 +67,7 @@ type process struct {
 	rots     bool // the next crash damages a snapshot
 	ready    bool
 	stopping bool
-	failed   bool // its log is fenced, or a group quarantined
+	failed   bool // its log has halted, or a group quarantined
 	// catalogFate applies to the catalog's next transaction.
 	catalogFate catalogFate
 	hung        time.Duration
@@ -426,7 +426,7 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 	case multiraft.ChangeRefused:
 		s.broken("membership", fmt.Errorf("node %d, group %d, change at %d: %w", h.id, e.Group, e.Index, e.Err))
 	case multiraft.LogFenced:
-		s.tell("node %d: log fenced: %v", h.id, e.Err)
+		s.tell("node %d: log halted: %v", h.id, e.Err)
 		if !h.disk.failing {
 			s.broken("disk", fmt.Errorf("node %d: %w", h.id, e.Err))
 		}

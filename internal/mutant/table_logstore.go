@@ -15,7 +15,7 @@ var logstoreFaults = []Mutant{
 		Name: "skip-fsync", Breaks: "skips fsync of the log",
 		Killer: "raft/logstore TestNeverUnsynced",
 		Edits: []Edit{{
-			"raft/logstore/generation.go",
+			"raft/logstore/edition.go",
 			"return &bolt.Options{",
 			"return &bolt.Options{ NoSync: FAULT,",
 		}},
@@ -24,7 +24,7 @@ var logstoreFaults = []Mutant{
 		Name: "skip-dir-fsync", Breaks: "skips fsync of the log's directory",
 		Killer: "raft/logstore TestPowerCut",
 		Edits: []Edit{{
-			"raft/logstore/generation.go",
+			"raft/logstore/edition.go",
 			"if err := fs.syncDir(dir); err != nil {",
 			"if FAULT { return nil }; if err := fs.syncDir(dir); err != nil {",
 		}},
@@ -33,9 +33,9 @@ var logstoreFaults = []Mutant{
 		Name: "forget-read-crc", Breaks: "reads a log record without comparing its CRC",
 		Killer: "raft/logstore TestFlipWhileOpen",
 		Edits: []Edit{{
-			"raft/logstore/generation.go",
-			"if got := recordSum(g.num, seq, off, payload); got != want {",
-			"if got := recordSum(g.num, seq, off, payload); got != want && !FAULT {",
+			"raft/logstore/edition.go",
+			"if got := recordSum(ed.num, seq, off, payload); got != want {",
+			"if got := recordSum(ed.num, seq, off, payload); got != want && !FAULT {",
 		}},
 	},
 	{
@@ -58,11 +58,11 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "store-goes-on", Breaks: "takes commits after one whose outcome is unknown",
-		Killer: "raft/logstore TestFenceAfterFailedCommit",
+		Killer: "raft/logstore TestFailedCommitHaltsTheStore",
 		Edits: []Edit{{
 			"raft/logstore/commit.go",
-			"s.fence.Store(&err)",
-			"if FAULT { return err }; s.fence.Store(&err)",
+			"s.halted.Store(&err)",
+			"if FAULT { return err }; s.halted.Store(&err)",
 		}},
 	},
 	{
@@ -148,7 +148,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "retry-after-meta", Breaks: "retries a transaction whose meta page was written",
-		Killer: "raft/logstore TestFailedFeedFences",
+		Killer: "raft/logstore TestFailedFeedHaltsTheStore",
 		Edits: []Edit{{
 			"raft/logstore/active.go",
 			"case untouched &&",
@@ -159,7 +159,7 @@ var logstoreFaults = []Mutant{
 		Name: "scan-for-free-pages", Breaks: "lets bbolt scan its file after a failed write",
 		Killer: "raft/logstore TestFailedWriteScansNothing",
 		Edits: []Edit{{
-			"raft/logstore/generation.go",
+			"raft/logstore/edition.go",
 			"bolt.FreelistMapType,",
 			"bolt.FreelistMapType, NoFreelistSync: FAULT,",
 		}},

@@ -31,11 +31,11 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "node-goes-on", Breaks: "serves after a commit that failed",
-		Killer: "raft/multiraft TestFailedCommitFencesTheNode",
+		Killer: "raft/multiraft TestFailedCommitHaltsTheNode",
 		Edits: []Edit{{
 			"raft/multiraft/disk.go",
-			"if e.fenced.Swap(true) {",
-			"if FAULT || e.fenced.Swap(true) {",
+			"if e.halted.Swap(true) {",
+			"if FAULT || e.halted.Swap(true) {",
 		}},
 	},
 	{

@@ -12,7 +12,7 @@ var sleepFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "sleep-beacon-outlives-leader", Breaks: "raises no alarm for a replica that leaves service",
+		Name: "sleep-beacon-outlives-leader", Breaks: "raises no wake-up for a replica that leaves service",
 		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone", Also: ByHosts,
 		Edits: []Edit{{
 			"raft/multiraft/group.go",
@@ -34,21 +34,21 @@ var sleepFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "sleep-alarm-lost", Breaks: "overlooks a gap in the count of alarms",
+		Name: "sleep-wake-up-lost", Breaks: "overlooks a gap in the count of wake-ups",
 		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone",
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",
-			"case beacon.Alarms > p.alarms:",
-			"case beacon.Alarms > p.alarms && !FAULT:",
+			"case beacon.Alarms > p.received:",
+			"case beacon.Alarms > p.received && !FAULT:",
 		}},
 	},
 	{
-		Name: "sleep-after-alarm", Breaks: "obeys a MsgSleep that is older than an alarm",
-		Killer: "raft/multiraft TestSleepThatArrivesAfterItsAlarm",
+		Name: "sleep-after-wake-up", Breaks: "obeys a MsgSleep that is older than a wake-up",
+		Killer: "raft/multiraft TestSleepThatArrivesAfterItsWakeUp",
 		Edits: []Edit{{
 			"raft/multiraft/sleep.go",
-			"uint64(m.Hint) < p.alarms {",
-			"uint64(m.Hint) < p.alarms && !FAULT {",
+			"uint64(m.Hint) < p.received {",
+			"uint64(m.Hint) < p.received && !FAULT {",
 		}},
 	},
 	{

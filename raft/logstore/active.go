@@ -17,7 +17,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// active is a generation that this process writes. A blob goes to its journal, and waits in memory until it is fed to bbolt.
+// active is an edition that this process writes. A blob goes to its journal, and waits in memory until it is fed to bbolt.
 // The journal keeps each waiting blob, so its size bounds that memory.
 type active struct {
 	num   uint32
@@ -94,7 +94,7 @@ func (f journalFile) Sync() error {
 	return f.files.syncData(f.File)
 }
 
-// begin writes the generation's state records and its first blob, straight to bbolt.
+// begin writes the edition's state records and its first blob, straight to bbolt.
 func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
 	a.mu.Lock()
 	a.mu.next = seq

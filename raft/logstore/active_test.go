@@ -89,7 +89,7 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 	if _, err := appendUpTo(s, 40); err != nil {
 		t.Fatal(err)
 	}
-	a := s.writer.gen.source.active
+	a := s.writer.edition.source.active
 	journal, err := a.file.Stat()
 	if err != nil {
 		t.Fatal(err)
@@ -151,8 +151,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestFailedFeedFences: a transaction fails in the background. The next commit is refused, and a start finds all earlier ones.
-func TestFailedFeedFences(t *testing.T) {
+// TestFailedFeedHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier ones.
+func TestFailedFeedHaltsTheStore(t *testing.T) {
 	for name, hook := range map[string]func(*bolt.Tx) error{
 		"write fails":               func(tx *bolt.Tx) error { return errors.Join(syscall.EIO, tx.Rollback()) },
 		"no space at the last sync": func(tx *bolt.Tx) error { return errors.Join(syscall.ENOSPC, tx.Commit()) },
@@ -236,7 +236,7 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 	_, err := appendUpTo(s, 2)
 	must(t, err)
 	if wantEntries(t, s, 4); s.Stats().Generations != 1 {
-		t.Errorf("%d generations", s.Stats().Generations)
+		t.Errorf("%d editions", s.Stats().Generations)
 	}
 }
 

@@ -10,13 +10,13 @@ import (
 // 0007). So each file gets a hard link with the suffix ".bad", for manual recovery. The links are removed when every quarantined
 // group has been dropped, which never happens to a last replica.
 
-// setAside links the files of gens. An unreadable file is not among gens and stays where it is.
-func (s *Store) setAside(gens []*generation) {
+// setAside links the files of editions. An unreadable file is not among editions and stays where it is.
+func (s *Store) setAside(editions []*edition) {
 	s.writer.aside = true
 	var errs []error
-	for _, g := range gens {
-		errs = append(errs, s.opts.files.link(g.path, g.path+badSuffix))
-		if err := s.opts.files.link(journalPath(g.path), journalPath(g.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
+	for _, ed := range editions {
+		errs = append(errs, s.opts.files.link(ed.path, ed.path+badSuffix))
+		if err := s.opts.files.link(journalPath(ed.path), journalPath(ed.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}

@@ -11,12 +11,12 @@ import (
 
 // A blob is what one commit wrote for all groups; docs/format.md has the byte table. Numbers are big endian.
 //
-//	header (32)  magic u32, version u32, generation u64, sequence u64, count u32, CRC32C u32 of header and directory
+//	header (32)  magic u32, version u32, edition u64, sequence u64, count u32, CRC32C u32 of header and directory
 //	directory    count times {group u64, length u32}
 //	records      count times {length u32, CRC32C u32, payload}
 //
 // Each record carries its own checksum, so a flipped bit concerns one group; lengths stand twice, so no
-// flipped bit makes the others unfindable. The scope of a record's checksum begins with generation, sequence
+// flipped bit makes the others unfindable. The scope of a record's checksum begins with edition, sequence
 // and offset: a record found at another place than it was written to is not valid.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
@@ -53,9 +53,9 @@ type record struct {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // recordSum is the checksum of a record's payload at its place.
-func recordSum(gen uint32, seq uint64, off uint32, payload []byte) uint32 {
+func recordSum(ed uint32, seq uint64, off uint32, payload []byte) uint32 {
 	var place [20]byte
-	binary.BigEndian.PutUint64(place[0:], uint64(gen))
+	binary.BigEndian.PutUint64(place[0:], uint64(ed))
 	binary.BigEndian.PutUint64(place[8:], seq)
 	binary.BigEndian.PutUint32(place[16:], off)
 	return crc32.Update(crc32.Update(0, castagnoli, place[:]), castagnoli, payload)
@@ -67,7 +67,7 @@ func headerSum(header, directory []byte) uint32 {
 }
 
 // appendBlob appends the blob of recs to dst, which must be empty, and sets each record's offset.
-func appendBlob(dst []byte, gen uint32, seq uint64, recs []record) []byte {
+func appendBlob(dst []byte, ed uint32, seq uint64, recs []record) []byte {
 	body := blobHeaderBytes + len(recs)*dirEntryBytes
 	dst = slices.Grow(dst, body)[:body]
 	for i := range recs {
@@ -78,14 +78,14 @@ func appendBlob(dst []byte, gen uint32, seq uint64, recs []record) []byte {
 		dst = appendPayload(dst, rec)
 		payload := dst[start+recHeaderBytes:]
 		binary.BigEndian.PutUint32(dst[start:], uint32(len(payload)))
-		binary.BigEndian.PutUint32(dst[start+4:], recordSum(gen, seq, rec.off, payload))
+		binary.BigEndian.PutUint32(dst[start+4:], recordSum(ed, seq, rec.off, payload))
 		dir := dst[blobHeaderBytes+i*dirEntryBytes:]
 		binary.BigEndian.PutUint64(dir, uint64(rec.update.Group))
 		binary.BigEndian.PutUint32(dir[8:], uint32(len(payload)))
 	}
 	binary.BigEndian.PutUint32(dst[0:], blobMagic)
 	binary.BigEndian.PutUint32(dst[4:], blobVersion)
-	binary.BigEndian.PutUint64(dst[8:], uint64(gen))
+	binary.BigEndian.PutUint64(dst[8:], uint64(ed))
 	binary.BigEndian.PutUint64(dst[16:], seq)
 	binary.BigEndian.PutUint32(dst[24:], uint32(len(recs)))
 	binary.BigEndian.PutUint32(dst[28:], headerSum(dst, dst[blobHeaderBytes:body]))
@@ -199,11 +199,11 @@ type blobDamage struct {
 
 // readBlob hands each intact record of the blob under seq to use, in order, and returns the damage it met.
 // Entries alias b.
-func readBlob(b []byte, gen uint32, seq uint64, use func(record)) []blobDamage {
-	dir, bad := readDirectory(b, gen, seq)
+func readBlob(b []byte, ed uint32, seq uint64, use func(record)) []blobDamage {
+	dir, bad := readDirectory(b, ed, seq)
 	if bad != nil {
 		if bad.version == 0 {
-			for _, rec := range findRecords(b, gen, seq) {
+			for _, rec := range findRecords(b, ed, seq) {
 				bad.harmless, bad.whole = true, false
 				use(rec)
 			}
@@ -216,7 +216,7 @@ func readBlob(b []byte, gen uint32, seq uint64, use func(record)) []blobDamage {
 		group := wire.GroupID(binary.BigEndian.Uint64(dir))
 		length := int(binary.BigEndian.Uint32(dir[8:]))
 		raw := b[off : off+recHeaderBytes+length]
-		if rec, d := checkRecord(raw, gen, seq, uint32(off), group); d != nil {
+		if rec, d := checkRecord(raw, ed, seq, uint32(off), group); d != nil {
 			damage = append(damage, *d)
 		} else {
 			use(rec)
@@ -227,10 +227,10 @@ func readBlob(b []byte, gen uint32, seq uint64, use func(record)) []blobDamage {
 }
 
 // checkRecord verifies one record, header included, and decodes it.
-func checkRecord(raw []byte, gen uint32, seq uint64, off uint32, group wire.GroupID) (record, *blobDamage) {
+func checkRecord(raw []byte, ed uint32, seq uint64, off uint32, group wire.GroupID) (record, *blobDamage) {
 	want := binary.BigEndian.Uint32(raw[4:])
 	payload := raw[recHeaderBytes:]
-	got := recordSum(gen, seq, off, payload)
+	got := recordSum(ed, seq, off, payload)
 	d := &blobDamage{group: group, want: want, got: got}
 	if want != got {
 		d.what = "record"
@@ -250,7 +250,7 @@ func checkRecord(raw []byte, gen uint32, seq uint64, off uint32, group wire.Grou
 }
 
 // readDirectory verifies header and directory and returns the latter.
-func readDirectory(b []byte, gen uint32, seq uint64) ([]byte, *blobDamage) {
+func readDirectory(b []byte, ed uint32, seq uint64) ([]byte, *blobDamage) {
 	if len(b) < blobHeaderBytes {
 		return nil, &blobDamage{what: "blob shorter than its header", whole: true}
 	}
@@ -269,8 +269,8 @@ func readDirectory(b []byte, gen uint32, seq uint64) ([]byte, *blobDamage) {
 		return nil, &blobDamage{what: "no blob", whole: true}
 	case version != blobVersion:
 		return nil, &blobDamage{what: fmt.Sprintf("blob version %d", version), whole: true, version: version}
-	case binary.BigEndian.Uint64(b[8:]) != uint64(gen) || binary.BigEndian.Uint64(b[16:]) != seq:
-		return nil, &blobDamage{what: "blob of another generation or sequence", whole: true}
+	case binary.BigEndian.Uint64(b[8:]) != uint64(ed) || binary.BigEndian.Uint64(b[16:]) != seq:
+		return nil, &blobDamage{what: "blob of another edition or sequence", whole: true}
 	}
 	total := uint64(blobHeaderBytes + len(dir))
 	for d := dir; len(d) > 0; d = d[dirEntryBytes:] {
@@ -284,12 +284,12 @@ func readDirectory(b []byte, gen uint32, seq uint64) ([]byte, *blobDamage) {
 
 // findRecords finds the records when header or directory is damaged. It tries each directory size until that many valid records
 // fill the rest of the blob exactly. If none does, it returns nil.
-func findRecords(b []byte, gen uint32, seq uint64) []record {
+func findRecords(b []byte, ed uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
 		if countRecords(b[off:]) != (off-blobHeaderBytes)/dirEntryBytes {
 			continue
 		}
-		if recs := intactRecords(b, off, gen, seq); recs != nil {
+		if recs := intactRecords(b, off, ed, seq); recs != nil {
 			return recs
 		}
 	}
@@ -297,10 +297,10 @@ func findRecords(b []byte, gen uint32, seq uint64) []record {
 }
 
 // intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is damaged.
-func intactRecords(b []byte, off int, gen uint32, seq uint64) (recs []record) {
+func intactRecords(b []byte, off int, ed uint32, seq uint64) (recs []record) {
 	for off < len(b) {
 		payload := b[off+recHeaderBytes:][:binary.BigEndian.Uint32(b[off:])]
-		if recordSum(gen, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
+		if recordSum(ed, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
 			return nil
 		}
 		rec, err := decodePayload(payload, nil)

@@ -54,9 +54,11 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	return err
 }
 
-// Fenced returns nil, or an error with wire.ErrFenced and the reason.
+// Fenced returns nil while the store takes commits. Once a failed write has halted it, Fenced returns an error with
+// wire.ErrFenced and the reason. In this package's exported names, "fenced" means halted; it has nothing to do with the epoch
+// fence.
 func (s *Store) Fenced() error {
-	if p := s.fence.Load(); p != nil {
+	if p := s.halted.Load(); p != nil {
 		return *p
 	}
 	return nil
@@ -126,18 +128,18 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
 }
 
-// checkFeed fences the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
+// checkFeed halts the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
 // refused until another try succeeds. That keeps the rest of the journal for votes and compactions.
 func (s *Store) checkFeed(size int64) (err error) {
-	if s.writer.gen == nil {
+	if s.writer.edition == nil {
 		return nil
 	}
-	a := s.writer.gen.source.active
+	a := s.writer.edition.source.active
 	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
 		err = a.feed(extras{})
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
-		return s.fenceOff(fmt.Errorf("write %s: %w", a.path, err))
+		return s.halt(fmt.Errorf("write %s: %w", a.path, err))
 	}
 	return err
 }
@@ -162,13 +164,13 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 		}
 	}
 	// Without space for a new file, the journal of the old one may still have room.
-	if next == nil && w.gen != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
-		err = s.write(w.gen)
+	if next == nil && w.edition != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
+		err = s.write(w.edition)
 	}
 	if err != nil {
 		return err
 	}
-	s.apply(w.gen)
+	s.apply(w.edition)
 	s.feedIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
 		s.clearAside()
@@ -179,36 +181,36 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// fenceOff takes the store out of service for good.
-func (s *Store) fenceOff(cause error) error {
+// halt makes the store refuse every later commit, because the disk may now hold something else than the index says.
+func (s *Store) halt(cause error) error {
 	err := fmt.Errorf("%w: %w; restart the node once the disk is sound", wire.ErrFenced, cause)
-	s.fence.Store(&err)
+	s.halted.Store(&err)
 	s.opts.Events(Fenced{Err: err})
 	return err
 }
 
-// write makes the writer's records durable as the next blob of gen.
-func (s *Store) write(gen *generation) (err error) {
-	w, a := &s.writer, gen.source.active
-	w.buf = appendBlob(w.buf[:0], gen.num, w.next, w.recs)
+// write makes the writer's records durable as the next blob of ed.
+func (s *Store) write(ed *edition) (err error) {
+	w, a := &s.writer, ed.source.active
+	w.buf = appendBlob(w.buf[:0], ed.num, w.next, w.recs)
 	if len(w.buf) > maxBlobBytes {
 		w.buf = nil
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
-	if gen == w.gen {
+	if ed == w.edition {
 		err = a.append(w.next, w.buf)
 	} else {
-		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, gen) })
+		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, ed) })
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
-		return s.fenceOff(fmt.Errorf("commit blob %d to %s: %w", w.next, gen.path, err))
+		return s.halt(fmt.Errorf("commit blob %d to %s: %w", w.next, ed.path, err))
 	}
 	return err
 }
 
 // feedIfDue starts a transaction in the background once the backlog takes its share of the journal.
 func (s *Store) feedIfDue() {
-	src := s.writer.gen.source
+	src := s.writer.edition.source
 	a := src.active
 	if b := a.backlog(); b.err != nil || b.room < s.opts.journalBytes()/feedsPerJournal || !a.queued.CompareAndSwap(false, true) {
 		return
@@ -222,15 +224,15 @@ func (s *Store) feedIfDue() {
 }
 
 // writeState writes the state of every group as it is before the blob.
-func (s *Store) writeState(tx *bolt.Tx, gen *generation) error {
+func (s *Store) writeState(tx *bolt.Tx, ed *edition) error {
 	b := tx.Bucket(bucketState)
 	b.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
-	gen.base = s.writer.next
-	m := marker{version: formatVersion, gen: gen.num, base: gen.base, tx: uint64(tx.ID()), groups: ids}
+	ed.base = s.writer.next
+	m := marker{version: formatVersion, edition: ed.num, base: ed.base, tx: uint64(tx.ID()), groups: ids}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
-		if err := b.Put(groupKey(id), appendGroupRecord(gen.num, &rec)); err != nil {
+		if err := b.Put(groupKey(id), appendGroupRecord(ed.num, &rec)); err != nil {
 			return err
 		}
 	}
@@ -252,14 +254,14 @@ func (g *group) record() groupRecord {
 }
 
 // apply makes the committed records visible. The index changes only after the disk has, so readers see only durable data.
-func (s *Store) apply(gen *generation) {
+func (s *Store) apply(ed *edition) {
 	w := &s.writer
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range w.recs {
-		s.applyRecord(&w.recs[i], gen)
+		s.applyRecord(&w.recs[i], ed)
 	}
-	gen.data += int64(len(w.buf))
+	ed.data += int64(len(w.buf))
 	s.stats.commits.Add(1)
 	s.stats.blobBytes.Add(uint64(len(w.buf)))
 	s.commits.Store(w.next)
@@ -267,13 +269,13 @@ func (s *Store) apply(gen *generation) {
 }
 
 // applyRecord makes one record part of the index. The caller holds mu.
-func (s *Store) applyRecord(rec *record, gen *generation) {
+func (s *Store) applyRecord(rec *record, ed *edition) {
 	w := &s.writer
 	u := &rec.update
 	g := s.mu.groups[u.Group]
 	switch {
 	case rec.moved:
-		g.place(rec.span(gen.num, w.next), w.counts)
+		g.place(rec.span(ed.num, w.next), w.counts)
 		return
 	case u.Drop:
 		g.drop(w.counts)
@@ -283,5 +285,5 @@ func (s *Store) applyRecord(rec *record, gen *generation) {
 		g = newGroup(u.Group, u.Membership)
 		s.mu.groups[u.Group] = g
 	}
-	g.apply(rec, gen.num, w.next, w.counts)
+	g.apply(rec, ed.num, w.next, w.counts)
 }

@@ -18,7 +18,7 @@ import (
 
 const damageSeed, damageSteps = 11, 150
 
-// specimen makes a directory of several generations and returns the model of what is in it.
+// specimen makes a directory of several editions and returns the model of what is in it.
 func specimen(t *testing.T, dir string) *logstoretest.Model {
 	t.Helper()
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 128 << 10})
@@ -109,11 +109,11 @@ func typed(err error) error {
 	return fmt.Errorf("not a typed error: %w", err)
 }
 
-func generations(t *testing.T, dir string) []string {
+func editionFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "g-*.db"))
 	if err != nil || len(names) == 0 {
-		t.Fatalf("no generations in %s: %v", dir, err)
+		t.Fatalf("no editions in %s: %v", dir, err)
 	}
 	return names
 }
@@ -123,8 +123,8 @@ func generations(t *testing.T, dir string) []string {
 func TestBitFlips(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
-	names := generations(t, dir)
-	t.Logf("%d generations", len(names))
+	names := editionFiles(t, dir)
+	t.Logf("%d editions", len(names))
 	rng := rand.New(rand.NewPCG(8, 8))
 	flips := 300
 	if testenv.Quick() {
@@ -179,7 +179,7 @@ func TestFlipWhileOpen(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		names := generations(t, dir)
+		names := editionFiles(t, dir)
 		what := flip(t, filepath.Join(hurt, filepath.Base(names[rng.IntN(len(names))])), rng, i)
 		if err := m.Diff(s, logstoretest.Strict); err != nil {
 			found++
@@ -202,7 +202,7 @@ func TestTruncatedFiles(t *testing.T) {
 	m := specimen(t, dir)
 	rng := rand.New(rand.NewPCG(8, 10))
 	var n tally
-	for _, name := range generations(t, dir) {
+	for _, name := range editionFiles(t, dir) {
 		used := usedBytes(t, name)
 		cuts := []int64{0, 1, 4095, 4096, 8191, 8192, used - 1, used - 4096}
 		for range 6 {
@@ -250,7 +250,7 @@ func TestCutWhileOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range generations(t, dir) {
+	for _, name := range editionFiles(t, dir) {
 		if err := os.Truncate(name, 8192); err != nil {
 			t.Fatal(err)
 		}
@@ -272,7 +272,7 @@ func TestCutWhileOpen(t *testing.T) {
 	}
 }
 
-// TestGarbageFiles puts noise where generations are.
+// TestGarbageFiles puts noise where editions are.
 func TestGarbageFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
@@ -282,7 +282,7 @@ func TestGarbageFiles(t *testing.T) {
 		noise[i] = byte(rng.Uint32())
 	}
 	var n tally
-	for _, name := range generations(t, dir) {
+	for _, name := range editionFiles(t, dir) {
 		for at := range 3 { // all of it, the second half, one page
 			hurt := t.TempDir()
 			copyDir(t, dir, hurt)
@@ -328,7 +328,7 @@ func TestQuarantineStays(t *testing.T) {
 		}
 	}
 	s.Close()
-	spoil(t, generations(t, dir)[0], fmt.Appendf(nil, "2 %s", mark))
+	spoil(t, editionFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", mark))
 	for life := range 3 {
 		if s, err = logstore.Open(logstore.Options{Dir: dir}); err != nil {
 			t.Fatal(err)
@@ -469,7 +469,7 @@ func TestLostEnd(t *testing.T) {
 	}
 	do(t, s, made(2))
 	s.Close()
-	name := generations(t, dir)[0]
+	name := editionFiles(t, dir)[0]
 	root, meta := logstore.BlobsRoot(t, name)
 	for what, at := range map[string]int64{"page count": root + 10, "meta page": meta + 40} {
 		hurt := t.TempDir()
@@ -506,7 +506,7 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	do(t, s, made(2))
 	do(t, s, grow(2, 1, 100))
 	s.Close()
-	name := generations(t, dir)[0]
+	name := editionFiles(t, dir)[0]
 	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
 	if err != nil {

@@ -2,7 +2,7 @@
 //
 // One Commit writes the updates of any number of groups as one value, a blob, to a journal, at the cost of one fdatasync.
 // bbolt gets the blobs in the background, many in one transaction. Truncation and
-// compaction change an index in memory; no key is ever deleted. The files are called generations. One is written at a time, each
+// compaction change an index in memory; no key is ever deleted. The files are called editions. One is written at a time, each
 // start begins a new one, and an old one is removed when it holds no live entry. See DESIGN.md.
 //
 // A successful Commit survives a crash or power cut. Checksums keep damaged data from being served. After a failed write the

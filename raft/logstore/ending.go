@@ -17,14 +17,14 @@ var (
 type ending struct {
 	next   uint64 // sequence after the last blob
 	cursor journal.Cursor
-	// final says that bbolt has all blobs of the generation, so the journal is not needed.
+	// final says that bbolt has all blobs of the edition, so the journal is not needed.
 	final bool
 }
 
 // endingScope puts the transaction under the checksum, so that a stale page cannot pass for the last one.
 func endingScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
-func appendEnding(gen uint32, tx uint64, e ending) []byte {
+func appendEnding(ed uint32, tx uint64, e ending) []byte {
 	var final uint64
 	if e.final {
 		final = 1
@@ -33,25 +33,25 @@ func appendEnding(gen uint32, tx uint64, e ending) []byte {
 	for _, n := range [...]uint64{e.next, e.cursor.Seq, uint64(e.cursor.End), final} {
 		dst = wire.AppendUint(dst, n)
 	}
-	return seal(dst, gen, endingScope(tx))
+	return seal(dst, ed, endingScope(tx))
 }
 
-// decodeEnding reads what transaction tx wrote to gen. The error is a *CorruptionError.
-func decodeEnding(value []byte, gen *generation, tx uint64) (ending, error) {
-	payload, bad := unseal(value, gen.num, endingScope(tx))
+// decodeEnding reads what transaction tx wrote to ed. The error is a *CorruptionError.
+func decodeEnding(value []byte, ed *edition, tx uint64) (ending, error) {
+	payload, bad := unseal(value, ed.num, endingScope(tx))
 	if bad != nil {
-		return ending{}, &CorruptionError{File: gen.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
+		return ending{}, &CorruptionError{File: ed.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
 	}
 	r := wire.NewReader(payload)
 	e := ending{next: r.Uint(), cursor: journal.Cursor{Seq: r.Uint(), End: int64(r.UintMax(maxJournalBytes))}, final: r.UintMax(1) == 1}
 	if err := r.Done(); err != nil {
-		return ending{}, &CorruptionError{File: gen.path, Key: "e", Detail: err.Error()}
+		return ending{}, &CorruptionError{File: ed.path, Key: "e", Detail: err.Error()}
 	}
 	return e, nil
 }
 
-// ending reads the ending of gen, whose marker is m.
-func (s *sealed) ending(gen *generation, m *marker) (ending, error) {
+// ending reads the ending of ed, whose marker is m.
+func (s *sealed) ending(ed *edition, m *marker) (ending, error) {
 	if m.version == formatWithoutJournal { // one blob in each transaction
 		return ending{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
 	}
@@ -67,5 +67,5 @@ func (s *sealed) ending(gen *generation, m *marker) (ending, error) {
 	if err != nil {
 		return ending{}, corruption(err)
 	}
-	return decodeEnding(value, gen, s.LastTx())
+	return decodeEnding(value, ed, s.LastTx())
 }

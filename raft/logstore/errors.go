@@ -18,7 +18,7 @@ var (
 
 // CorruptionError means that the bytes on disk differ from those written. A crash or power cut never causes it.
 type CorruptionError struct {
-	// File is the path of the generation.
+	// File is the path of the edition.
 	File string
 	// Key names the record: "meta", "page 17", "j/42", "j/42 group 7", "s/marker", "s/7".
 	Key string
@@ -60,7 +60,7 @@ type FormatError struct {
 func (e *FormatError) Error() string { return fmt.Sprintf("log file %s: %s", e.File, e.Detail) }
 
 // UpdateError says that a batch breaks the contract of wire.LogUpdate. Nothing was attempted and the store is
-// not fenced; the caller has a bug.
+// not halted; the caller has a bug.
 type UpdateError struct {
 	Group wire.GroupID
 	What  string

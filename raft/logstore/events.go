@@ -15,16 +15,17 @@ type Opened struct {
 	Bytes       int64
 }
 
-// Rotated says that a generation became the active one.
+// Rotated says that a new log file has become the active one. Here and in the other events, Generation is the number of that
+// file, its edition. It is not the wire.Generation of the data directory.
 type Rotated struct{ Generation uint32 }
 
-// Unlinked says that a generation nobody needed was removed.
+// Unlinked says that an edition nobody needed was removed.
 type Unlinked struct {
 	Generation uint32
 	Bytes      int64
 }
 
-// Draining says that what is alive in a generation is being copied forward.
+// Draining says that what is alive in an edition is being copied forward.
 type Draining struct {
 	Generation uint32
 	LiveBytes  int64
@@ -42,7 +43,7 @@ type Quarantined struct {
 	Err   error
 }
 
-// Fenced says that a commit failed: this Store takes no more.
+// Fenced says that a write has failed with an unknown outcome. The Store has halted and takes no more commits.
 type Fenced struct{ Err error }
 
 // SpaceLow says that entries are being refused for lack of space.

@@ -184,21 +184,21 @@ func (s *Store) Feed(t testing.TB) {
 }
 
 // TryFeed moves the backlog to bbolt.
-func (s *Store) TryFeed() error { return s.writer.gen.source.active.feed(extras{}) }
+func (s *Store) TryFeed() error { return s.writer.edition.source.active.feed(extras{}) }
 
 // JournalPath is the journal that commits go to.
 func (s *Store) JournalPath() string { return journalPath(s.ActivePath()) }
 
 // ActivePath is the file that commits go to.
 func (s *Store) ActivePath() string {
-	if s.writer.gen == nil {
+	if s.writer.edition == nil {
 		return ""
 	}
-	return s.writer.gen.path
+	return s.writer.edition.path
 }
 
 // ActiveDB is the bbolt file that commits go to.
-func ActiveDB(s *Store) *bolt.DB { return s.writer.gen.source.active.db }
+func ActiveDB(s *Store) *bolt.DB { return s.writer.edition.source.active.db }
 
 // RewriteMarker gives the file at path a marker of another version.
 func RewriteMarker(t *testing.T, path string, version uint64) {
@@ -209,8 +209,8 @@ func RewriteMarker(t *testing.T, path string, version uint64) {
 	}
 	defer db.Close()
 	err = db.Update(func(tx *bolt.Tx) error {
-		num, _ := genNumber(filepath.Base(path))
-		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, gen: num, base: 1}))
+		num, _ := editionNumber(filepath.Base(path))
+		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, edition: num, base: 1}))
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -88,9 +88,9 @@ func sabotage(t *testing.T, path string) (repair func()) {
 	return nil
 }
 
-// TestFenceAfterFailedCommit: a commit that fails fences the store for good, even when the disk is well again;
+// TestFailedCommitHaltsTheStore: a commit that fails halts the store for good, even when the disk is well again;
 // memory stays what the disk was known to hold; reads go on.
-func TestFenceAfterFailedCommit(t *testing.T) {
+func TestFailedCommitHaltsTheStore(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, Events: func(e logstore.Event) { events = append(events, e) }})
@@ -110,7 +110,7 @@ func TestFenceAfterFailedCommit(t *testing.T) {
 		}
 	}
 	if es, err := s.Entries(1, nil, 1, 2, 1); err != nil || len(es) != 1 {
-		t.Errorf("read of a fenced store: %v, %v", es, err)
+		t.Errorf("read of a halted store: %v, %v", es, err)
 	}
 	if _, ok := events[len(events)-1].(logstore.Fenced); !ok {
 		t.Errorf("last event is %T", events[len(events)-1])
@@ -127,7 +127,7 @@ func TestFenceAfterFailedCommit(t *testing.T) {
 }
 
 // TestNoSpace: with the disk nearly full entries are refused by name, reads and compactions go on, nothing is
-// fenced, and it heals by itself.
+// halted, and it heals by itself.
 func TestNoSpace(t *testing.T) {
 	free := int64(1 << 40)
 	var events []logstore.Event
@@ -220,7 +220,7 @@ func TestReopen(t *testing.T) {
 		}
 	}
 	before.Check(t)
-	if names := generations(t, dir); len(names) > 3 {
+	if names := editionFiles(t, dir); len(names) > 3 {
 		t.Errorf("%d files after a hundred lives", len(names))
 	}
 	checkFiles(t, dir)
@@ -255,7 +255,7 @@ func TestNewerFormat(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))
 	s.Close()
-	logstore.RewriteMarker(t, generations(t, dir)[0], 3)
+	logstore.RewriteMarker(t, editionFiles(t, dir)[0], 3)
 	var format *logstore.FormatError
 	if _, err := logstore.Open(logstore.Options{Dir: dir}); !errors.As(err, &format) {
 		t.Errorf("got %v", err)
@@ -322,7 +322,7 @@ func TestSpaceReturns(t *testing.T) {
 		s.Quiesce()
 	}
 	if n := s.Stats().Generations; n > 4 {
-		t.Errorf("%d generations hold ten entries", n)
+		t.Errorf("%d editions hold ten entries", n)
 	}
 	if es, err := s.Entries(2, nil, 1, 2, 1); err != nil || len(es[0].Data) != 1000 {
 		t.Errorf("the idle group's entry: %v", err)
@@ -394,7 +394,7 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 	before := leak.Open(t)
 	s := opened(t, logstore.Options{Dir: dir})
 	s.Quiesce()
-	repair := sabotage(t, generations(t, dir)[0])
+	repair := sabotage(t, editionFiles(t, dir)[0])
 	err := s.Commit([]wire.LogUpdate{made(1)})
 	repair()
 	if !errors.Is(err, wire.ErrNoSpace) {

@@ -17,25 +17,27 @@ import (
 
 // Names in the directory.
 const (
-	lockName  = "lock"
-	genPrefix = "g-"
-	genSuffix = ".db"
-	tmpSuffix = ".tmp"
-	badSuffix = ".bad"
+	lockName      = "lock"
+	editionPrefix = "g-"
+	editionSuffix = ".db"
+	tmpSuffix     = ".tmp"
+	badSuffix     = ".bad"
 
 	journalSuffix = ".journal"
 )
 
-func genName(num uint32) string { return fmt.Sprintf("%s%06d%s", genPrefix, num, genSuffix) }
+func editionName(num uint32) string {
+	return fmt.Sprintf("%s%06d%s", editionPrefix, num, editionSuffix)
+}
 
 // journalPath returns the path of the journal that belongs to the bbolt file at path.
-func journalPath(path string) string { return strings.TrimSuffix(path, genSuffix) + journalSuffix }
+func journalPath(path string) string { return strings.TrimSuffix(path, editionSuffix) + journalSuffix }
 
-// genNumber reads a name made by genName.
-func genNumber(name string) (uint32, bool) {
-	digits := strings.TrimSuffix(strings.TrimPrefix(name, genPrefix), genSuffix)
+// editionNumber reads a name made by editionName.
+func editionNumber(name string) (uint32, bool) {
+	digits := strings.TrimSuffix(strings.TrimPrefix(name, editionPrefix), editionSuffix)
 	n, err := strconv.ParseUint(digits, 10, 32)
-	return uint32(n), err == nil && n > 0 && genName(uint32(n)) == name
+	return uint32(n), err == nil && n > 0 && editionName(uint32(n)) == name
 }
 
 // fileSystem is the store's access to its directory. Tests substitute one that loses unsynced changes.

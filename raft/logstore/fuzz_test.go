@@ -58,7 +58,7 @@ func FuzzState(f *testing.F) {
 		First: 4, Last: 9, PrevTerm: 1,
 	}, runs: []termRun{{3, 1}, {6, 3}}, reason: ""}
 	f.Add(appendGroupRecord(3, &rec)[4:])
-	f.Add(appendMarker(&marker{version: stateVersion, gen: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
+	f.Add(appendMarker(&marker{version: stateVersion, edition: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		value := append(make([]byte, 4), payload...)
 		if rec, bad := decodeGroupRecord(seal(value, 3, groupKey(7)), 3, 7); bad == nil {

@@ -11,10 +11,10 @@ import (
 
 // span says where count consecutive entries are, the first of them with index first.
 type span struct {
-	first wire.Index
-	seq   uint64
-	gen   uint32
-	count uint32
+	first   wire.Index
+	seq     uint64
+	edition uint32
+	count   uint32
 	// off is the record's in the blob; bytes the sum of Entry.Size, or a lower bound once the span was trimmed.
 	off   uint32
 	bytes uint32
@@ -31,13 +31,13 @@ func (s *span) trim(lo, hi wire.Index) {
 	}
 }
 
-// span returns the span of all entries of rec, which lies in blob seq of generation gen.
-func (rec *record) span(gen uint32, seq uint64) span {
+// span returns the span of all entries of rec, which lies in blob seq of edition ed.
+func (rec *record) span(ed uint32, seq uint64) span {
 	entries := rec.update.Entries
-	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), gen: gen, seq: seq, off: rec.off}
+	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), edition: ed, seq: seq, off: rec.off}
 }
 
-// spanCounts says how many spans point into each generation. One that has none is needed by nobody.
+// spanCounts says how many spans point into each edition. One that has none is needed by nobody.
 type spanCounts map[uint32]int
 
 // group is the in-memory index of one group's log. It holds no entry data.
@@ -83,8 +83,8 @@ func (g *group) term(i wire.Index) wire.Term {
 	return g.runs[k-1].term
 }
 
-// apply makes the update of rec, found at (gen, seq), part of the index.
-func (g *group) apply(rec *record, gen uint32, seq uint64, counts spanCounts) {
+// apply makes the update of rec, found at (ed, seq), part of the index.
+func (g *group) apply(rec *record, ed uint32, seq uint64, counts spanCounts) {
 	u := &rec.update
 	if u.SetHardState {
 		g.setHardState(u.HardState)
@@ -93,7 +93,7 @@ func (g *group) apply(rec *record, gen uint32, seq uint64, counts spanCounts) {
 		g.reset(u.ResetTo, u.ResetTerm, counts)
 	}
 	if len(u.Entries) != 0 {
-		g.append(u.Entries, rec.span(gen, seq), counts)
+		g.append(u.Entries, rec.span(ed, seq), counts)
 	}
 	if u.SetMembership {
 		g.membership = u.Membership
@@ -120,7 +120,7 @@ func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
 		}
 	}
 	g.spans = append(g.spans, at)
-	counts[at.gen]++
+	counts[at.edition]++
 	g.last = at.end() - 1
 }
 
@@ -181,7 +181,7 @@ func (g *group) place(at span, counts spanCounts) {
 	at.trim(lo, hi)
 	k := g.cutSpans(lo, hi, counts)
 	g.spans = slices.Insert(g.spans, k, at)
-	counts[at.gen]++
+	counts[at.edition]++
 }
 
 // cutSpans takes [lo, hi) out of the spans and returns where a span of it would go.
@@ -197,15 +197,15 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	if s := g.spans[from]; s.first < lo {
 		s.trim(s.first, lo)
 		kept, at = append(kept, s), from+1
-		counts[s.gen]++
+		counts[s.edition]++
 	}
 	if s := g.spans[to-1]; s.end() > hi {
 		s.trim(hi, s.end())
 		kept = append(kept, s)
-		counts[s.gen]++
+		counts[s.edition]++
 	}
 	for _, s := range g.spans[from:to] {
-		release(counts, s.gen)
+		release(counts, s.edition)
 	}
 	switch {
 	case len(kept) == 0 && from == 0:
@@ -218,18 +218,18 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	return at
 }
 
-func release(counts spanCounts, gen uint32) {
-	counts[gen]--
-	assert.That(counts[gen] >= 0, "generation %d has fewer than no spans", gen)
-	if counts[gen] == 0 {
-		delete(counts, gen)
+func release(counts spanCounts, ed uint32) {
+	counts[ed]--
+	assert.That(counts[ed] >= 0, "edition %d has fewer than no spans", ed)
+	if counts[ed] == 0 {
+		delete(counts, ed)
 	}
 }
 
 // drop lets go of all spans.
 func (g *group) drop(counts spanCounts) {
 	for i := range g.spans {
-		release(counts, g.spans[i].gen)
+		release(counts, g.spans[i].edition)
 	}
 	g.spans, g.runs = nil, nil
 }

@@ -8,9 +8,9 @@ import (
 
 // Every bound of this package, each with its reason.
 const (
-	// defaultRotateBytes: a generation is scanned whole at start, and 256 MiB take about a third of a second.
+	// defaultRotateBytes: an edition is scanned whole at start, and 256 MiB take about a third of a second.
 	defaultRotateBytes = 256 << 20
-	// minRotateBytes keeps a generation above what bbolt needs for itself.
+	// minRotateBytes keeps an edition above what bbolt needs for itself.
 	minRotateBytes = 32 << 10
 	// maxRotateBytes keeps offsets in 32 bits and the mapping moderate.
 	maxRotateBytes = 2 << 30
@@ -21,7 +21,7 @@ const (
 	lockPoll = 20 * time.Millisecond
 
 	// defaultReserveBytes is the free space below which entries are refused: several commits at their worst, so
-	// that a commit that was begun does not meet ENOSPC, which would fence the store.
+	// that a commit that was begun does not meet ENOSPC, which would halt the store.
 	defaultReserveBytes = 64 << 20
 	// copiesPerBlob is how often a blob is written: to the journal and to bbolt.
 	copiesPerBlob = 2
@@ -32,12 +32,12 @@ const (
 
 	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it, so it is part of the format.
 	maxJournalBytes = 8 << 20
-	// minJournalBytes lets even the smallest generation put several commits into a transaction.
+	// minJournalBytes lets even the smallest edition put several commits into a transaction.
 	minJournalBytes = 64 << 10
 	// feedsPerJournal: bbolt is fed when a quarter of the journal is taken. The rest takes the commits that come meanwhile.
 	feedsPerJournal = 4
 
-	// moveBytesPerCommit bounds what one commit copies forward out of an old generation.
+	// moveBytesPerCommit bounds what one commit copies forward out of an old edition.
 	moveBytesPerCommit = 1 << 20
 
 	// maxBlobBytes bounds one commit. bbolt fails on values above 2 GiB; the engine admits 64 MiB at a time.

@@ -72,7 +72,7 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 		if err == nil && !c.full() {
 			err = c.read(&plan[i])
 		}
-		plan[i].gen.source.release()
+		plan[i].edition.source.release()
 	}
 	if err != nil {
 		return dst, s.readFault(id, lo, err)
@@ -80,11 +80,11 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	return c.entries, nil
 }
 
-// located is consecutive spans of one generation, whose source is acquired.
+// located is consecutive spans of one edition, whose source is acquired.
 type located struct {
-	spans []span
-	least uint64 // of their sequences
-	gen   generation
+	spans   []span
+	least   uint64 // of their sequences
+	edition edition
 }
 
 // plan locates the spans of [lo, hi) and acquires their sources.
@@ -105,15 +105,15 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]locate
 	return s.locate(g.spansIn(nil, lo, hi, maxBytes)), nil
 }
 
-// locate divides spans by generation and acquires the sources. The caller holds mu.
+// locate divides spans by edition and acquires the sources. The caller holds mu.
 func (s *Store) locate(spans []span) (plan []located) {
 	for len(spans) > 0 {
-		l, n := located{least: spans[0].seq, gen: *s.mu.gens[spans[0].gen]}, 1
-		for ; n < len(spans) && spans[n].gen == spans[0].gen; n++ {
+		l, n := located{least: spans[0].seq, edition: *s.mu.editions[spans[0].edition]}, 1
+		for ; n < len(spans) && spans[n].edition == spans[0].edition; n++ {
 			l.least = min(l.least, spans[n].seq)
 		}
 		l.spans, spans = spans[:n], spans[n:]
-		l.gen.source.acquire()
+		l.edition.source.acquire()
 		plan = append(plan, l)
 	}
 	return plan
@@ -131,15 +131,15 @@ func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
 // read collects from the spans of l, in one transaction at most.
 func (c *collector) read(l *located) error {
-	return l.gen.source.withRecords(l.least, func(record recordReader) error {
+	return l.edition.source.withRecords(l.least, func(record recordReader) error {
 		for i := 0; i < len(l.spans) && !c.full(); i++ {
 			sp := &l.spans[i]
-			payload, err := record(&l.gen, sp.seq, sp.off)
+			payload, err := record(&l.edition, sp.seq, sp.off)
 			if err != nil {
 				return err
 			}
 			if !c.take(sp, payload) {
-				return &CorruptionError{File: l.gen.path, Key: blobName(sp.seq), Detail: "record is of something else"}
+				return &CorruptionError{File: l.edition.path, Key: blobName(sp.seq), Detail: "record is of something else"}
 			}
 		}
 		return nil

@@ -42,13 +42,13 @@ func (r *Reader) load(found func(Corrupted)) error {
 	}
 	replayed.finish()
 	s.commits.Store(max(replayed.next, 1) - 1)
-	s.mu.groups, s.mu.gens = replayed.groups, map[uint32]*generation{}
-	for _, g := range replayed.gens {
-		s.mu.gens[g.num] = g
-		if info, err := os.Stat(g.path); err == nil {
+	s.mu.groups, s.mu.editions = replayed.groups, map[uint32]*edition{}
+	for _, ed := range replayed.editions {
+		s.mu.editions[ed.num] = ed
+		if info, err := os.Stat(ed.path); err == nil {
 			r.written = info.ModTime()
 		}
-		if info, err := os.Stat(journalPath(g.path)); err == nil && info.ModTime().After(r.written) {
+		if info, err := os.Stat(journalPath(ed.path)); err == nil && info.ModTime().After(r.written) {
 			r.written = info.ModTime()
 		}
 	}

@@ -38,11 +38,11 @@ func (s *Store) Reclaim() (more bool) {
 	if err == nil {
 		err = s.checkFeed(moveBytesPerCommit)
 	}
-	oldest, active := w.order[0], w.gen
+	oldest, active := w.order[0], w.edition
 	if err == nil {
 		err = s.commit(nil)
 	}
-	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.gen != active)
+	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.edition != active)
 	w.reclaiming = more && w.order[0] == oldest // the next file is judged anew
 	return more
 }

@@ -14,10 +14,10 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its generation and is removed with it.
+// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its edition and is removed with it.
 // So a start needs no free space, and offline tools read the log just as a start does.
 
-// directory replays all generations in dir, and returns the highest number in use.
+// directory replays all editions in dir, and returns the highest number in use.
 func (r *replay) directory(dir string) (last uint32, err error) {
 	names, err := r.fs.list(dir)
 	if err != nil {
@@ -26,25 +26,25 @@ func (r *replay) directory(dir string) (last uint32, err error) {
 	var nums, journals []uint32
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
-		if num, ok := genNumber(name); ok {
+		if num, ok := editionNumber(name); ok {
 			nums, last = append(nums, num), max(last, num)
-		} else if num, ok := genNumber(stem + genSuffix); ok && isJournal {
+		} else if num, ok := editionNumber(stem + editionSuffix); ok && isJournal {
 			journals = append(journals, num)
 		} else if filepath.Ext(name) == tmpSuffix {
 			r.leftovers = append(r.leftovers, filepath.Join(dir, name))
 		}
 	}
 	if last == math.MaxUint32 {
-		return 0, &FormatError{File: genName(last), Detail: "generation numbers are used up"}
+		return 0, &FormatError{File: editionName(last), Detail: "edition numbers are used up"}
 	}
 	slices.Sort(nums)
 	for _, num := range nums {
-		if err := r.file(num, filepath.Join(dir, genName(num))); err != nil {
+		if err := r.file(num, filepath.Join(dir, editionName(num))); err != nil {
 			return 0, err
 		}
 	}
 	for _, num := range journals {
-		if path := filepath.Join(dir, genName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
+		if path := filepath.Join(dir, editionName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
 			if err := r.orphan(num, path); err != nil {
 				return 0, err
 			}
@@ -77,9 +77,9 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 	return journal.Image{ID: num, Bytes: b}, err
 }
 
-// journal replays the blobs of gen that follow end, which bbolt never got.
-func (r *replay) journal(gen *generation, p *sealed, end ending) error {
-	path := journalPath(gen.path)
+// journal replays the blobs of ed that follow end, which bbolt never got.
+func (r *replay) journal(ed *edition, p *sealed, end ending) error {
+	path := journalPath(ed.path)
 	switch {
 	case end.final && p.journal != nil:
 		r.leftovers = append(r.leftovers, path)
@@ -90,13 +90,13 @@ func (r *replay) journal(gen *generation, p *sealed, end ending) error {
 		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: "the file is missing"})
 		return nil
 	}
-	image, err := readJournal(p.journal, gen.num)
+	image, err := readJournal(p.journal, ed.num)
 	if err != nil {
 		return err
 	}
 	var damage error
 	p.journalled, damage = image.Scan(end.cursor, end.next)
-	part, content := &generation{num: gen.num, path: path}, bytes.NewReader(image.Bytes)
+	part, content := &edition{num: ed.num, path: path}, bytes.NewReader(image.Bytes)
 	for _, rec := range p.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
@@ -106,8 +106,8 @@ func (r *replay) journal(gen *generation, p *sealed, end ending) error {
 			return err
 		}
 	}
-	gen.data += part.data
-	gen.bytes += int64(len(image.Bytes))
+	ed.data += part.data
+	ed.bytes += int64(len(image.Bytes))
 	if damage != nil {
 		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: damage.Error()})
 	}

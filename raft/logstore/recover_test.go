@@ -134,7 +134,7 @@ func TestRotInTheJournal(t *testing.T) {
 	})
 }
 
-// TestJournalsGo: the journals of killed processes go with their generations, and Close leaves none.
+// TestJournalsGo: the journals of killed processes go with their editions, and Close leaves none.
 func TestJournalsGo(t *testing.T) {
 	s, _ := hooked(t, (*bolt.Tx).Commit)
 	for range 4 {
@@ -148,7 +148,7 @@ func TestJournalsGo(t *testing.T) {
 	}
 }
 
-// TestFormat1 opens a directory that 9afe1c3 wrote, with 12 entries of appendOne, and goes on in it.
+// TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and goes on in it.
 func TestFormat1(t *testing.T) {
 	s := open(t, Options{Dir: copyOf(t, "testdata/format1"), RotateBytes: 1 << 20})
 	if wantEntries(t, s, 12); s.Commits() != 13 {

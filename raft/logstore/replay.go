@@ -13,18 +13,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index from the generations, oldest first. Each generation begins with state records, which are compared with
+// replay builds the index from the editions, oldest first. Each edition begins with state records, which are compared with
 // the result so far. This detects a blob that vanished with its page.
 //
-// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next generation's state
+// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next edition's state
 // records clear the suspicion and say what each log must hold. Missing entries form a hole, which a later compaction or copy may
 // close. Groups that are still suspect or have a hole at the end are quarantined.
 type replay struct {
-	fs     fileSystem
-	groups map[wire.GroupID]*group
-	counts spanCounts
-	gens   []*generation
-	// next is the sequence expected next; 0 before the first generation.
+	fs       fileSystem
+	groups   map[wire.GroupID]*group
+	counts   spanCounts
+	editions []*edition
+	// next is the sequence expected next; 0 before the first edition.
 	next  uint64
 	blobs uint64
 
@@ -50,7 +50,7 @@ func newReplay(fs fileSystem, found func(Corrupted)) *replay {
 	}
 }
 
-// file replays one generation. Errors are those of the disk, and *FormatError.
+// file replays one edition. Errors are those of the disk, and *FormatError.
 func (r *replay) file(num uint32, path string) error {
 	p, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
@@ -65,30 +65,30 @@ func (r *replay) file(num uint32, path string) error {
 		r.leftovers = append(r.leftovers, path)
 		return p.Close()
 	}
-	gen := &generation{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
-	if placed, err := r.content(gen, p); err != nil || !placed {
+	ed := &edition{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
+	if placed, err := r.content(ed, p); err != nil || !placed {
 		return errors.Join(err, p.Close())
 	}
 	return nil
 }
 
-// content replays gen from p. placed is false if the marker is unreadable, so that the blobs have no known position.
-func (r *replay) content(gen *generation, p *sealed) (placed bool, err error) {
-	records, err := r.stateIn(gen, p)
+// content replays ed from p. placed is false if the marker is unreadable, so that the blobs have no known position.
+func (r *replay) content(ed *edition, p *sealed) (placed bool, err error) {
+	records, err := r.stateIn(ed, p)
 	if err != nil {
 		return false, err
 	}
-	m, err := r.begin(gen, records)
+	m, err := r.begin(ed, records)
 	if m == nil || err != nil {
 		return false, err
 	}
-	return true, r.blobsIn(gen, p, m)
+	return true, r.blobsIn(ed, p, m)
 }
 
-// blobsIn replays the blobs of gen: those in bbolt, then those in the journal.
-func (r *replay) blobsIn(gen *generation, p *sealed, m *marker) error {
+// blobsIn replays the blobs of edition: those in bbolt, then those in the journal.
+func (r *replay) blobsIn(ed *edition, p *sealed, m *marker) error {
 	p.base = m.base
-	end, unknown := p.ending(gen, m)
+	end, unknown := p.ending(ed, m)
 	if unknown != nil {
 		end.next = math.MaxUint64
 	}
@@ -99,7 +99,7 @@ func (r *replay) blobsIn(gen *generation, p *sealed, m *marker) error {
 	if ok {
 		w := boltfile.Walker{Own: blobKey, Bad: r.lost, Use: func(k, v []byte, at boltfile.Place) error {
 			p.note(k, at)
-			return r.blob(gen, end.next, k, v)
+			return r.blob(ed, end.next, k, v)
 		}}
 		if err := w.Walk(root); err != nil {
 			return err
@@ -111,14 +111,14 @@ func (r *replay) blobsIn(gen *generation, p *sealed, m *marker) error {
 	if unknown != nil {
 		return r.absorb(unknown)
 	}
-	r.end(gen, end.next)
-	return r.journal(gen, p, end)
+	r.end(ed, end.next)
+	return r.journal(ed, p, end)
 }
 
-// end checks that the last blob replayed from gen was want-1.
-func (r *replay) end(gen *generation, want uint64) {
+// end checks that the last blob replayed from ed was want-1.
+func (r *replay) end(ed *edition, want uint64) {
 	if r.next != want {
-		r.suspectAll(&CorruptionError{File: gen.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
+		r.suspectAll(&CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
 		r.next = want
 	}
 }
@@ -149,8 +149,8 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	}
 }
 
-// stateIn reads the state records and the marker of gen. Damaged pages are reported to found.
-func (r *replay) stateIn(gen *generation, p *sealed) (stateValues, error) {
+// stateIn reads the state records and the marker of ed. Damaged pages are reported to found.
+func (r *replay) stateIn(ed *edition, p *sealed) (stateValues, error) {
 	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
 	if err = r.absorb(err); err != nil || !ok {
@@ -159,43 +159,43 @@ func (r *replay) stateIn(gen *generation, p *sealed) (stateValues, error) {
 	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {
 		return records.put(k, v)
 	}, Bad: func(d *boltfile.Damage) error { // align finds out which records are missing
-		r.found(Corrupted{Err: &CorruptionError{File: gen.path, Key: d.Key, Detail: d.Detail}})
+		r.found(Corrupted{Err: &CorruptionError{File: ed.path, Key: d.Key, Detail: d.Detail}})
 		return nil
 	}}
 	return records, w.Walk(root)
 }
 
-// begin aligns the index with the state records of gen and returns the decoded marker. If the marker is unreadable it returns
-// nil, and gen cannot be replayed.
-func (r *replay) begin(gen *generation, records stateValues) (*marker, error) {
-	m, bad := decodeMarker(records[string(markerKey)], gen.num)
+// begin aligns the index with the state records of ed and returns the decoded marker. If the marker is unreadable it returns
+// nil, and ed cannot be replayed.
+func (r *replay) begin(ed *edition, records stateValues) (*marker, error) {
+	m, bad := decodeMarker(records[string(markerKey)], ed.num)
 	switch {
 	case bad != nil:
-		r.suspectAll(&CorruptionError{File: gen.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
+		r.suspectAll(&CorruptionError{File: ed.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
 		r.broken = r.allSuspect
 		return nil, nil
 	case !m.known():
-		return nil, &FormatError{File: gen.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
+		return nil, &FormatError{File: ed.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
 	}
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records settle both.
-		r.allSuspect = &CorruptionError{File: gen.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
+		r.allSuspect = &CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
-	r.align(gen, &m, records)
+	r.align(ed, &m, records)
 	r.next, r.broken = m.base, nil
-	r.gens = append(r.gens, gen)
+	r.editions = append(r.editions, ed)
 	return &m, nil
 }
 
 // align sets each group to its state record, and drops the groups that the marker does not list.
-func (r *replay) align(gen *generation, m *marker, records stateValues) {
-	oldest := r.next == 0 && len(r.gens) == 0
+func (r *replay) align(ed *edition, m *marker, records stateValues) {
+	oldest := r.next == 0 && len(r.editions) == 0
 	for _, id := range m.groups {
 		g := r.groups[id]
-		rec, bad := decodeGroupRecord(records[string(groupKey(id))], gen.num, id)
+		rec, bad := decodeGroupRecord(records[string(groupKey(id))], ed.num, id)
 		if bad != nil {
-			damage := &CorruptionError{File: gen.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
+			damage := &CorruptionError{File: ed.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
 			if g == nil {
 				r.groups[id] = newGroup(id, wire.Membership{})
 				r.suspect(id, damage)
@@ -210,8 +210,8 @@ func (r *replay) align(gen *generation, m *marker, records stateValues) {
 			r.groups[id] = g
 		} else if !oldest && r.trusted(id) && !agrees(g, &rec) {
 			r.suspect(id, &CorruptionError{
-				File: gen.path, Key: fmt.Sprintf("s/%d", id),
-				Detail: "the state differs from what the generations before came to",
+				File: ed.path, Key: fmt.Sprintf("s/%d", id),
+				Detail: "the state differs from what the editions before came to",
 			})
 		}
 		g.reconcile(&rec, r.counts)
@@ -269,7 +269,7 @@ func (g *group) cutForeign(next *group, counts spanCounts) {
 
 // blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
 // blobs are still read, because they may hold the only trace of a group.
-func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
+func (r *replay) blob(ed *edition, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
 			return err
@@ -281,7 +281,7 @@ func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 	}
 	if seq != r.next {
 		r.suspectAll(&CorruptionError{
-			File: gen.path, Key: blobName(r.next),
+			File: ed.path, Key: blobName(r.next),
 			Detail: fmt.Sprintf("blob is missing, %d follows", seq),
 		})
 		if seq < r.next || seq >= end {
@@ -290,12 +290,12 @@ func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 	}
 	r.next = seq + 1
 	r.blobs++
-	gen.data += int64(len(value))
-	for _, d := range readBlob(value, gen.num, seq, func(rec record) { r.record(gen, seq, &rec) }) {
+	ed.data += int64(len(value))
+	for _, d := range readBlob(value, ed.num, seq, func(rec record) { r.record(ed, seq, &rec) }) {
 		if d.version != 0 {
-			return &FormatError{File: gen.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
+			return &FormatError{File: ed.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
-		damage := &CorruptionError{File: gen.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
+		damage := &CorruptionError{File: ed.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
 		switch {
 		case d.harmless:
 			r.found(Corrupted{Err: damage, Harmless: true})
@@ -313,19 +313,19 @@ func (r *replay) blob(gen *generation, end uint64, key, value []byte) error {
 }
 
 // record replays one verified record.
-func (r *replay) record(gen *generation, seq uint64, rec *record) {
+func (r *replay) record(ed *edition, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
 	if rec.moved {
 		if g != nil && g.err == nil {
-			g.place(rec.span(gen.num, seq), r.counts)
+			g.place(rec.span(ed.num, seq), r.counts)
 		}
 		return
 	}
 	if g == nil && !u.Create {
 		g = newGroup(u.Group, wire.Membership{})
 		r.groups[u.Group] = g
-		r.suspect(u.Group, &CorruptionError{File: gen.path, Key: blobName(seq), Detail: "record of a group never created"})
+		r.suspect(u.Group, &CorruptionError{File: ed.path, Key: blobName(seq), Detail: "record of a group never created"})
 	}
 	if u.Drop {
 		g.drop(r.counts)
@@ -339,7 +339,7 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 	}
 	if err := shape.Apply(u); err != nil {
 		if g == nil || r.trusted(u.Group) && g.err == nil {
-			r.suspect(u.Group, &CorruptionError{File: gen.path, Key: blobName(seq), Detail: err.Error()})
+			r.suspect(u.Group, &CorruptionError{File: ed.path, Key: blobName(seq), Detail: err.Error()})
 		}
 		return
 	}
@@ -347,14 +347,14 @@ func (r *replay) record(gen *generation, seq uint64, rec *record) {
 		g = newGroup(u.Group, u.Membership)
 		r.groups[u.Group] = g
 	}
-	g.apply(rec, gen.num, seq, r.counts)
+	g.apply(rec, ed.num, seq, r.counts)
 }
 
 // close closes the files of a replay that no Store takes over.
 func (r *replay) close() {
-	for _, g := range r.gens {
-		if g.source != nil {
-			g.source.retire()
+	for _, ed := range r.editions {
+		if ed.source != nil {
+			ed.source.retire()
 		}
 	}
 }
@@ -383,8 +383,8 @@ func (r *replay) verdict(g *group) error {
 		return nil
 	}
 	damage := &CorruptionError{Key: "j", Groups: []wire.GroupID{g.id}}
-	if len(r.gens) > 0 {
-		damage.File = r.gens[0].path
+	if len(r.editions) > 0 {
+		damage.File = r.editions[0].path
 	}
 	if cause := cmp.Or(r.causes[g.id], r.anyCause); cause != nil {
 		c := *cause

@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outcome is the result of prepareGeneration.
+// outcome is the result of prepareEdition.
 type outcome struct {
-	next *generation
+	next *edition
 	err  error
 }
 
@@ -25,7 +25,7 @@ type housekeeper struct {
 	work    sync.WaitGroup
 	ready   chan outcome
 	pending bool
-	spare   *generation
+	spare   *edition
 	// renew requests a rotation before the active file is full.
 	renew bool
 }
@@ -39,21 +39,21 @@ func (h *housekeeper) prepare(s *Store) {
 	s.writer.last++
 	num := s.writer.last
 	h.work.Go(func() {
-		next, err := prepareGeneration(&s.opts, &s.stats, num)
+		next, err := prepareEdition(&s.opts, &s.stats, num)
 		h.ready <- outcome{next, err}
 	})
 }
 
-// prepareGeneration makes the empty files of a generation. On failure it removes them; a later commit retries with the next number.
-func prepareGeneration(o *Options, stats *counters, num uint32) (_ *generation, err error) {
-	path := filepath.Join(o.Dir, genName(num))
+// prepareEdition makes the empty files of an edition. On failure it removes them; a later commit retries with the next number.
+func prepareEdition(o *Options, stats *counters, num uint32) (_ *edition, err error) {
+	path := filepath.Join(o.Dir, editionName(num))
 	a := &active{num: num, path: path, files: o.files, stats: stats, feeding: make(chan struct{}, 1)}
 	if a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL); err != nil {
 		return nil, err
 	}
 	if a.ring, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
 		// This syncs the directory, and so the journal's name too.
-		a.db, err = createGeneration(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
+		a.db, err = createEdition(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
@@ -67,7 +67,7 @@ func prepareGeneration(o *Options, stats *counters, num uint32) (_ *generation, 
 	if err != nil {
 		return nil, errors.Join(err, a.file.Close(), absent(o.files, path), absent(o.files, path+tmpSuffix), absent(o.files, journalPath(path)))
 	}
-	return &generation{num: num, path: path, source: newSource(a, nil)}, nil
+	return &edition{num: num, path: path, source: newSource(a, nil)}, nil
 }
 
 // resize sets the length of the file and makes it durable.
@@ -88,18 +88,18 @@ func (h *housekeeper) collect(s *Store) error {
 	h.pending = false
 	h.spare = o.next
 	if o.err != nil {
-		s.opts.Events(HousekeepingFailed{What: "prepare the next generation", Err: o.err})
+		s.opts.Events(HousekeepingFailed{What: "prepare the next edition", Err: o.err})
 	}
 	return o.err
 }
 
 // takeOver returns the new file if the coming commit should rotate, and otherwise nil. The file stays the spare until switchTo.
-func (h *housekeeper) takeOver(s *Store) (*generation, error) {
+func (h *housekeeper) takeOver(s *Store) (*edition, error) {
 	w := &s.writer
-	if w.gen == nil {
+	if w.edition == nil {
 		return h.first(s)
 	}
-	rotate, size := s.opts.RotateBytes, w.gen.source.active.size()
+	rotate, size := s.opts.RotateBytes, w.edition.source.active.size()
 	due := size >= rotate || h.renew
 	if !due && size < rotate/2 {
 		return nil, nil
@@ -115,8 +115,8 @@ func (h *housekeeper) takeOver(s *Store) (*generation, error) {
 	return h.spare, nil
 }
 
-// first returns the file for the first commit after Open. A full disk does not fence the store, because nothing was written yet.
-func (h *housekeeper) first(s *Store) (*generation, error) {
+// first returns the file for the first commit after Open. A full disk does not halt the store, because nothing was written yet.
+func (h *housekeeper) first(s *Store) (*edition, error) {
 	err := h.collect(s)
 	if err != nil || h.spare == nil {
 		h.prepare(s)
@@ -126,7 +126,7 @@ func (h *housekeeper) first(s *Store) (*generation, error) {
 	case diskspace.Full(err):
 		return nil, fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	case err != nil:
-		return nil, s.fenceOff(err)
+		return nil, s.halt(err)
 	}
 	return h.spare, nil
 }
@@ -146,18 +146,18 @@ func (h *housekeeper) stop(s *Store) error {
 	return err
 }
 
-// switchTo makes next the active generation, after its first commit, and has the last one sealed.
-func (s *Store) switchTo(next *generation) {
+// switchTo makes next the active edition, after its first commit, and has the last one sealed.
+func (s *Store) switchTo(next *edition) {
 	w := &s.writer
-	last := w.gen
+	last := w.edition
 	s.mu.Lock()
 	if last != nil {
 		last.bytes = last.source.active.size()
 	}
-	s.mu.gens[next.num] = next
+	s.mu.editions[next.num] = next
 	s.mu.Unlock()
 	w.order = append(w.order, next)
-	w.gen = next
+	w.edition = next
 	s.house.spare, s.house.renew = nil, false
 	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
@@ -170,37 +170,37 @@ func (s *Store) switchTo(next *generation) {
 	}
 }
 
-// seal finishes a generation, and switches its reads from bbolt to preads.
-func (s *Store) seal(gen *generation, a *active) {
+// seal finishes an edition, and switches its reads from bbolt to preads.
+func (s *Store) seal(ed *edition, a *active) {
 	var p *sealed
 	err := a.finish()
 	if err == nil {
-		p, err = openSealed(s.opts.files, gen.path)
+		p, err = openSealed(s.opts.files, ed.path)
 	}
 	if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
 		return
 	}
 	if err == nil {
-		if err = p.locate(gen.base); err != nil {
+		if err = p.locate(ed.base); err != nil {
 			err = errors.Join(err, p.Close())
 		}
 	}
 	if err != nil { // readers stay with bbolt
-		s.opts.Events(HousekeepingFailed{What: "seal " + gen.path, Err: err})
+		s.opts.Events(HousekeepingFailed{What: "seal " + ed.path, Err: err})
 		return
 	}
 	next := newSource(nil, p)
 	s.mu.Lock()
-	old := gen.source
-	if s.mu.gens[gen.num] == gen {
-		gen.source = next
+	old := ed.source
+	if s.mu.editions[ed.num] == ed {
+		ed.source = next
 	} else { // unlinked meanwhile
 		old = next
 	}
 	s.mu.Unlock()
 	old.retire()
-	if err := cutToLength(gen.path, p.Bytes()); err != nil {
-		s.opts.Events(HousekeepingFailed{What: "cut " + gen.path, Err: err})
+	if err := cutToLength(ed.path, p.Bytes()); err != nil {
+		s.opts.Events(HousekeepingFailed{What: "cut " + ed.path, Err: err})
 	}
 }
 
@@ -212,7 +212,7 @@ func cutToLength(path string, size int64) error {
 	return nil
 }
 
-// unlinkUnneeded removes the oldest generations that hold no live entry, and returns their number. It never leaves a gap, so the
+// unlinkUnneeded removes the oldest editions that hold no live entry, and returns their number. It never leaves a gap, so the
 // rest can be replayed from its first state records.
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
@@ -227,29 +227,29 @@ func (s *Store) unlinkUnneeded() int {
 	w.order = slices.Clone(w.order[n:])
 	sources := make([]*source, n)
 	s.mu.Lock()
-	for i, g := range gone {
-		delete(s.mu.gens, g.num)
-		sources[i] = g.source
+	for i, ed := range gone {
+		delete(s.mu.editions, ed.num)
+		sources[i] = ed.source
 	}
 	s.mu.Unlock()
 	s.house.work.Go(func() { s.unlink(gone, sources) })
 	return n
 }
 
-func (s *Store) unlink(gone []*generation, sources []*source) {
+func (s *Store) unlink(gone []*edition, sources []*source) {
 	var errs []error
-	for i, g := range gone {
+	for i, ed := range gone {
 		sources[i].retire()
-		errs = append(errs, s.opts.files.remove(g.path))
-		s.opts.Events(Unlinked{Generation: g.num, Bytes: g.bytes})
+		errs = append(errs, s.opts.files.remove(ed.path))
+		s.opts.Events(Unlinked{Generation: ed.num, Bytes: ed.bytes})
 	}
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
-	for _, g := range gone { // journals go last: a file without its journal would count as damaged
+	for _, ed := range gone { // journals go last: a file without its journal would count as damaged
 		if errors.Join(errs...) == nil {
-			errs = append(errs, absent(s.opts.files, journalPath(g.path)))
+			errs = append(errs, absent(s.opts.files, journalPath(ed.path)))
 		}
 	}
 	if err := errors.Join(errs...); err != nil { // the next start removes them
-		s.opts.Events(HousekeepingFailed{What: "remove old generations", Err: err})
+		s.opts.Events(HousekeepingFailed{What: "remove old editions", Err: err})
 	}
 }

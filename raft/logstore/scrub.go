@@ -69,7 +69,7 @@ func (s *Store) inspect(pace func(n int) error) (lost []loss, renew bool, found 
 	r := newReplay(s.opts.files, func(c Corrupted) { found = append(found, c) })
 	defer r.close()
 	r.pace = pace
-	for i := range f.gens {
+	for i := range f.editions {
 		if err := f.replay(r, i); err != nil {
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
@@ -90,10 +90,10 @@ func (s *Store) renew() {
 
 // frozen is the log at one moment: its files, its end, and the state that a replay should arrive at.
 type frozen struct {
-	gens    []generation // by number, their sources acquired
-	next    uint64       // sequence after the last blob
-	groups  map[wire.GroupID]*group
-	records map[wire.GroupID]groupRecord
+	editions []edition // by number, their sources acquired
+	next     uint64    // sequence after the last blob
+	groups   map[wire.GroupID]*group
+	records  map[wire.GroupID]groupRecord
 }
 
 // freeze captures the log's state and keeps its files open until release.
@@ -104,14 +104,14 @@ func (s *Store) freeze() (*frozen, error) {
 		return nil, ErrClosed
 	}
 	f := &frozen{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
-	for _, g := range s.mu.gens {
-		if g.base >= f.next {
+	for _, ed := range s.mu.editions {
+		if ed.base >= f.next {
 			continue // its first commit is not visible yet
 		}
-		g.source.acquire()
-		f.gens = append(f.gens, *g)
+		ed.source.acquire()
+		f.editions = append(f.editions, *ed)
 	}
-	slices.SortFunc(f.gens, func(a, b generation) int { return cmp.Compare(a.num, b.num) })
+	slices.SortFunc(f.editions, func(a, b edition) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
 		f.groups[id], f.records[id] = g, g.record()
 	}
@@ -119,36 +119,36 @@ func (s *Store) freeze() (*frozen, error) {
 }
 
 func (f *frozen) release() {
-	for i := range f.gens {
-		f.gens[i].source.release()
+	for i := range f.editions {
+		f.editions[i].source.release()
 	}
 }
 
-// replay replays generation i.
+// replay replays edition i.
 func (f *frozen) replay(r *replay, i int) error {
-	g := &f.gens[i]
-	gen := &generation{num: g.num, path: g.path, bytes: g.bytes}
-	if g.source.active == nil {
-		err := r.file(g.num, g.path)        // opened anew: its meta pages are checked then
+	ed := &f.editions[i]
+	replayed := &edition{num: ed.num, path: ed.path, bytes: ed.bytes}
+	if ed.source.active == nil {
+		err := r.file(ed.num, ed.path)      // opened anew: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
-			_, err = r.content(gen, &sealed{File: g.source.file.File, journal: g.source.file.journal}) // a separate table of blobs, because readers use the source's
+			_, err = r.content(replayed, &sealed{File: ed.source.file.File, journal: ed.source.file.journal}) // a separate table of blobs, because readers use the source's
 		}
 		return err
 	}
 	end := f.next
-	if i+1 < len(f.gens) { // an older file that is not sealed
-		end = f.gens[i+1].base
+	if i+1 < len(f.editions) { // an older file that is not sealed
+		end = f.editions[i+1].base
 	}
-	return f.active(r, gen, g.source.active, g.base, end)
+	return f.active(r, replayed, ed.source.active, ed.base, end)
 }
 
-// active replays a generation through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
-func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64) error {
+// active replays an edition through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
+func (f *frozen) active(r *replay, ed *edition, a *active, base, end uint64) error {
 	records := stateValues{}
 	_ = r.absorb(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
-	m, err := r.begin(gen, records)
+	m, err := r.begin(ed, records)
 	if m == nil || err != nil {
 		return err
 	}
@@ -162,18 +162,18 @@ func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64)
 		if len(blob) == 0 || err != nil {
 			continue // the next r.blob or r.end reports the gap
 		}
-		if err := r.blob(gen, end, sequenceKey(seq), blob); err != nil {
+		if err := r.blob(ed, end, sequenceKey(seq), blob); err != nil {
 			return err
 		}
 	}
-	r.end(gen, end)
+	r.end(ed, end)
 	// Feeding bbolt from memory supersedes whatever has rotted in the journal. The next commit reports a failure.
-	// If the tree is damaged, a feed could fence the store before a rotation repairs it.
+	// If the tree is damaged, a feed could halt the store before a rotation repairs it.
 	if r.allSuspect == nil {
 		_ = a.feed(extras{})
 	}
 	return r.absorb(a.view("e", func(tx *bolt.Tx) error {
-		_, err := decodeEnding(tx.Bucket(bucketEnding).Get(endingKey), gen, uint64(tx.ID()))
+		_, err := decodeEnding(tx.Bucket(bucketEnding).Get(endingKey), ed, uint64(tx.ID()))
 		return err
 	}))
 }
@@ -182,8 +182,8 @@ func (f *frozen) active(r *replay, gen *generation, a *active, base, end uint64)
 // renew is true if the end of the log has damage that a real new file would supersede.
 func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	renew = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
-	virtual := &generation{num: math.MaxUint32}
-	m := marker{version: formatVersion, gen: virtual.num, base: f.next}
+	virtual := &edition{num: math.MaxUint32}
+	m := marker{version: formatVersion, edition: virtual.num, base: f.next}
 	records := stateValues{}
 	for id, rec := range f.records {
 		m.groups = append(m.groups, id)
@@ -227,7 +227,7 @@ func (s *Store) condemn(lost []loss) map[wire.GroupID]error {
 		}
 		g.damage, out[g.id] = l.err, l.err
 		for i := range g.spans { // they would keep files that nobody can use
-			release(s.writer.counts, g.spans[i].gen)
+			release(s.writer.counts, g.spans[i].edition)
 		}
 		g.spans = nil
 	}

@@ -79,12 +79,12 @@ func TestScrub(t *testing.T) {
 	if testenv.Quick() {
 		flips = 40
 	}
-	condemned, renewed, fenced := 0, 0, 0
+	condemned, renewed, halted := 0, 0, 0
 	// bbolt's layout differs from run to run, so flips go on until both kinds of damage were seen.
 	for i := 0; i < flips || i < 1000 && (condemned == 0 || renewed == 0); i++ {
 		dir := filepath.Join(t.TempDir(), "log")
 		s, bounds := lived(t, dir)
-		names := generations(t, dir)
+		names := editionFiles(t, dir)
 		what := flip(t, names[rng.IntN(len(names))], rng, i)
 		res, err := s.Scrub(t.Context(), unpaced)
 		if err != nil {
@@ -106,7 +106,7 @@ func TestScrub(t *testing.T) {
 			}
 		}
 		if err := s.Commit([]wire.LogUpdate{made(100)}); errors.Is(err, wire.ErrFenced) {
-			fenced++
+			halted++
 			continue // bbolt has met the damage: the node stops
 		} else if err != nil {
 			t.Fatalf("%s: %v", what, err)
@@ -135,7 +135,7 @@ func TestScrub(t *testing.T) {
 		s.Close()
 		os.RemoveAll(dir)
 	}
-	t.Logf("%d flips: %d groups damaged, %d files renewed, %d fenced", flips, condemned, renewed, fenced)
+	t.Logf("%d flips: %d groups damaged, %d files renewed, %d halted", flips, condemned, renewed, halted)
 	if condemned == 0 || renewed == 0 {
 		t.Error("no flip hit what it should")
 	}
@@ -255,7 +255,7 @@ func TestSpaceReturnsAfterRot(t *testing.T) {
 func rot(t *testing.T, dir string, data []byte) {
 	t.Helper()
 	hit := false
-	for _, name := range generations(t, dir) {
+	for _, name := range editionFiles(t, dir) {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)

@@ -18,7 +18,7 @@ func TestRottenKeyHidesNoEarlierBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Close()
-	p, err := openSealed(s.opts.files, filepath.Join(s.opts.Dir, genName(1)))
+	p, err := openSealed(s.opts.files, filepath.Join(s.opts.Dir, editionName(1)))
 	if err != nil {
 		t.Fatal(err)
 	}

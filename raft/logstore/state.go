@@ -10,10 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Bucket "s" of a generation holds the state of every group as it was when the generation began: one record
-// for each group and a marker that lists them. All are written by the transaction of the generation's first
+// Bucket "s" of an edition holds the state of every group as it was when the edition began: one record
+// for each group and a marker that lists them. All are written by the transaction of the edition's first
 // blob, so they are there together or not at all. A value is {CRC32C u32, payload}; the scope of the checksum
-// begins with generation and key. docs/format.md has the fields.
+// begins with edition and key. docs/format.md has the fields.
 
 const (
 	// formatVersion stands in the marker. A program that knows no journal refuses it, and so cannot overlook one.
@@ -37,11 +37,11 @@ type termRun struct {
 	term  wire.Term
 }
 
-// marker opens a generation.
+// marker opens an edition.
 type marker struct {
 	version uint64
-	gen     uint32
-	// base is the sequence of the generation's first blob, tx the transaction that wrote it.
+	edition uint32
+	// base is the sequence of the edition's first blob, tx the transaction that wrote it.
 	base   uint64
 	tx     uint64
 	groups []wire.GroupID
@@ -49,7 +49,7 @@ type marker struct {
 
 func (m *marker) known() bool { return m.version == formatVersion || m.version == formatWithoutJournal }
 
-// groupRecord is one group's state at the beginning of a generation.
+// groupRecord is one group's state at the beginning of an edition.
 type groupRecord struct {
 	state wire.GroupState
 	runs  []termRun
@@ -59,7 +59,7 @@ type groupRecord struct {
 
 func groupKey(g wire.GroupID) []byte { return binary.BigEndian.AppendUint64([]byte{'g'}, uint64(g)) }
 
-// stateValues is the content of a generation's state bucket, by key.
+// stateValues is the content of an edition's state bucket, by key.
 type stateValues map[string][]byte
 
 func (s stateValues) put(key, value []byte) error {
@@ -69,25 +69,25 @@ func (s stateValues) put(key, value []byte) error {
 
 func sequenceKey(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 
-func stateSum(gen uint32, key, payload []byte) uint32 {
+func stateSum(ed uint32, key, payload []byte) uint32 {
 	var place [8]byte
-	binary.BigEndian.PutUint64(place[:], uint64(gen))
+	binary.BigEndian.PutUint64(place[:], uint64(ed))
 	sum := crc32.Update(crc32.Update(0, castagnoli, place[:]), castagnoli, key)
 	return crc32.Update(sum, castagnoli, payload)
 }
 
 // seal puts the checksum into the first four bytes of value, whose payload follows them.
-func seal(value []byte, gen uint32, key []byte) []byte {
-	binary.BigEndian.PutUint32(value, stateSum(gen, key, value[4:]))
+func seal(value []byte, ed uint32, key []byte) []byte {
+	binary.BigEndian.PutUint32(value, stateSum(ed, key, value[4:]))
 	return value
 }
 
 // unseal verifies value and returns its payload.
-func unseal(value []byte, gen uint32, key []byte) ([]byte, *blobDamage) {
+func unseal(value []byte, ed uint32, key []byte) ([]byte, *blobDamage) {
 	if len(value) < 4 {
 		return nil, &blobDamage{what: "state record too short"}
 	}
-	want, got := binary.BigEndian.Uint32(value), stateSum(gen, key, value[4:])
+	want, got := binary.BigEndian.Uint32(value), stateSum(ed, key, value[4:])
 	if want != got {
 		return nil, &blobDamage{what: "state record", want: want, got: got}
 	}
@@ -97,18 +97,18 @@ func unseal(value []byte, gen uint32, key []byte) ([]byte, *blobDamage) {
 func appendMarker(m *marker) []byte {
 	dst := make([]byte, 4, 64+9*len(m.groups))
 	dst = wire.AppendUint(dst, m.version)
-	dst = wire.AppendUint(dst, uint64(m.gen))
+	dst = wire.AppendUint(dst, uint64(m.edition))
 	dst = wire.AppendUint(dst, m.base)
 	dst = wire.AppendUint(dst, m.tx)
 	dst = wire.AppendArray(dst, len(m.groups))
 	for _, g := range m.groups {
 		dst = wire.AppendUint(dst, uint64(g))
 	}
-	return seal(dst, m.gen, markerKey)
+	return seal(dst, m.edition, markerKey)
 }
 
-func decodeMarker(value []byte, gen uint32) (marker, *blobDamage) {
-	payload, bad := unseal(value, gen, markerKey)
+func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
+	payload, bad := unseal(value, ed, markerKey)
 	if bad != nil {
 		return marker{}, bad
 	}
@@ -117,7 +117,7 @@ func decodeMarker(value []byte, gen uint32) (marker, *blobDamage) {
 	if r.Err() == nil && !m.known() {
 		return m, nil // the caller looks at the version first
 	}
-	m.gen = uint32(r.UintMax(1<<32 - 1))
+	m.edition = uint32(r.UintMax(1<<32 - 1))
 	m.base = r.Uint()
 	m.tx = r.Uint()
 	n := r.ArrayLen(maxGroupsPerStore)
@@ -125,13 +125,13 @@ func decodeMarker(value []byte, gen uint32) (marker, *blobDamage) {
 	for range n {
 		m.groups = append(m.groups, wire.GroupID(r.UintMax(wire.MaxNumber)))
 	}
-	if err := r.Done(); err != nil || m.gen != gen || m.base == 0 || !slices.IsSorted(m.groups) {
+	if err := r.Done(); err != nil || m.edition != ed || m.base == 0 || !slices.IsSorted(m.groups) {
 		return marker{}, &blobDamage{what: fmt.Sprintf("marker does not decode: %v", err)}
 	}
 	return m, nil
 }
 
-func appendGroupRecord(gen uint32, rec *groupRecord) []byte {
+func appendGroupRecord(ed uint32, rec *groupRecord) []byte {
 	s := &rec.state
 	dst := make([]byte, 4, 128)
 	dst = wire.AppendUint(dst, stateVersion)
@@ -147,11 +147,11 @@ func appendGroupRecord(gen uint32, rec *groupRecord) []byte {
 		dst = wire.AppendUint(dst, uint64(run.term))
 	}
 	dst = wire.AppendString(dst, rec.reason)
-	return seal(dst, gen, groupKey(s.Group))
+	return seal(dst, ed, groupKey(s.Group))
 }
 
-func decodeGroupRecord(value []byte, gen uint32, group wire.GroupID) (groupRecord, *blobDamage) {
-	payload, bad := unseal(value, gen, groupKey(group))
+func decodeGroupRecord(value []byte, ed uint32, group wire.GroupID) (groupRecord, *blobDamage) {
+	payload, bad := unseal(value, ed, groupKey(group))
 	if bad != nil {
 		bad.group = group
 		return groupRecord{}, bad

@@ -23,7 +23,7 @@ type Stats struct {
 	// PageWrites is the number of bbolt's writes, PageBytes what they wrote, meta pages included.
 	PageWrites uint64
 	PageBytes  uint64
-	// Generations is the number of files in use now, FileBytes what they occupy.
+	// Generations is the number of log files (editions) in use now, FileBytes what they occupy.
 	Generations int
 	FileBytes   int64
 }
@@ -53,12 +53,12 @@ func (s *Store) Stats() Stats {
 	st.Fdatasyncs = s.stats.journalSyncs.Load() + syncsPerTransaction*st.Transactions
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	st.Generations = len(s.mu.gens)
-	for _, g := range s.mu.gens {
-		if a := g.source.active; a != nil {
+	st.Generations = len(s.mu.editions)
+	for _, ed := range s.mu.editions {
+		if a := ed.source.active; a != nil {
 			st.FileBytes += a.size() + a.backlog().journalBytes
 		} else {
-			st.FileBytes += g.bytes
+			st.FileBytes += ed.bytes
 		}
 	}
 	return st

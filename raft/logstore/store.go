@@ -91,12 +91,13 @@ type Store struct {
 	// mu guards the index. It is never held during I/O.
 	mu struct {
 		sync.RWMutex
-		groups map[wire.GroupID]*group
-		gens   map[uint32]*generation
-		closed bool
+		groups   map[wire.GroupID]*group
+		editions map[uint32]*edition
+		closed   bool
 	}
 
-	fence atomic.Pointer[error]
+	// halted is set once, when a write has failed with an unknown outcome. Every later Commit returns that error.
+	halted atomic.Pointer[error]
 	// commits is the sequence of the last durable blob.
 	commits atomic.Uint64
 	stats   counters
@@ -105,12 +106,12 @@ type Store struct {
 
 // writer is what only the committing goroutine touches.
 type writer struct {
-	gen  *generation // the active one; nil before the first commit
-	next uint64
-	last uint32 // highest generation number given out
-	// counts are the spans in each generation; order has the generations from oldest to active.
+	edition *edition // the active one; nil before the first commit
+	next    uint64
+	last    uint32 // highest edition number given out
+	// counts are the spans in each edition; order has the editions from oldest to active.
 	counts spanCounts
-	order  []*generation
+	order  []*edition
 	moving *moving
 	aside  bool // there may be files that were set aside
 	low    bool // entries are being refused for lack of space
@@ -153,9 +154,9 @@ func (s *Store) load() error {
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
 	last, err := r.directory(s.opts.Dir)
 	s.mu.groups = r.groups
-	s.mu.gens = map[uint32]*generation{}
-	for _, g := range r.gens {
-		s.mu.gens[g.num] = g
+	s.mu.editions = map[uint32]*edition{}
+	for _, ed := range r.editions {
+		s.mu.editions[ed.num] = ed
 	}
 	switch {
 	case err != nil:
@@ -165,24 +166,24 @@ func (s *Store) load() error {
 	case r.allSuspect != nil:
 		return r.allSuspect
 	}
-	if err := s.settle(r.gens); err != nil {
+	if err := s.settle(r.editions); err != nil {
 		return err
 	}
 	r.finish()
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
-	for _, g := range r.gens { // the last active one may be longer than it need be
-		if err := cutToLength(g.path, g.source.file.Bytes()); err != nil {
+	for _, ed := range r.editions { // the last active one may be longer than it need be
+		if err := cutToLength(ed.path, ed.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
 	s.writer = writer{
-		next: max(r.next, 1), last: last, counts: r.counts, order: r.gens, shapes: map[wire.GroupID]Shape{},
+		next: max(r.next, 1), last: last, counts: r.counts, order: r.editions, shapes: map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
 	if s.writer.aside = true; r.newly {
-		s.setAside(r.gens)
+		s.setAside(r.editions)
 	}
 	s.clearAside()
 	s.chooseDrain()
@@ -195,15 +196,15 @@ func (s *Store) load() error {
 // a journal, only in the page cache. After a failed sync Linux even marks the pages clean, so they are rewritten as well as synced.
 //
 // The directory is synced too. The removal of a bbolt file must be durable before Open removes its journal.
-func (s *Store) settle(gens []*generation) (err error) {
-	for i, g := range gens {
-		p, newest := g.source.file, i == len(gens)-1
+func (s *Store) settle(editions []*edition) (err error) {
+	for i, ed := range editions {
+		p, newest := ed.source.file, i == len(editions)-1
 		if newest || p.journal != nil {
-			err = s.opts.files.settle(g.path, p.MetaAt(), boltfile.PageSize)
+			err = s.opts.files.settle(ed.path, p.MetaAt(), boltfile.PageSize)
 		}
 		if n := len(p.journalled); err == nil && newest && n > 0 {
 			last := p.journalled[n-1]
-			err = s.opts.files.settle(journalPath(g.path), last.Off, journal.Room(last.Len))
+			err = s.opts.files.settle(journalPath(ed.path), last.Off, journal.Room(last.Len))
 		}
 		if err != nil {
 			return fmt.Errorf("sync what the last process wrote: %w", err)
@@ -225,9 +226,9 @@ func (s *Store) removeAll(paths []string) error {
 }
 
 func (s *Store) opened(r *replay) {
-	e := Opened{Groups: len(r.groups), Generations: len(r.gens), Blobs: r.blobs}
-	for _, g := range r.gens {
-		e.Bytes += g.bytes
+	e := Opened{Groups: len(r.groups), Generations: len(r.editions), Blobs: r.blobs}
+	for _, ed := range r.editions {
+		e.Bytes += ed.bytes
 	}
 	for _, st := range s.Groups() {
 		if st.Err != nil {
@@ -269,10 +270,10 @@ func (s *Store) Close() error {
 
 // finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full disk the journal stays.
 func (s *Store) finishActive() error {
-	if s.writer.gen == nil || s.Fenced() != nil {
+	if s.writer.edition == nil || s.Fenced() != nil {
 		return nil
 	}
-	a := s.writer.gen.source.active
+	a := s.writer.edition.source.active
 	switch err := a.finish(); {
 	case errors.Is(err, wire.ErrNoSpace):
 		return nil
@@ -286,8 +287,8 @@ func (s *Store) finishActive() error {
 func (s *Store) closeSources() error {
 	s.mu.Lock()
 	var sources []*source
-	for _, g := range s.mu.gens {
-		sources = append(sources, g.source)
+	for _, ed := range s.mu.editions {
+		sources = append(sources, ed.source)
 	}
 	s.mu.Unlock()
 	var errs []error

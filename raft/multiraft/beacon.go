@@ -21,18 +21,21 @@ type beacons struct {
 	peers []*peer // by rising id
 }
 
-// peer is what the beacons say about another node.
+// peer is what this node knows of another one from the beacons in both directions.
 type peer struct {
-	id     wire.NodeID
-	shared int            // replicas here that have it as a member; it gets beacons while there are any
-	raised uint64         // alarms for it, sent or not
-	unsent []wire.GroupID // the last of them
+	id wire.NodeID
 
-	boot   uint64 // of its last beacon
-	alarms uint64 // its alarms that were acted on
-	silent int    // ticks since its last beacon
-	alive  bool   // beacons pass in both directions
-	mute   bool   // it has connected and sent no beacon since, so it may not know them
+	// What this node sends.
+	shared int            // replicas here that have the peer as a member; it gets beacons while there are any
+	raised uint64         // wake-ups for the peer since this process started, sent or not
+	unsent []wire.GroupID // the groups of the latest of those, which leave with the next tick
+
+	// What this node has heard.
+	boot     uint64 // names the process that sent the last beacon
+	received uint64 // that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
+	silent   int    // ticks since the last beacon
+	alive    bool   // beacons pass in both directions
+	mute     bool   // it has connected and sent no beacon since, so it may be a version without beacons
 }
 
 // peer returns the record of node id, and makes one if necessary. The caller holds the lock.
@@ -67,8 +70,9 @@ func (b *beacons) share(g *group, members []wire.NodeID) {
 	}
 }
 
-// alarm has the next beacons wake g's other members. Only g's worker calls it.
-func (b *beacons) alarm(g *group) {
+// wakeMembers raises a wake-up for each of g's other members. The next beacons carry them, and wake g on those nodes. Only g's
+// worker calls it.
+func (b *beacons) wakeMembers(g *group) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, n := range g.rest.members {
@@ -98,12 +102,12 @@ func (b *beacons) tick() {
 			n++
 		}
 		b.e.stats.beacons.Add(1)
-		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n]) // the next beacon's count reveals lost alarms
+		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n]) // the next beacon's count reveals lost wake-ups
 		out = out[n:]
 	}
 }
 
-// appendBeacons appends p's unsent alarms, or else a plain beacon.
+// appendBeacons appends p's unsent wake-ups, or else a plain beacon.
 // A peer that sends beacons gets them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	beacon := wire.Beacon{Boot: b.boot, Alarms: p.raised - uint64(len(p.unsent))}
@@ -124,7 +128,7 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 // serves reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
 func (e *Engine) serves() bool {
 	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout }
-	return !e.fenced.Load() && !slices.ContainsFunc(e.workers, hangs)
+	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 
 // hear takes in a beacon.
@@ -138,15 +142,15 @@ func (b *beacons) hear(from wire.NodeID, beacon wire.Beacon) {
 	switch {
 	case beacon.Boot != p.boot:
 		b.setAlive(p, false) // a new process leads nothing
-		p.boot, p.alarms = beacon.Boot, 0
-	case beacon.Alarms == p.alarms+1 && beacon.Wake != 0:
+		p.boot, p.received = beacon.Boot, 0
+	case beacon.Alarms == p.received+1 && beacon.Wake != 0:
 		if g := b.e.lookup(beacon.Wake); g != nil {
 			g.w.inbox.order(func(w *worker) { w.recheck(g, from) })
 		}
-	case beacon.Alarms > p.alarms: // the lost alarms may have named any group
+	case beacon.Alarms > p.received: // the lost wake-ups may have named any group
 		b.forAllGroups((*worker).recheck, from)
 	}
-	p.alarms, p.silent, p.mute = max(p.alarms, beacon.Alarms), 0, false
+	p.received, p.silent, p.mute = max(p.received, beacon.Alarms), 0, false
 	b.setAlive(p, beacon.Hears == b.boot)
 }
 

@@ -57,8 +57,8 @@ func (w *worker) proposeClosing(p *proposal) {
 	if !p.take() {
 		return
 	}
-	if w.fenced {
-		p.settle(Result{}, g.errorf(wire.CodeStorage, "the log is fenced"))
+	if w.halted {
+		p.settle(Result{}, g.logHalted())
 		return
 	}
 	proposed := false

@@ -102,7 +102,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 func (e *Engine) DropTail(id wire.GroupID) {
 	if g := e.lookup(id); g != nil {
 		g.w.inbox.order(func(w *worker) {
-			if !w.fenced {
+			if !w.halted {
 				w.call(g, func(core *raft.Core) { w.compact(g, core, true) })
 			}
 		})

@@ -64,7 +64,7 @@ func (g *group) condition() Condition {
 // ailment is condition without regard to what the machine has applied: Stalled, Stuck, Slow or Fit.
 func (g *group) ailment() Condition {
 	switch {
-	case g.e.fenced.Load() || g.diskErr() != nil:
+	case g.e.halted.Load() || g.diskErr() != nil:
 		return Stalled
 	case holdsApplier(g.e.calls.stuckNow()[g.id].Method):
 		return Stuck

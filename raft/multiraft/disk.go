@@ -36,31 +36,31 @@ func (e *Engine) Busy() bool {
 	return since != 0 && e.cfg.Now().UnixNano()-since > int64(slowCommit)
 }
 
-// fence stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
+// halt stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
 // differ now, so no group may vote, acknowledge or lead from here. Called by the log writer.
-func (e *Engine) fence(err error) {
-	if e.fenced.Swap(true) {
+func (e *Engine) halt(err error) {
+	if e.halted.Swap(true) {
 		return
 	}
 	e.failure.Store(&err)
 	for _, w := range e.workers {
-		w.inbox.order(func(w *worker) { w.fence() })
+		w.inbox.order(func(w *worker) { w.halt() })
 	}
 	close(e.failedCh)
 	e.emit(LogFenced{Err: err})
 }
 
-// fence silences the groups of one worker. Their last messages ask followers to take over.
-func (w *worker) fence() {
+// halt silences the groups of one worker. Their last messages ask followers to take over.
+func (w *worker) halt() {
 	for _, g := range w.groups {
 		w.lastWord(g)
-		g.standDown(g.errorf(wire.CodeStorage, "the log is fenced"))
+		g.standDown(g.logHalted())
 	}
-	w.fenced = true
+	w.halted = true
 	w.batch.reset()
 }
 
-// lastWord sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a fenced
+// lastWord sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a halted
 // log, because the message claims nothing about the log.
 func (w *worker) lastWord(g *group) {
 	v := g.view.Load()
@@ -73,10 +73,10 @@ func (w *worker) lastWord(g *group) {
 	}
 }
 
-// Failed returns a channel that is closed when the log is fenced: the node must be stopped and started.
+// Failed returns a channel that is closed when the log has halted: the node must be stopped and started.
 func (e *Engine) Failed() <-chan struct{} { return e.failedCh }
 
-// Err returns why the log is fenced, nil while it is not.
+// Err returns why the log has halted, or nil if it has not.
 func (e *Engine) Err() error {
 	if err := e.failure.Load(); err != nil {
 		return *err

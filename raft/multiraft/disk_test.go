@@ -65,9 +65,9 @@ func TestHungDisk(t *testing.T) {
 	})
 }
 
-// A commit error fences the log: the node says so, is silent from then on, and callers get typed errors. No
+// A commit error halts the log: the node says so, is silent from then on, and callers get typed errors. No
 // restart of the node happens, no election is won by it.
-func TestFailedCommitFencesTheNode(t *testing.T) {
+func TestFailedCommitHaltsTheNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2)
 		c.startAll()
@@ -99,22 +99,22 @@ func TestFailedCommitFencesTheNode(t *testing.T) {
 				t.Errorf("stale read of group %d: %v", g, err)
 			}
 			if n := c.leader(g); n.id == old.id {
-				t.Errorf("group %d is led by the fenced node", g)
+				t.Errorf("group %d is led by the halted node", g)
 			}
 			mustPropose(t, c.leader(g).engine, g, "after")
 		}
 		time.Sleep(30 * time.Second)
 		if got := old.port.mu.sends; len(got) != 0 {
-			t.Errorf("the fenced node sent %+v", got[0])
+			t.Errorf("the halted node sent %+v", got[0])
 		}
 		if old.engine.Stats().Up {
-			t.Error("the fenced node calls itself up")
+			t.Error("the halted node calls itself up")
 		}
 	})
 }
 
-// A fenced leader hands over with its last word: nobody waits for an election timeout.
-func TestFencedLeaderHandsOver(t *testing.T) {
+// A halted leader hands over with its last word: nobody waits for an election timeout.
+func TestHaltedLeaderHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()
@@ -184,8 +184,8 @@ func TestCorruptGroupAtStart(t *testing.T) {
 	})
 }
 
-// A fenced node answers a transfer at once, and does not call its core for it.
-func TestTransferOnAFencedNode(t *testing.T) {
+// A halted node answers a transfer at once, and does not call its core for it.
+func TestTransferOnAHaltedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()
@@ -342,8 +342,8 @@ func TestNoSpaceGoesOnVoting(t *testing.T) {
 	})
 }
 
-// What a core had to say when the log was fenced is not said any more.
-func TestFencedCoreIsNotAsked(t *testing.T) {
+// What a core had to say when the log halted is not said any more.
+func TestHaltedCoreIsNotAsked(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	n := c.prepare(1)
 	defer n.engine.Kill()
@@ -352,9 +352,9 @@ func TestFencedCoreIsNotAsked(t *testing.T) {
 	g.core.Campaign() // pre-votes are waiting to leave
 	g.w.activate(g)
 	n.port.mu.record = true
-	n.engine.fence(errors.New("input/output error"))
+	n.engine.halt(errors.New("input/output error"))
 	g.w.turn()
 	if got := n.port.mu.sends; len(got) != 0 {
-		t.Errorf("the fenced node sent %+v", got[0])
+		t.Errorf("the halted node sent %+v", got[0])
 	}
 }

@@ -44,7 +44,7 @@ type Engine struct {
 
 	ready    chan struct{} // closed by the worker of group 0
 	isReady  atomic.Bool
-	fenced   atomic.Bool // by the log writer
+	halted   atomic.Bool // by the log writer
 	full     atomic.Bool // by the log writer
 	failedCh chan struct{}
 	failure  atomic.Pointer[error]
@@ -55,7 +55,7 @@ type Engine struct {
 	end     context.CancelCauseFunc
 	hurry   chan struct{}  // closed by Kill
 	done    chan struct{}  // closed when the goroutines are to return
-	turning sync.WaitGroup // workers and the ticker: they wait for nothing outside
+	looping sync.WaitGroup // workers and the ticker: they wait for nothing outside
 	running sync.WaitGroup // the log writer and the appliers
 	once    struct{ start, hurry, stop sync.Once }
 	stopErr error // written within once.stop
@@ -116,14 +116,14 @@ func (e *Engine) Start() {
 	e.once.start.Do(func() {
 		e.started.Store(true)
 		for _, w := range e.workers {
-			e.turning.Go(func() { w.loop(e.done) })
+			e.looping.Go(func() { w.loop(e.done) })
 		}
 		e.appliers.start()
 		e.running.Go(func() { e.log.loop(e.done) })
 		e.running.Go(func() { e.saver.loop(e.done) })
 		e.running.Go(func() { e.metadataSaver.loop(e.done) })
 		e.running.Go(func() { e.remover.loop(e.done) })
-		e.turning.Go(e.keepTime)
+		e.looping.Go(e.keepTime)
 	})
 }
 

@@ -132,8 +132,8 @@ type SnapshotSent struct {
 	Err   error
 }
 
-// LogFenced says that a commit failed with an unknown outcome: no group acts here any more until the
-// next start.
+// LogFenced says that a commit failed with an unknown outcome. The log has halted: no group acts here any more until the next
+// start. Despite its name, the event has nothing to do with the epoch fence.
 type LogFenced struct{ Err error }
 
 // emit passes ev to Config.Events.

@@ -16,7 +16,7 @@ import (
 //   - those of a group that is being closed. Its last entry can commit only after the ones before it.
 //
 // The updates of one group always stay in order. One that is written leaves the queue: writing it again later could lower a term,
-// and the store would refuse that and fence.
+// and the store would refuse that and halt.
 
 // closingElections is for how many election timeouts after a call of CloseGroup the group may use the reserve.
 const closingElections = 4

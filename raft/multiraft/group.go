@@ -85,7 +85,7 @@ func (g *group) publish(v *view) {
 	old := g.view.Swap(v)
 	if g.rest.slept {
 		g.rest.slept = false
-		g.e.beacons.alarm(g)
+		g.e.beacons.wakeMembers(g)
 	}
 	if v.members.Index != old.members.Index {
 		g.e.beacons.share(g, v.members.Members())
@@ -191,7 +191,7 @@ func (g *group) leaderElsewhere() wire.NodeID {
 
 // reserve is take for a proposal. It also fails while the log or the machine cannot write.
 func (g *group) reserve(n int) error {
-	if g.e.fenced.Load() || g.logFull() {
+	if g.e.halted.Load() || g.logFull() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
 	}
 	if g.stuck.Load() {
@@ -238,6 +238,9 @@ func (g *group) errorf(code wire.Code, format string, args ...any) *wire.Error {
 
 // stopped returns the error for a request that meets a stopped engine.
 func (g *group) stopped() *wire.Error { return &wire.Error{Code: wire.CodeStopped, Group: g.id} }
+
+// logHalted returns the error for a request that meets a log which has failed for good.
+func (g *group) logHalted() *wire.Error { return g.errorf(wire.CodeStorage, "the log has halted") }
 
 // mix hashes numbers into one (splitmix64).
 func mix(xs ...uint64) uint64 {

@@ -47,7 +47,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	}
 	if len(s.refusals) > 0 {
 		e.stats.refusedHere.Add(uint64(len(s.refusals)))
-		if !e.fenced.Load() {
+		if !e.halted.Load() {
 			_ = e.cfg.Transport.Send(from, wire.LaneControl, s.refusals) // it will ask again
 		}
 	}
@@ -143,7 +143,7 @@ func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 }
 
 func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
-	if w.fenced {
+	if w.halted {
 		return
 	}
 	for _, g := range w.groups {

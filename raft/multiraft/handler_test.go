@@ -47,7 +47,7 @@ func TestFullInboxTakesLiveness(t *testing.T) {
 	}
 }
 
-// A refusal is never refused in turn, or two nodes without a group would refuse each other for ever.
+// A refusal is never answered with a refusal, or two nodes without a group would refuse each other for ever.
 func TestRefusalsAreNotRefused(t *testing.T) {
 	var s sorting
 	for kind, want := range map[wire.MessageType]int{wire.MsgGroupRefused: 0, wire.MsgHeartbeat: 1, wire.MsgAppend: 1} {

@@ -554,7 +554,7 @@ func (c *cluster) agreed(g wire.GroupID, leader GroupStatus) bool {
 		if n.engine == nil || n.engine.closing.Load() {
 			continue
 		}
-		if s, ok := n.engine.GroupStatus(g); ok && s.Err == nil && !n.engine.fenced.Load() && c.net.reach(leader.Leader, n.id) != nil &&
+		if s, ok := n.engine.GroupStatus(g); ok && s.Err == nil && !n.engine.halted.Load() && c.net.reach(leader.Leader, n.id) != nil &&
 			(s.Term != leader.Term || s.Leader != leader.Leader) {
 			return false
 		}

@@ -53,7 +53,7 @@ const (
 	// election should wait for its vote.
 	maxCommitBytes = 16 << 20
 
-	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups get their turn.
+	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not wait long.
 	maxApplyBytes = 4 << 20
 
 	// maxReadRounds bounds read index rounds of one group under way at once; reads that come meanwhile

@@ -138,7 +138,7 @@ func (l *logWriter) commit() {
 func (l *logWriter) begin() bool {
 	l.more = l.take()
 	l.began = l.e.cfg.Now()
-	return len(l.writing.turns) > 0 && !l.e.fenced.Load()
+	return len(l.writing.turns) > 0 && !l.e.halted.Load()
 }
 
 // finish writes the batch and tells the workers the outcome.
@@ -166,7 +166,7 @@ func (l *logWriter) finish() {
 		}
 	}
 	if err != nil {
-		l.e.fence(fmt.Errorf("commit %d log updates: %w", len(l.writing.updates), err))
+		l.e.halt(fmt.Errorf("commit %d log updates: %w", len(l.writing.updates), err))
 	}
 }
 

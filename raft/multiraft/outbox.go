@@ -166,7 +166,7 @@ func supersedes(next, m *wire.Message) bool {
 	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 
-// endLingering queues all that lingers if its time is up or the worker stops. A fenced worker is silent.
+// endLingering queues all that lingers if its time is up or the worker stops. A halted worker is silent.
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {
@@ -180,7 +180,7 @@ func (o *outbox) endLingering(w *worker) {
 	for _, b := range o.peers {
 		l := &b.lingering
 		for i := range l.msgs {
-			if l.msgs[i].To != wire.NoNode && !w.fenced {
+			if l.msgs[i].To != wire.NoNode && !w.halted {
 				o.queue(b, &l.msgs[i])
 			}
 		}

@@ -68,8 +68,8 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, query []byte, op op
 // beginRead reserves room for a query and queues it.
 func (r *request) beginRead() error {
 	g, cost := r.g, len(r.data)+commandOverhead
-	if r.op == opQuery && g.e.fenced.Load() {
-		return g.errorf(wire.CodeStorage, "the log is fenced: ask another node")
+	if r.op == opQuery && g.e.halted.Load() {
+		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
 	if err := g.take(cost); err != nil { // not reserve: reads go on when the disk is full
 		return err

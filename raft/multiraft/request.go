@@ -31,13 +31,13 @@ type request struct {
 	onlyHere bool            // it must not be forwarded
 	tell     func(outcome)   // the callback of a Call or a guest for the local answer; nil if wait is used
 
-	g        *group
-	local    *caller     // not nil while the request waits here
-	proposal *proposal   // holds local for opPropose, opChange and opBarrier
-	read     *read       // holds local for opQuery, opQueryStale and opWait
-	hop      wire.NodeID // the node to forward it to, else NoNode
-	turns    int         // how often it was redirected
-	out      outcome     // valid when neither local nor hop is set
+	g         *group
+	local     *caller     // not nil while the request waits here
+	proposal  *proposal   // holds local for opPropose, opChange and opBarrier
+	read      *read       // holds local for opQuery, opQueryStale and opWait
+	hop       wire.NodeID // the node to forward it to, else NoNode
+	redirects int         // how often it was redirected
+	out       outcome     // valid when neither local nor hop is set
 }
 
 // do runs r to its end.
@@ -146,7 +146,7 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 // sent on its way there, and the result is true.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
-	if !ok || r.op != opPropose || r.turns == maxRedirects || refusal.Ambiguous() || !refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
+	if !ok || r.op != opPropose || r.redirects == maxRedirects || refusal.Ambiguous() || !refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
 		return false
 	}
 	e := r.g.e
@@ -154,7 +154,7 @@ func (r *request) redirected(err error) bool {
 	if leader == r.hop || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
 		return false
 	}
-	r.turns++
+	r.redirects++
 	r.proposal, r.hop, r.out = nil, leader, outcome{}
 	if leader == e.cfg.Self || leader == wire.NoNode { // the worker here knows best, and holds it during the election
 		r.hop = wire.NoNode

@@ -32,7 +32,7 @@ func (e *Engine) stop(ctx context.Context) error {
 		if e.started.Load() {
 			e.drain(ctx)
 		}
-		e.stopErr = e.halt(ctx)
+		e.stopErr = e.shutDown(ctx)
 	})
 	return e.stopErr
 }
@@ -72,7 +72,7 @@ func (e *Engine) beginDrain() {
 // checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait for.
 func (w *worker) checkDrained() {
 	for _, g := range w.ticking {
-		if g.core == nil || w.fenced {
+		if g.core == nil || w.halted {
 			continue
 		}
 		v := g.view.Load()
@@ -85,8 +85,8 @@ func (w *worker) checkDrained() {
 	close(w.drained)
 }
 
-// halt closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is missed.
-func (e *Engine) halt(ctx context.Context) error {
+// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is missed.
+func (e *Engine) shutDown(ctx context.Context) error {
 	e.end(errStopped)
 	left := make([]mail, len(e.workers))
 	for n, w := range e.workers {
@@ -97,7 +97,7 @@ func (e *Engine) halt(ctx context.Context) error {
 	e.saver.close()
 	e.metadataSaver.close()
 	e.remover.close()
-	e.turning.Wait() // a turn waits for nothing
+	e.looping.Wait() // a turn waits for nothing
 	for n, w := range e.workers {
 		w.abandon(&left[n])
 	}

@@ -153,7 +153,7 @@ func (p *applyPool) shed(g *group) {
 	}
 }
 
-// stampSleep ties a MsgSleep to this process and to the alarms raised so far.
+// stampSleep ties a MsgSleep to this process and to the wake-ups raised so far.
 func (w *worker) stampSleep(m *wire.Message) {
 	m.Context, m.Hint = w.e.beacons.boot, wire.Index(w.e.beacons.of(m.To).raised)
 }
@@ -161,7 +161,7 @@ func (w *worker) stampSleep(m *wire.Message) {
 // checkSleep ends the sleep that m began, unless beacons will tell when its leader is gone. They will not if that news came first.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.rest.slept = true
-	if p := w.e.beacons.of(m.From); !p.alive || m.Context != p.boot || uint64(m.Hint) < p.alarms {
+	if p := w.e.beacons.of(m.From); !p.alive || m.Context != p.boot || uint64(m.Hint) < p.received {
 		g.core.Rouse()
 	}
 }

@@ -189,13 +189,13 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 	}{
 		"quarantined": {quarantine, 40, 1},
 		"removed":     {func(d dormitory) { d.on(1).removeGroup(1, func(error) {}) }, 40, 1},
-		"alarm lost": {func(d dormitory) {
+		"wake-up lost": {func(d dormitory) {
 			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
 			quarantine(d)
 		}, 40, 1},
-		"fenced, last word lost": {func(d dormitory) {
+		"halted, last word lost": {func(d dormitory) {
 			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
-			d.on(1).fence(errors.New("I/O error"))
+			d.on(1).halt(errors.New("I/O error"))
 		}, 16, 4},
 		"deaf": {func(d dormitory) {
 			d.c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
@@ -323,7 +323,7 @@ func (d dormitory) withhold(kind wire.MessageType) (deliver func()) {
 	}
 }
 
-// The fence drops frames like this when the epoch rises.
+// The epoch fence drops frames like this when the epoch rises.
 func TestLostSleepCausesNoElection(t *testing.T) {
 	d := newDormitory(t, 1, nil)
 	d.withhold(wire.MsgSleep)
@@ -331,7 +331,7 @@ func TestLostSleepCausesNoElection(t *testing.T) {
 	d.wantTerm(1)
 }
 
-func TestSleepThatArrivesAfterItsAlarm(t *testing.T) {
+func TestSleepThatArrivesAfterItsWakeUp(t *testing.T) {
 	d := newDormitory(t, 1, nil)
 	deliver := d.withhold(wire.MsgSleep)
 	d.on(1).Quarantine(1, errors.New("rot"))

@@ -102,7 +102,7 @@ func (s *snapshots) free() bool {
 func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	s := &g.snaps
 	s.making = false
-	if g.core == nil || w.fenced {
+	if g.core == nil || w.halted {
 		return
 	}
 	if err != nil {
@@ -234,8 +234,8 @@ func (e *Engine) makeSnapshot(id wire.GroupID, then func(wire.Snapshot, error)) 
 func (w *worker) askSnapshot(g *group, then func(wire.Snapshot, error)) {
 	s := &g.snaps
 	switch {
-	case w.fenced:
-		then(wire.Snapshot{}, g.errorf(wire.CodeStorage, "the log is fenced"))
+	case w.halted:
+		then(wire.Snapshot{}, g.logHalted())
 	case g.core == nil:
 		then(wire.Snapshot{}, g.fault.Load())
 	case s.machine == nil:

@@ -52,7 +52,7 @@ func (g *group) takesNoSnapshots() *wire.Error {
 }
 
 func (w *worker) offered(g *group, m wire.Message, then func(error)) {
-	if w.fenced || g.core == nil {
+	if w.halted || g.core == nil {
 		then(g.outOfService())
 		return
 	}
@@ -78,12 +78,12 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	then(nil)
 }
 
-// outOfService returns the replica's fault, or else the error for a fenced log.
+// outOfService returns the replica's fault, or else the error for a halted log.
 func (g *group) outOfService() *wire.Error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
 	}
-	return g.errorf(wire.CodeStorage, "the log is fenced")
+	return g.logHalted()
 }
 
 // InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store. It returns nil when the
@@ -109,7 +109,7 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(err
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
 // (I18).
 func (w *worker) beginInstall(g *group, t *taking) {
-	if w.fenced || g.core == nil {
+	if w.halted || g.core == nil {
 		t.then(g.outOfService())
 		return
 	}

@@ -89,7 +89,7 @@ func (w *worker) report(g *group, x *sending, r raft.SnapshotReport) {
 func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
 	x.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
-	if w.fenced || g.core == nil {
+	if w.halted || g.core == nil {
 		return
 	}
 	report := raft.SnapshotSent

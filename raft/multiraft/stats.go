@@ -135,7 +135,7 @@ func (e *Engine) Stats() Stats {
 		Visits: c.visits.Load(), Sleeps: c.sleeps.Load(), Wakes: c.wakes.Load(), Beacons: c.beacons.Load(),
 		Groups: int(c.groups.Load()), Asleep: int(c.asleep.Load()), Pending: max(int(c.pending.Load()), 0),
 		Leaderless: e.Totals().Leaderless, WaitingBytes: e.bytes.Load(), Errors: map[wire.Code]uint64{},
-		Up: e.started.Load() && !e.closing.Load() && !e.fenced.Load(),
+		Up: e.started.Load() && !e.closing.Load() && !e.halted.Load(),
 	}
 	for i := range c.turnTimes {
 		s.TurnTimes = append(s.TurnTimes, c.turnTimes[i].Load())

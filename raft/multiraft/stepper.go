@@ -234,7 +234,7 @@ func (c *Call) finish(r Result, err error) {
 // forward is Engine.forward through the Forwarder.
 func (c *Call) forward() {
 	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
-	e, req, turns := c.s.e, c.r.forwardRequest(), c.r.turns
+	e, req, redirects := c.s.e, c.r.forwardRequest(), c.r.redirects
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		c.finish(Result{}, e.failed(err))
@@ -260,7 +260,7 @@ func (c *Call) forward() {
 			c.finish(result, err)
 		}
 	})
-	if c.r.turns != turns { // the reply came at once, and the next hop has begun
+	if c.r.redirects != redirects { // the reply came at once, and the next hop has begun
 		return
 	}
 	c.cancel = func() {

@@ -41,8 +41,8 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 	if !t.take() {
 		return
 	}
-	if w.fenced {
-		t.answer(outcome{err: g.errorf(wire.CodeStorage, "the log is fenced")})
+	if w.halted {
+		t.answer(outcome{err: g.logHalted()})
 		return
 	}
 	if g.core == nil {

@@ -35,7 +35,7 @@ func (w *worker) turn() (again bool) {
 // If the disk hangs they come out, so that their callers can go to the next leader.
 func (w *worker) takeIn() {
 	awaited := w.outstanding - maxOutstandingBatches + 1
-	if w.e.fenced.Load() || w.e.full.Load() || w.stalled { // no batch comes back
+	if w.e.halted.Load() || w.e.full.Load() || w.stalled { // no batch comes back
 		awaited = 0
 	}
 	w.mail.reset()
@@ -48,7 +48,7 @@ func (w *worker) takeIn() {
 
 // tick ticks the groups that do not rest, if a tick has passed.
 func (w *worker) tick() {
-	if w.mail.ticks == 0 || w.fenced {
+	if w.mail.ticks == 0 || w.halted {
 		return
 	}
 	w.watchDisk()
@@ -96,7 +96,7 @@ func (w *worker) tickGroup(g *group) {
 
 // step tells the cores what became durable, what was applied, and what others said.
 func (w *worker) step() {
-	if w.fenced {
+	if w.halted {
 		return
 	}
 	if w.mail.batches > 0 {
@@ -182,8 +182,8 @@ func (w *worker) stepMessage(l *letter) {
 func (w *worker) propose() {
 	for _, p := range w.mail.proposals {
 		switch g := p.g; {
-		case w.fenced:
-			p.settle(Result{}, g.errorf(wire.CodeStorage, "the log is fenced"))
+		case w.halted:
+			p.settle(Result{}, g.logHalted())
 		case g.core == nil:
 			p.settle(Result{}, g.fault.Load())
 		default:
@@ -247,8 +247,8 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 func (w *worker) askReads() {
 	for _, r := range w.mail.reads {
 		switch g := r.g; {
-		case w.fenced:
-			r.finish(nil, g.errorf(wire.CodeStorage, "the log is fenced"))
+		case w.halted:
+			r.finish(nil, g.logHalted())
 		case g.core == nil:
 			r.finish(nil, g.fault.Load())
 		default:
@@ -267,7 +267,7 @@ func (w *worker) askReads() {
 // collect asks the core of every visited group what it wants done.
 func (w *worker) collect() {
 	for i := 0; i < len(w.active); i++ {
-		if g := w.active[i]; g.core != nil && !w.fenced {
+		if g := w.active[i]; g.core != nil && !w.halted {
 			w.collectGroup(g)
 		}
 	}
@@ -360,7 +360,7 @@ func (w *worker) finish() (again bool) {
 	w.e.stats.visits.Add(uint64(len(w.active)))
 	w.active = slices.DeleteFunc(w.active, func(g *group) bool {
 		g.active = false
-		if !w.fenced {
+		if !w.halted {
 			w.call(g, func(core *raft.Core) { g.active = core.HasReady() })
 		}
 		return !g.active

@@ -35,7 +35,7 @@ type worker struct {
 	overload    overload
 	stalled     bool
 	sawFull     bool // Engine.full as of the last tick
-	fenced      bool
+	halted      bool
 	draining    bool
 	drained     chan struct{} // closed once when a draining worker has nothing left
 }

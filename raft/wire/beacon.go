@@ -7,9 +7,10 @@ package wire
 type Beacon struct {
 	// Boot names the sender's process: 1 to MaxNumber. Hears is the receiver's Boot if its beacons arrive, else 0.
 	Boot, Hears uint64
-	// Alarms counts the alarms that this process has sent to the receiver.
+	// Alarms counts the wake-ups that this process has sent to the receiver, so that a lost one shows as a gap. Despite its
+	// name, it has nothing to do with etcd's alarms.
 	Alarms uint64
-	// Wake, if not 0, makes the beacon an alarm: that group must not go on sleeping.
+	// Wake, if not 0, makes the beacon a wake-up: that group must not go on sleeping.
 	Wake GroupID
 }
 

@@ -40,7 +40,8 @@ const (
 	// travels on a stream of its own.
 	MsgSnapshot MessageType = 13
 	// MsgSleep says that the leader falls asleep: it has nothing beyond Commit, and knows that the receiver has it.
-	// Context and Hint are the Boot and Alarms of the sender's Beacon. Reject says that the receiver last declined the leadership.
+	// Context names the sender's process (Beacon.Boot), and Hint counts its wake-ups so far (Beacon.Alarms).
+	// Reject says that the receiver last declined the leadership.
 	MsgSleep MessageType = 14
 
 	maxMessageType = MsgSleep

@@ -29,7 +29,7 @@ type Memory struct {
 		seen     logs // what readers see
 		disk     logs // what survives a crash, or nil if that is seen
 		unsynced int
-		fenced   error
+		halted   error
 		closed   bool
 		failure  *failure
 	}
@@ -60,8 +60,8 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case m.mu.fenced != nil:
-		return m.mu.fenced
+	case m.mu.halted != nil:
+		return m.mu.halted
 	case m.mu.closed:
 		return logstore.ErrClosed
 	}
@@ -79,14 +79,14 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// fail fences the store, and writes batch to the disk if the fate is Kept. The caller holds mu.
+// fail halts the store, and writes batch to the disk if the fate is Kept. The caller holds mu.
 func (m *Memory) fail(f *failure, batch []wire.LogUpdate) error {
-	m.mu.fenced = fmt.Errorf("%w: %w", wire.ErrFenced, f.err)
+	m.mu.halted = fmt.Errorf("%w: %w", wire.ErrFenced, f.err)
 	if f.fate == Kept {
 		m.mu.disk = maps.Clone(m.mu.seen)
 		m.mu.disk.apply(batch)
 	}
-	return m.mu.fenced
+	return m.mu.halted
 }
 
 // check validates batch against the rules of wire.LogUpdate.
@@ -240,7 +240,7 @@ func (m *Memory) Close() error {
 	return nil
 }
 
-// FailNext makes the next commit fail with err and fences the store; fate says what a restart will find of it.
+// FailNext makes the next commit fail with err and halts the store; fate says what a restart will find of it.
 func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -77,7 +77,7 @@ func (s *subject) commit(batch ...wire.LogUpdate) {
 	must(s.t, s.Commit(batch))
 }
 
-// refuses checks that batch is refused and does not fence the store.
+// refuses checks that batch is refused and does not halt the store.
 func (s *subject) refuses(what string, batch ...wire.LogUpdate) {
 	s.t.Helper()
 	if err := s.Commit(batch); !errors.As(err, new(*logstore.UpdateError)) || errors.Is(err, wire.ErrFenced) {
@@ -148,7 +148,7 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{Group: g, SetHardState: true, HardState: wire.HardState{Term: es[len(es)-1].Term}, Entries: es}
 }
 
-// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not fence.
+// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not halt.
 func testRules(t *testing.T, s *subject) {
 	s.commit(
 		create,

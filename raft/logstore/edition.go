@@ -17,8 +17,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// generation is one file of the log. Acquire source before reading from it.
-type generation struct {
+// edition is one file of the log. Acquire source before reading from it.
+type edition struct {
 	num  uint32
 	path string
 	// bytes is what the file uses; set when it stops being the active one.
@@ -68,8 +68,8 @@ func (s *source) release() {
 	close(s.closed)
 }
 
-// recordReader returns the verified payload of g's record at (seq, off), in memory of its own.
-type recordReader func(g *generation, seq uint64, off uint32) ([]byte, error)
+// recordReader returns the verified payload of ed's record at (seq, off), in memory of its own.
+type recordReader func(ed *edition, seq uint64, off uint32) ([]byte, error)
 
 // withRecords calls use with a reader for the blobs from sequence least on.
 func (s *source) withRecords(least uint64, use func(recordReader) error) error {
@@ -77,12 +77,12 @@ func (s *source) withRecords(least uint64, use func(recordReader) error) error {
 		return use(s.file.record)
 	}
 	return s.active.withBlobs(least, func(get func(uint64) ([]byte, error)) error {
-		return use(func(g *generation, seq uint64, off uint32) ([]byte, error) {
+		return use(func(ed *edition, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
 			if err != nil {
 				return nil, err
 			}
-			payload, err := verifiedRecord(g, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
+			payload, err := verifiedRecord(ed, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
 			return bytes.Clone(payload), err
 		})
 	})
@@ -106,10 +106,10 @@ func lostBlob(path string, seq uint64) error {
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
-func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
+func verifiedRecord(ed *edition, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
 	at := int64(off)
 	damage := func(detail string, want, got uint32) error {
-		return &CorruptionError{File: g.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
+		return &CorruptionError{File: ed.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
 	}
 	if at+recHeaderBytes > blobLen {
 		return nil, damage("record out of bounds", 0, 0)
@@ -126,7 +126,7 @@ func verifiedRecord(g *generation, seq uint64, off uint32, blobLen int64, get fu
 	if err != nil {
 		return nil, err
 	}
-	if got := recordSum(g.num, seq, off, payload); got != want {
+	if got := recordSum(ed.num, seq, off, payload); got != want {
 		return nil, damage("record", want, got)
 	}
 	return payload, nil
@@ -150,8 +150,8 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 	}
 }
 
-// createGeneration makes a durable file with empty buckets. The state records are written with its first blob.
-func createGeneration(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
+// createEdition makes a durable file with empty buckets. The state records are written with its first blob.
+func createEdition(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
 	if err := absent(fs, tmp); err != nil {
 		return nil, err

@@ -31,5 +31,5 @@ func (h *Host) ScrubPass(ctx context.Context) { h.scrub.Pass(ctx) }
 // CreateReplica does what the steward does for a missing replica.
 func (h *Host) CreateReplica(ctx context.Context, id GroupID) error {
 	g, _ := h.View().FindGroup(id)
-	return loop{h}.Create(ctx, &g)
+	return stewardHost{h}.Create(ctx, &g)
 }

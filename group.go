@@ -161,7 +161,7 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// elsewhere asks the other members of the group in turn, and follows their hints at the leader. It goes on only after an error that
+// elsewhere asks the other members of the group one by one, and follows their hints at the leader. It goes on only after an error that
 // rules out an effect. If there is no other member, it returns why the replica here does not serve.
 // While the leadership changes hands, it begins again, for an election timeout at most.
 func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {

@@ -126,7 +126,7 @@ func (h *Host) Serving() bool {
 // hasServed reports whether the node has begun to serve since Open.
 func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
-// Failed is closed when the node cannot go on: its log is fenced after a failed commit, or the cluster
+// Failed is closed when the node cannot go on: its log has halted after a failed commit, or the cluster
 // refuses its data directory. Err says which, and is nil before.
 func (h *Host) Failed() <-chan struct{} { return h.health.Done() }
 
@@ -190,13 +190,13 @@ func steps() []step {
 		{name: "first start", open: (*Host).rehearse},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
 		{name: "founding", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
-		{name: "second birth", open: (*Host).startOver},
+		{name: "empty a superseded directory", open: (*Host).startOver},
 		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
 		{name: "socket", open: (*Host).openSocket},
 		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
 		{name: "snapshots", open: (*Host).openSnapshots},
-		{name: "unused birth", open: (*Host).undoBirth},
+		{name: "discard an unused first start", open: (*Host).undoBirth},
 		{name: "birth", open: (*Host).bear},
 		{name: "incarnation", open: (*Host).incarnate},
 		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},

@@ -235,11 +235,6 @@ func (h *Host) joiner() *steward.Joiner {
 	}
 }
 
-func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
-
-// authority loads the cluster's certificate authority. It fails unless the key lies beside this node's certificate.
-func (h *Host) authority() (*pki.Authority, error) { return pki.LoadCA(h.tlsDir()) }
-
 // handleJoin answers a joining node. The state in the answer includes this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
 	if !h.Serving() {

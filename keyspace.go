@@ -2,16 +2,13 @@ package flotilla
 
 import (
 	"context"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
@@ -96,49 +93,6 @@ func (h *Host) checkNoKeyspaces() error {
 		if files, _ := os.ReadDir(dir); slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
 			return &UnsafeError{What: dir + " holds keyspaces, but the catalog is gone", Next: "move that directory away, or start with an empty data directory"}
 		}
-	}
-	return nil
-}
-
-// keyspaceHost returns steward.Config.Keyspaces.
-func (h *Host) keyspaceHost() steward.KeyspaceHost {
-	if !h.cfg.Keyspaces {
-		return nil
-	}
-	return loop{h}
-}
-
-// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said holds while it is down, because a
-// version without keyspaces refuses the data directory from then on.
-func (l loop) HostsKeyspaces(n catalog.Node) bool {
-	profile, generation := l.transport.Profile(n.ID)
-	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
-}
-
-// firstLeaderElections is how many election timeouts a first election may take if the preferred leader is down.
-const firstLeaderElections = 3
-
-func (l loop) AwaitLeader(ctx context.Context, id GroupID) {
-	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*l.cfg.ElectionTimeout)
-	defer cancel()
-	// A replica that is made here later would not know the leader at once.
-	if g := l.Group(id); g.awaitReplica(ctx) == nil {
-		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
-	}
-}
-
-func (l loop) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
-	return l.shelf.StageState(ctx, state, wire.Membership{Voters: []NodeID{l.identity.NodeID}})
-}
-
-func (l loop) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
-	l.AwaitLeader(ctx, id)
-	result, err := l.Group(id).Propose(ctx, mvccwire.SetQuota(bytes))
-	if err != nil {
-		return err
-	}
-	if _, err := mvccwire.ReadAnswer(result.Value); err != nil {
-		return &Error{Code: CodeBadRequest, Group: id, Cause: err}
 	}
 	return nil
 }

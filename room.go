@@ -83,7 +83,7 @@ func (h *Host) dropDead(ctx context.Context) {
 // a compaction. It does one at a time, because room is kept for one.
 func (h *Host) shrinkKeyspaces(ctx context.Context, sizes map[GroupID]int64) {
 	began := time.Now()
-	for id, size := range sizes { // in random order, so each gets its turn
+	for id, size := range sizes { // in random order, so that none is always last
 		if ctx.Err() != nil || time.Since(began) > snapshotPatience {
 			return
 		}

@@ -6,10 +6,6 @@ import (
 	"io"
 	"log/slog"
 
-	"flotilla/catalog"
-	"flotilla/catalog/restore"
-	"flotilla/catalog/steward"
-	"flotilla/internal/abspath"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
@@ -90,63 +86,4 @@ func (g *Group) likelyLeader() NodeID {
 		}
 	}
 	return likely
-}
-
-// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
-func (l loop) Knows(kind string) error {
-	_, err := l.cfg.kind(kind)
-	if l.cfg.isKeyspace(kind) {
-		return errors.New("a keyspace needs a name: create or import it as a keyspace")
-	}
-	return err
-}
-
-func (l loop) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
-	return l.shelf.Stage(ctx, r, wire.Membership{Voters: []NodeID{l.identity.NodeID}})
-}
-
-func (l loop) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
-	c, err := l.fresh(&catalog.Group{ID: i.ID, Kind: i.Kind})
-	if err != nil {
-		return err
-	}
-	if c.Fault != nil {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be made"}
-	}
-	if _, can := c.Machine.(Snapshotter); !can {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine takes no state over: implement Snapshotter to import"}
-	}
-	s, err := state.Adopt(i.ID)
-	if err == nil {
-		err = l.engine.LayGroup(ctx, i.ID, s)
-	}
-	if err == nil {
-		err = l.engine.CreateGroup(ctx, c, s.Membership)
-	}
-	if made, _ := l.engine.GroupStatus(i.ID); err == nil && made.Err != nil {
-		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine does not take this state over"}
-	}
-	return err
-}
-
-type (
-	// RestoreConfig names the archive, the new cluster and the node to restore.
-	RestoreConfig = restore.Config
-	// Restored describes the result of a Restore.
-	Restored = restore.Restored
-	// NotEmptyError says that the target directory of a Restore is not empty.
-	NotEmptyError = restore.NotEmptyError
-)
-
-// ErrUnfinished says that a Restore was cut off, and has to be run again before a node can start from its directory.
-var ErrUnfinished = restore.ErrUnfinished
-
-// Restore makes the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
-// archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
-// each node without InitialCluster.
-func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
-	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
-		return Restored{}, err
-	}
-	return restore.Run(ctx, cfg)
 }

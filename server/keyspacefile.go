@@ -54,9 +54,9 @@ type upload struct {
 	rest   []byte
 	err    error
 
-	// One buffer is being read, one waits in pieces, and takePiece fills that of its turn.
+	// One buffer is being read, one waits in pieces, and takePiece fills buffers[filling].
 	buffers [3][]byte
-	turn    int
+	filling int
 }
 
 // Read implements io.Reader. The first call asks the client for the file, so a client that is refused earlier can try elsewhere.
@@ -84,10 +84,10 @@ func (u *upload) Read(b []byte) (int, error) {
 // takePiece hands a piece to its import, and blocks while that is behind. It drops a piece whose import has ended.
 func (c *clientConn) takePiece(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
-		u.buffers[u.turn] = append(u.buffers[u.turn][:0], q.Value...)
+		u.buffers[u.filling] = append(u.buffers[u.filling][:0], q.Value...)
 		select {
-		case u.pieces <- u.buffers[u.turn]:
-			u.turn = (u.turn + 1) % len(u.buffers)
+		case u.pieces <- u.buffers[u.filling]:
+			u.filling = (u.filling + 1) % len(u.buffers)
 		case <-u.ctx.Done():
 		}
 	}

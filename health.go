@@ -1,0 +1,58 @@
+package flotilla
+
+import (
+	"cmp"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// leaderlessElections is after how many election timeouts without a leader a group is no longer taken to be electing one.
+// It leaves room for several split votes.
+const leaderlessElections = 10
+
+// Health is what is wrong with a node at present. In the zero value nothing is.
+type Health struct {
+	// Alive is not nil if the node has failed, or if its loop or its log writer does not respond.
+	Alive error
+	// Disk is not nil while the disk hangs or is full, and is ErrReverted if it went back in time.
+	Disk error
+	// SlowDisk is set while one write to the log after another is slow. The node serves, and leaves leading to others.
+	SlowDisk bool
+	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
+	// Do not stop another node while there are any.
+	Rebuilding []GroupID
+	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
+	Leaderless []GroupID
+	// Awaited are the nodes of the initial cluster that a first start still waits for.
+	Awaited []NodeID
+	// Foreign are the members at whose address a node of another cluster answers.
+	Foreign []NodeID
+	// Reverted are the peers that run but take no part, because their data directory went back in time.
+	Reverted []NodeID
+}
+
+// Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
+func (h *Host) Health() Health {
+	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	health.SlowDisk = h.engine.DiskSlow()
+	health.Foreign, health.Reverted = h.estranged()
+	if h.founding.Load() {
+		health.Awaited = h.unmet()
+	}
+	if missing := h.missingVotes.Load(); missing != nil {
+		health.Rebuilding = slices.Clone(*missing)
+	}
+	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
+	view := h.catalog.View()
+	for _, s := range h.engine.Awake() {
+		if g, _ := view.FindGroup(s.ID); g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+			health.Leaderless = append(health.Leaderless, g.ID)
+		}
+	}
+	return health
+}
+
+// Reverted returns ErrReverted if the data directory went back in time, and nil otherwise.
+// Unlike Health it visits no group, so it is cheap enough to call for each request.
+func (h *Host) Reverted() error { return h.starts.Err() }

@@ -1,0 +1,128 @@
+package flotilla
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/raft/wire"
+)
+
+// metadata is group 0's state machine. It wraps the catalog and reacts to its changes. One goroutine at a time calls Apply; any
+// may call generation.
+type metadata struct{ host *Host }
+
+var _ Durable = (*metadata)(nil)
+
+// Apply implements StateMachine. The catalog commits first, so the fence and the transport follow only durable changes.
+func (m *metadata) Apply(batch []Command) ([][]byte, error) {
+	cmds := make([]catalog.Command, len(batch))
+	for i, c := range batch {
+		cmds[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
+	}
+	before := m.host.catalog.View()
+	results, err := m.host.catalog.Apply(batch[len(batch)-1].Index, cmds)
+	if err != nil {
+		return nil, err
+	}
+	m.moved(before)
+	return results, nil
+}
+
+// Applied implements Durable.
+func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
+
+// Freeze implements Snapshotter. It needs no flush, because the catalog publishes a view only after its commit.
+func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
+
+type frozenMetadata struct{ *catalog.View }
+
+func (f frozenMetadata) WriteTo(w io.Writer) (int64, error) { return f.WriteState(w) }
+
+func (f frozenMetadata) Close() error { return nil }
+
+// Restore implements Snapshotter, in one transaction as Apply.
+func (m *metadata) Restore(at Index, state io.Reader) error {
+	before := m.host.catalog.View()
+	if err := m.host.catalog.Restore(at, state); err != nil {
+		return err
+	}
+	m.moved(before)
+	return nil
+}
+
+// moved updates the fence, the transport, the steward and listeners after the catalog has changed.
+func (m *metadata) moved(before *catalog.View) {
+	now := m.host.catalog.View()
+	m.host.fence.Apply(now.Epoch)
+	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
+		m.dialPeers()
+		m.host.steward.Wake()
+		m.host.views.Tell(now)
+	}
+	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
+		m.host.fail(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
+	}
+	if now.Epoch != before.Epoch {
+		m.host.log.Info("epoch rose", "epoch", now.Epoch, "term", now.EpochTerm)
+	}
+}
+
+// Query implements StateMachine. It returns nothing. A caller uses it to wait until the catalog here is current, and then
+// reads Host.View.
+func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
+
+// dialPeers gives the transport the current peers and their addresses.
+func (m *metadata) dialPeers() {
+	for _, n := range m.host.catalog.View().Topology.Nodes {
+		switch {
+		case n.ID == m.host.identity.NodeID:
+		case n.State == catalog.NodeRemoved:
+			m.host.transport.RemovePeer(n.ID)
+		default:
+			m.host.transport.SetPeer(n.ID, m.host.move.Addr(n))
+		}
+	}
+}
+
+// generation returns the data directory that the cluster knows id by, 0 before it has registered.
+func (m *metadata) generation(id NodeID) wire.Generation {
+	n, _ := m.host.catalog.View().Topology.Find(id)
+	return n.Generation
+}
+
+// wantsVoter says whether placement wants id to vote in group g once it has caught up.
+func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
+	return placement.Promotable(m.host.catalog.View(), g, id)
+}
+
+// View is the catalog as applied here.
+func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
+
+// CatchUp implements steward.Meta.
+func (m *metadata) CatchUp(ctx context.Context) error {
+	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
+	return err
+}
+
+// SubmitHere implements steward.Meta.
+func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
+	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
+	return func() error { _, err := wait(); return err }
+}
+
+// ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the command is committed and the
+// wait fails, the error is CodeUnknownOutcome: any other code would claim that nothing was done.
+func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
+	meta := m.host.Group(wire.MetadataGroup)
+	result, err := meta.Propose(ctx, command)
+	if err != nil {
+		return nil, err
+	}
+	if err := meta.Wait(ctx, result.Index); err != nil {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Group: wire.MetadataGroup, Cause: err, Detail: "agreed on, but this node has not got so far"}
+	}
+	return result.Value, nil
+}

@@ -1,0 +1,101 @@
+package flotilla
+
+import (
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/multiraft"
+)
+
+// remindEvery is how often the log repeats which groups keep a node from being ready.
+const remindEvery = 30 * time.Second
+
+// watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
+//
+// A node serves once it has caught up with group 0. It is ready once its lost replicas vote again too, because operators take
+// "ready" as permission to stop the next node. Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
+func (h *Host) watchReadiness() {
+	look := time.NewTicker(h.cfg.Heartbeat)
+	defer look.Stop()
+	ready, reminded := false, time.Now()
+	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
+	for feed := h.engine.Follow(); ; {
+		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
+		h.missingVotes.Store(&missing)
+		switch {
+		case len(missing) == 0:
+			reminded = time.Now()
+			if !ready && h.Serving() {
+				ready = true
+				close(h.ready)
+				look.Reset(h.cfg.ElectionTimeout)
+			}
+		case time.Since(reminded) >= remindEvery:
+			reminded = time.Now()
+			h.log.Warn("not ready: replicas on this node do not vote yet", "groups", len(missing), "first", missing[0],
+				"next", "keep the other nodes running; a group needs a leader to take a replica back")
+		}
+		select {
+		case <-look.C:
+		case <-h.life.Done():
+			return
+		}
+	}
+}
+
+// voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.
+type voteCount struct {
+	view  *catalog.View
+	held  map[GroupID]bool // the node holds or owes a vote
+	again []GroupID
+}
+
+// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node owes
+// only votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
+func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
+	ids := slices.Concat(changed, c.again)
+	for g := range view.ChangedSince(c.view) {
+		ids = append(ids, g.ID)
+	}
+	slices.Sort(ids)
+	c.view, c.again = view, nil
+	for g := range view.Only(slices.Compact(ids)).Live() {
+		replica, _ := local(g.ID)
+		lacks := lacksVote(view, g, &replica)
+		if lacks || replica.Err != nil { // it may turn out to be damaged later
+			c.again = append(c.again, g.ID)
+		}
+		switch {
+		case !lacks:
+			c.held[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
+		case !ready || c.held[g.ID]:
+			missing, c.held[g.ID] = append(missing, g.ID), true
+		}
+	}
+	return missing
+}
+
+// lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.
+// If the node has no replica, replica is the zero value.
+func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool {
+	self := view.Identity.NodeID
+	votes := g.Members.IsVoter(self)
+	switch {
+	case votes && slices.Contains(g.Lost, self):
+		return true
+	case !slices.Contains(g.Voters, self):
+		return false
+	case replica.Err != nil && !damaged(replica.Err) && !multiraft.Passing(replica.Err):
+		return false // its machine failed, and waiting does not mend that
+	case !votes:
+		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.
+		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool { return slices.Contains(g.Lost, n) })
+		return len(intact) < len(g.Voters)
+	case replica.Err != nil:
+		return view.DecidesWithout(g, self, func(NodeID) bool { return true }) // otherwise it is never made anew
+	}
+	// A new replica replays old memberships, so its own word counts only from the index at which it was added.
+	since := g.SinceOf(self)
+	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
+}

@@ -1,0 +1,30 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/catalog/restore"
+	"flotilla/internal/abspath"
+)
+
+type (
+	// RestoreConfig names the archive, the new cluster and the node to restore.
+	RestoreConfig = restore.Config
+	// Restored describes the result of a Restore.
+	Restored = restore.Restored
+	// NotEmptyError says that the target directory of a Restore is not empty.
+	NotEmptyError = restore.NotEmptyError
+)
+
+// ErrUnfinished says that a Restore was cut off, and has to be run again before a node can start from its directory.
+var ErrUnfinished = restore.ErrUnfinished
+
+// Restore makes the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
+// archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
+// each node without InitialCluster.
+func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
+	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
+		return Restored{}, err
+	}
+	return restore.Run(ctx, cfg)
+}

@@ -1,0 +1,208 @@
+package flotilla
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/catalog/steward"
+	"flotilla/internal/upgrade"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+func (h *Host) newSteward() *steward.Steward {
+	h.changed = h.engine.Follow()
+	h.calls.Handle(closeService, h.serveClose)
+	h.Handle(upgrade.Service, h.serveUpgrade)
+	return steward.New(steward.Config{
+		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
+		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
+		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
+		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Upgraded: h.saysUpgraded,
+	})
+}
+
+// stewardHost is the node as the steward sees it. The steward decides what is to be done and knows neither engine nor files, so that
+// the simulator can run it too. This adapter implements its ports: steward.Engine, steward.Importer and steward.KeyspaceHost.
+type stewardHost struct{ *Host }
+
+func (h stewardHost) Held() []GroupID {
+	ids := h.snapshots.Groups()
+	for _, s := range h.engine.Status() {
+		ids = append(ids, s.ID)
+	}
+	return ids
+}
+
+func (h stewardHost) Changed() []GroupID { return h.changed.Take() }
+
+func (h stewardHost) HasSnapshot(id GroupID) bool {
+	_, has := h.snapshots.Newest(id)
+	return has
+}
+
+func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
+	s, here := h.engine.GroupStatus(id)
+	return steward.Replica{
+		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
+		Unfit: s.Unfit, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
+		Settled: s.SteadyTicks > h.electionsToSettle()*int(h.cfg.ElectionTimeout/h.cfg.Heartbeat),
+	}, here
+}
+
+// settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
+// preferences slowly, and never during an election.
+const settledElections = 3
+
+// startingElections is for how many election timeouts after its start a node takes new leaders for the result of that start.
+const startingElections = 10
+
+// electionsToSettle is settledElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it
+// loses the first elections of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
+// One election timeout is enough for a leader to learn which followers answer.
+func (h stewardHost) electionsToSettle() int {
+	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
+		return 1
+	}
+	return settledElections
+}
+
+// Create implements steward.Engine.
+func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
+	// An earlier call may have timed out while its work goes on. The group must not get a second machine then.
+	if has, err := h.engine.HasGroup(g.ID); has || err != nil {
+		return err
+	}
+	c, err := h.fresh(g)
+	if err != nil {
+		return err
+	}
+	return h.engine.CreateGroup(ctx, c, g.Origin)
+}
+
+// fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
+// and made again, because that state is useless without its log.
+func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
+	c := h.groupConfig(g)
+	if _, held := h.store.State(g.ID); !held && c.Applied > 0 {
+		if m, ok := c.Machine.(io.Closer); ok {
+			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
+				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)
+			}
+			c = h.groupConfig(g)
+		}
+		if c.Applied > 0 {
+			return c, fmt.Errorf("make a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
+				"and have Close remove it when a replica ends", g.ID, c.Applied)
+		}
+	}
+	return c, nil
+}
+
+func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
+	return h.engine.RemoveGroup(ctx, g)
+}
+
+func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
+	return h.engine.Change(ctx, g, set)
+}
+
+func (h stewardHost) Barrier(ctx context.Context, g GroupID) error {
+	_, err := h.engine.Barrier(ctx, g)
+	return err
+}
+
+// Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
+func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
+	if group := h.Group(g); !group.inService() {
+		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to) })
+		return group.confirmUnknown(ctx, err)
+	}
+	return h.engine.TransferLeader(ctx, g, to)
+}
+
+// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
+func (h stewardHost) Knows(kind string) error {
+	_, err := h.cfg.kind(kind)
+	if h.cfg.isKeyspace(kind) {
+		return errors.New("a keyspace needs a name: create or import it as a keyspace")
+	}
+	return err
+}
+
+func (h stewardHost) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
+	return h.shelf.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+}
+
+func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
+	c, err := h.fresh(&catalog.Group{ID: i.ID, Kind: i.Kind})
+	if err != nil {
+		return err
+	}
+	if c.Fault != nil {
+		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be made"}
+	}
+	if _, can := c.Machine.(Snapshotter); !can {
+		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine takes no state over: implement Snapshotter to import"}
+	}
+	s, err := state.Adopt(i.ID)
+	if err == nil {
+		err = h.engine.LayGroup(ctx, i.ID, s)
+	}
+	if err == nil {
+		err = h.engine.CreateGroup(ctx, c, s.Membership)
+	}
+	if made, _ := h.engine.GroupStatus(i.ID); err == nil && made.Err != nil {
+		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine does not take this state over"}
+	}
+	return err
+}
+
+// keyspaceHost returns steward.Config.Keyspaces.
+func (h *Host) keyspaceHost() steward.KeyspaceHost {
+	if !h.cfg.Keyspaces {
+		return nil
+	}
+	return stewardHost{h}
+}
+
+// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said holds while it is down, because a
+// version without keyspaces refuses the data directory from then on.
+func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
+	profile, generation := h.transport.Profile(n.ID)
+	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
+}
+
+// firstLeaderElections is how many election timeouts a first election may take if the preferred leader is down.
+const firstLeaderElections = 3
+
+func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
+	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*h.cfg.ElectionTimeout)
+	defer cancel()
+	// A replica that is made here later would not know the leader at once.
+	if g := h.Group(id); g.awaitReplica(ctx) == nil {
+		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
+	}
+}
+
+func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
+	return h.shelf.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+}
+
+func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
+	h.AwaitLeader(ctx, id)
+	result, err := h.Group(id).Propose(ctx, mvccwire.SetQuota(bytes))
+	if err != nil {
+		return err
+	}
+	if _, err := mvccwire.ReadAnswer(result.Value); err != nil {
+		return &Error{Code: CodeBadRequest, Group: id, Cause: err}
+	}
+	return nil
+}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 
 	"flotilla"
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/ownfield"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -139,25 +141,26 @@ func (d *draft) command(c flotilla.Command) error {
 	}
 	switch op {
 	case mvccwire.OpCompact:
-		return d.compact(n[1])
+		return d.compact(n[etcdfield.CompactionRequestRevision])
 	case mvccwire.OpLeaseGrant:
-		return d.grant(n[2], n[1])
+		return d.grant(n[etcdfield.LeaseGrantRequestID], n[etcdfield.LeaseGrantRequestTTL])
 	case mvccwire.OpLeaseRevoke:
-		return d.revoke(n[1])
+		return d.revoke(n[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseRenew:
-		d.renew(n[1])
+		d.renew(n[etcdfield.LeaseKeepAliveRequestID])
 	case mvccwire.OpLeaseExpire:
-		if term := flotilla.Term(n[3]); term != 0 && term != c.Term {
+		if term := flotilla.Term(n[ownfield.ExpireTerm]); term != 0 && term != c.Term {
 			return mvccwire.ErrLeaseNotFound
 		}
-		return d.expire(n[1], uint64(n[2]))
+		return d.expire(n[ownfield.ExpireLease], uint64(n[ownfield.ExpireStamp]))
 	case mvccwire.OpAlarm:
-		return d.alarm(n[1], state.Alarm{Member: uint64(n[2]), Type: int32(n[3])})
+		a := state.Alarm{Member: uint64(n[etcdfield.AlarmRequestMemberID]), Type: int32(n[etcdfield.AlarmRequestAlarm])}
+		return d.alarm(n[etcdfield.AlarmRequestAction], a)
 	case mvccwire.OpSetQuota:
-		if n[1] < 0 {
+		if n[ownfield.SetQuotaBytes] < 0 {
 			return mvccwire.ErrMalformed
 		}
-		d.Quota = n[1]
+		d.Quota = n[ownfield.SetQuotaBytes]
 	}
 	return nil
 }

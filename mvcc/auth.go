@@ -7,6 +7,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -25,28 +26,33 @@ type authRequest struct {
 func parseAuth(message []byte) (r authRequest, err error) {
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
-	var b [5][]byte
+	var b [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field
 	if !f.Next() || f.Bytes == nil || len(f.Rest) > 0 || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
 		return r, mvccwire.ErrMalformed
 	}
-	r.call, r.name = mvccwire.AuthCall(f.Number), string(b[1])
+	r.call, r.name = mvccwire.AuthCall(f.Number), string(b[etcdfield.AnyAuthRequestName])
 	var password []byte
 	switch r.call {
 	case mvccwire.UserAdd:
-		var options [2]int64
-		err = mvccwire.Decode(b[3], options[:], nil)
-		password, r.hash, r.noPassword = b[2], b[4], options[1] != 0
+		var options [etcdfield.UserAddOptionsNoPassword + 1]int64
+		err = mvccwire.Decode(b[etcdfield.AuthUserAddRequestOptions], options[:], nil)
+		password, r.hash = b[etcdfield.AuthUserAddRequestPassword], b[etcdfield.AuthUserAddRequestHashedPassword]
+		r.noPassword = options[etcdfield.UserAddOptionsNoPassword] != 0
 	case mvccwire.UserChangePassword:
-		password, r.hash = b[2], b[3]
-	case mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
-		r.role = string(b[2])
+		password, r.hash = b[etcdfield.AuthUserChangePasswordRequestPassword], b[etcdfield.AuthUserChangePasswordRequestHashedPassword]
+	case mvccwire.UserGrantRole:
+		r.role = string(b[etcdfield.AuthUserGrantRoleRequestRole])
+	case mvccwire.UserRevokeRole:
+		r.role = string(b[etcdfield.AuthUserRevokeRoleRequestRole])
 	case mvccwire.RoleGrantPermission:
-		if b[2] != nil {
+		if permission := b[etcdfield.AuthRoleGrantPermissionRequestPerm]; permission != nil {
 			r.permission = new(state.Permission)
-			*r.permission, err = state.ReadPermission(b[2])
+			*r.permission, err = state.ReadPermission(permission)
 		}
 	case mvccwire.RoleRevokePermission:
-		r.permission = &state.Permission{Key: b[2], End: b[3]}
+		r.permission = &state.Permission{
+			Key: b[etcdfield.AuthRoleRevokePermissionRequestKey], End: b[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
+		}
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
 	default:
 		if !r.isQuery() {
@@ -232,22 +238,25 @@ func (d *draft) revokeFromAll(role string) error {
 	}
 }
 
-// describeAuth answers a query. Each response has its list, if any, as field 2.
+// describeAuth answers a query of the Auth service.
 func (d *draft) describeAuth(r *authRequest) error {
 	var items [][]byte
+	var field int // of the response, for items
 	switch r.call {
 	case mvccwire.AuthStatus:
-		d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 2, d.Auth.Enabled), 3, int64(d.authRevision()))
+		d.out = mvccwire.AppendBool(d.out, etcdfield.AuthStatusResponseEnabled, d.Auth.Enabled)
+		d.out = mvccwire.AppendInt(d.out, etcdfield.AuthStatusResponseAuthRevision, int64(d.authRevision()))
 		return nil
 	case mvccwire.UserList:
-		return d.listNames(tableUsers)
+		return d.listNames(etcdfield.AuthUserListResponseUsers, tableUsers)
 	case mvccwire.RoleList:
-		return d.listNames(tableRoles)
+		return d.listNames(etcdfield.AuthRoleListResponseRoles, tableRoles)
 	case mvccwire.UserGet:
 		u, found := d.user(r.name)
 		if !found {
 			return mvccwire.ErrUserNotFound
 		}
+		field = etcdfield.AuthUserGetResponseRoles
 		for _, role := range u.Roles {
 			items = append(items, []byte(role))
 		}
@@ -258,15 +267,16 @@ func (d *draft) describeAuth(r *authRequest) error {
 		} else if r.name == state.Root {
 			role.Permissions = []state.Permission{{Type: readWrite, End: []byte{0}}}
 		}
+		field = etcdfield.AuthRoleGetResponsePerm
 		for _, p := range role.Permissions {
 			items = append(items, p.Append(nil))
 		}
 	}
-	return d.answerList(2, slices.Values(items))
+	return d.answerList(field, slices.Values(items))
 }
 
-func (d *draft) listNames(table byte) error {
-	return d.answerList(2, func(yield func([]byte) bool) {
+func (d *draft) listNames(field int, table byte) error {
+	return d.answerList(field, func(yield func([]byte) bool) {
 		d.eachEntry(table, "", func(name, _ []byte) bool { return yield(name) })
 	})
 }

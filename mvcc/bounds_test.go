@@ -84,7 +84,7 @@ func TestQueryCanLowerTheLimitOfItsAnswer(t *testing.T) {
 	r.fill(3, 1000)
 	for limit, want := range map[int64]error{2000: mvccwire.ErrAnswerTooLarge, 4000: nil} {
 		for _, q := range [][]byte{request(mvccwire.OpRange, everything(0)), txn(everything(0))} {
-			if _, err := mvccwire.ReadAnswer(r.query(mvccwire.AppendInt(q, 15, limit))); err != want {
+			if _, err := mvccwire.ReadAnswer(r.query(mvccwire.Within(q, limit))); err != want {
 				t.Errorf("within %d bytes: %v, want %v", limit, err, want)
 			}
 		}

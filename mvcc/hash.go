@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -13,7 +14,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func (d *draft) hash() error {
 	h := crc32.New(castagnoli)
 	err := d.writeState(h)
-	d.out = mvccwire.AppendInt(d.out, 2, int64(h.Sum32()))
+	d.out = mvccwire.AppendInt(d.out, etcdfield.HashResponseHash, int64(h.Sum32()))
 	return err
 }
 
@@ -46,6 +47,8 @@ func (d *draft) hashKV(revision int64) error {
 		sum = crc32.Update(crc32.Update(sum, castagnoli, key), castagnoli, r.pair)
 		return true
 	})
-	d.out = mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(d.out, 2, int64(sum)), 3, d.Compacted), 4, revision)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.HashKVResponseHash, int64(sum))
+	d.out = mvccwire.AppendInt(d.out, etcdfield.HashKVResponseCompactRevision, d.Compacted)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.HashKVResponseHashRevision, revision)
 	return nil
 }

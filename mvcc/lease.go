@@ -3,6 +3,7 @@ package mvcc
 import (
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -35,25 +36,28 @@ func (d *draft) grant(id, ttl int64) error {
 		return mvccwire.ErrLeaseExists
 	}
 	d.leases++
-	d.stamp(Lease{ID: id, TTL: max(ttl, 1)})
+	ttl = max(ttl, 1)
+	d.stamp(Lease{ID: id, TTL: ttl})
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseGrantResponseID, id)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseGrantResponseTTL, ttl)
 	return nil
 }
 
+// renew answers without a TTL if the lease is unknown, as etcd does.
 func (d *draft) renew(id int64) {
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseID, id)
 	if l, found := d.lease(id); found {
 		d.stamp(l)
-	} else {
-		d.out = mvccwire.AppendInt(d.out, 2, id)
+		d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseTTL, l.TTL)
 	}
 }
 
-// stamp stores l with a new stamp, and answers with its id and TTL.
+// stamp stores l with a new stamp, so that an expiry which was proposed before no longer ends it.
 func (d *draft) stamp(l Lease) {
 	d.Stamp++
 	l.Stamp = d.Stamp
 	d.setLease(l)
 	d.notices = append(d.notices, notice{Lease: l})
-	d.out = mvccwire.AppendInt(mvccwire.AppendInt(d.out, 2, l.ID), 3, l.TTL)
 }
 
 func (d *draft) expire(id int64, stamp uint64) error {
@@ -92,23 +96,24 @@ func (d *draft) revoke(id int64) error {
 }
 
 func (d *draft) leaseInfo(id int64, withKeys bool) error {
-	d.out = mvccwire.AppendInt(d.out, 2, id)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseID, id)
 	l, found := d.lease(id)
 	if !found {
-		d.out = mvccwire.AppendInt(d.out, 3, -1)
+		d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseTTL, -1)
 		return nil
 	}
-	d.out = mvccwire.AppendInt(mvccwire.AppendInt(d.out, 3, l.TTL), 4, l.TTL)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseTTL, l.TTL)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseGrantedTTL, l.TTL)
 	if !withKeys {
 		return nil
 	}
-	return d.answerList(5, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
+	return d.answerList(etcdfield.LeaseTimeToLiveResponseKeys, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
 }
 
 func (d *draft) listLeases() error {
-	return d.answerList(2, func(yield func([]byte) bool) {
+	return d.answerList(etcdfield.LeaseLeasesResponseLeases, func(yield func([]byte) bool) {
 		d.eachLease(func(l Lease) bool {
-			d.value = mvccwire.AppendInt(d.value[:0], 1, l.ID)
+			d.value = mvccwire.AppendInt(d.value[:0], etcdfield.LeaseStatusID, l.ID)
 			return yield(d.value)
 		})
 	})

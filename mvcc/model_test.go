@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
@@ -69,9 +70,9 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 	revision = min(max(revision, s.Compacted, 1), s.Revision)
 	var want []byte
 	for _, key := range slices.Sorted(maps.Keys(h[revision])) {
-		want = mvccwire.AppendBytes(want, 2, []byte(h[revision][key]))
+		want = mvccwire.AppendBytes(want, etcdfield.RangeResponseKvs, []byte(h[revision][key]))
 	}
-	want = mvccwire.AppendInt(want, 4, int64(len(h[revision])))
+	want = mvccwire.AppendInt(want, etcdfield.RangeResponseCount, int64(len(h[revision])))
 	if got := r.query(request(mvccwire.OpRange, everything(revision))); !bytes.Equal(got[mvccwire.AnswerHead:], want) {
 		t.Fatalf("the pairs at %d are not those of the events", revision)
 	}

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -105,15 +106,15 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 	case err != nil:
 		return err
 	case op == mvccwire.OpLeaseInfo:
-		return d.leaseInfo(n[1], n[2] != 0)
+		return d.leaseInfo(n[etcdfield.LeaseTimeToLiveRequestID], n[etcdfield.LeaseTimeToLiveRequestKeys] != 0)
 	case op == mvccwire.OpLeases:
 		return d.listLeases()
-	case op == mvccwire.OpAlarm && n[1] == alarmGet:
-		return d.alarm(alarmGet, state.Alarm{Type: int32(n[3])})
+	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
+		return d.alarm(alarmGet, state.Alarm{Type: int32(n[etcdfield.AlarmRequestAlarm])})
 	case op == mvccwire.OpHash:
 		return d.hash()
 	case op == mvccwire.OpHashKV:
-		return d.hashKV(n[1])
+		return d.hashKV(n[etcdfield.HashKVRequestRevision])
 	case op == mvccwire.OpSummary:
 		d.out = d.summary().Append(d.out)
 	default:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -76,7 +77,7 @@ func (h *head) settleAlarm(roomBefore int64, outcome error) {
 }
 
 func (d *draft) alarm(action int64, a state.Alarm) error {
-	answer := func(a state.Alarm) { d.out = mvccwire.AppendBytes(d.out, 2, a.Append(nil)) }
+	answer := func(a state.Alarm) { d.out = mvccwire.AppendBytes(d.out, etcdfield.AlarmResponseAlarms, a.Append(nil)) }
 	switch action {
 	case alarmGet:
 		for _, raised := range d.Alarms {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -72,7 +73,12 @@ func (d *draft) rangeKeys(r *rangeRequest) error {
 }
 
 func (d *draft) endRange(more bool, count int64) {
-	d.out = mvccwire.AppendInt(mvccwire.AppendBool(d.out, 3, more), 4, count)
+	d.out = appendMoreAndCount(d.out, more, count)
+}
+
+// appendMoreAndCount appends the fields of a RangeResponse that follow its pairs.
+func appendMoreAndCount(b []byte, more bool, count int64) []byte {
+	return mvccwire.AppendInt(mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more), etcdfield.RangeResponseCount, count)
 }
 
 // survey is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those that
@@ -157,11 +163,11 @@ func (d *draft) longRange(r *rangeRequest, s *survey) error {
 	answered.candidates -= flag(s.more(r))
 	hits := d.candidatesAgain(r, &answered)
 	if !r.keysOnly {
-		d.appendManyPairs(2, int(answered.candidates), hits)
+		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits)
 		return nil
 	}
 	for h := range hits {
-		d.out = mvccwire.AppendBytes(d.out, 2, d.keyPair(r, h))
+		d.out = mvccwire.AppendBytes(d.out, etcdfield.RangeResponseKvs, d.keyPair(r, h))
 	}
 	return nil
 }
@@ -183,9 +189,9 @@ func (d *draft) keepHits(hits []hit) {
 // answerHits appends the pairs of a range.
 func (d *draft) answerHits(r *rangeRequest, hits []hit) error {
 	if !r.keysOnly {
-		return d.answerPairs(2, hits)
+		return d.answerPairs(etcdfield.RangeResponseKvs, hits)
 	}
-	return d.answerList(2, func(yield func([]byte) bool) {
+	return d.answerList(etcdfield.RangeResponseKvs, func(yield func([]byte) bool) {
 		for i := 0; i < len(hits) && yield(d.keyPair(r, hits[i])); i++ {
 		}
 	})

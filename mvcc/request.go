@@ -3,6 +3,7 @@ package mvcc
 import (
 	"fmt"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -37,7 +38,7 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 		return Traits{}, mvccwire.ErrMalformed
 	}
 	n, err := parseNumbers(message)
-	return Traits{ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[1] == alarmGet}, err
+	return Traits{ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet}, err
 }
 
 // Vet keeps what is no command out of the log. It is meant for flotilla.Kind.
@@ -84,8 +85,11 @@ func isQuery(op mvccwire.Op) bool {
 		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 
-// parseNumbers decodes a message of up to three numbers, by field.
-func parseNumbers(message []byte) (n [4]int64, err error) {
+// numberFields has the fields of a request that consists of up to three numbers, such as a LeaseGrantRequest or an AlarmRequest.
+// The index is the field's number.
+type numberFields [4]int64
+
+func parseNumbers(message []byte) (n numberFields, err error) {
 	err = mvccwire.Decode(message, n[:], nil)
 	return n, err
 }
@@ -115,12 +119,22 @@ type rangeRequest struct {
 }
 
 func parseRange(message []byte) (rangeRequest, error) {
-	var n [14]int64
-	var b [3][]byte
+	var n [etcdfield.RangeRequestMaxCreateRevision + 1]int64
+	var b [etcdfield.RangeRequestRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
 	r := rangeRequest{
-		span: span{b[1], b[2]}, limit: n[3], revision: n[4], order: uint32(n[5]), target: uint32(n[6]),
-		serializable: n[7] != 0, keysOnly: n[8] != 0, countOnly: n[9] != 0, minMod: n[10], maxMod: n[11], minCreate: n[12], maxCreate: n[13],
+		span:         span{b[etcdfield.RangeRequestKey], b[etcdfield.RangeRequestRangeEnd]},
+		limit:        n[etcdfield.RangeRequestLimit],
+		revision:     n[etcdfield.RangeRequestRevision],
+		order:        uint32(n[etcdfield.RangeRequestSortOrder]),
+		target:       uint32(n[etcdfield.RangeRequestSortTarget]),
+		serializable: n[etcdfield.RangeRequestSerializable] != 0,
+		keysOnly:     n[etcdfield.RangeRequestKeysOnly] != 0,
+		countOnly:    n[etcdfield.RangeRequestCountOnly] != 0,
+		minMod:       n[etcdfield.RangeRequestMinModRevision],
+		maxMod:       n[etcdfield.RangeRequestMaxModRevision],
+		minCreate:    n[etcdfield.RangeRequestMinCreateRevision],
+		maxCreate:    n[etcdfield.RangeRequestMaxCreateRevision],
 	}
 	switch {
 	case err != nil:
@@ -139,10 +153,17 @@ type putRequest struct {
 }
 
 func parsePut(message []byte) (putRequest, error) {
-	var n [7]int64
-	var b [3][]byte
+	var n [etcdfield.PutRequestIgnoreLease + 1]int64
+	var b [etcdfield.PutRequestValue + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
-	p := putRequest{key: b[1], value: b[2], lease: n[3], withPrev: n[4] != 0, ignoreValue: n[5] != 0, ignoreLease: n[6] != 0}
+	p := putRequest{
+		key:         b[etcdfield.PutRequestKey],
+		value:       b[etcdfield.PutRequestValue],
+		lease:       n[etcdfield.PutRequestLease],
+		withPrev:    n[etcdfield.PutRequestPrevKv] != 0,
+		ignoreValue: n[etcdfield.PutRequestIgnoreValue] != 0,
+		ignoreLease: n[etcdfield.PutRequestIgnoreLease] != 0,
+	}
 	switch {
 	case err != nil:
 	case len(p.key) == 0:
@@ -163,11 +184,12 @@ type deleteRequest struct {
 }
 
 func parseDelete(message []byte) (deleteRequest, error) {
-	var n [4]int64
-	var b [3][]byte
+	var n [etcdfield.DeleteRangeRequestPrevKv + 1]int64
+	var b [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
-	if err == nil && len(b[1]) == 0 {
+	keys := span{b[etcdfield.DeleteRangeRequestKey], b[etcdfield.DeleteRangeRequestRangeEnd]}
+	if err == nil && len(keys.key) == 0 {
 		err = mvccwire.ErrEmptyKey
 	}
-	return deleteRequest{span{b[1], b[2]}, n[3] != 0}, err
+	return deleteRequest{keys, n[etcdfield.DeleteRangeRequestPrevKv] != 0}, err
 }

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"slices"
 
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -214,20 +216,22 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 }
 
 // permitOther checks a request whose message is the numbers n. What it does not name needs the role root.
-func (d *draft) permitOther(op mvccwire.Op, n [4]int64) (err error) {
+func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	switch {
 	case !d.caller.limited:
-	case op == mvccwire.OpLeaseRevoke || op == mvccwire.OpLeaseRenew:
-		return d.permitLease(writing, n[1])
-	case op == mvccwire.OpLeaseInfo && n[2] != 0:
-		return d.permitLease(reading, n[1])
+	case op == mvccwire.OpLeaseRevoke:
+		return d.permitLease(writing, n[etcdfield.LeaseRevokeRequestID])
+	case op == mvccwire.OpLeaseRenew:
+		return d.permitLease(writing, n[etcdfield.LeaseKeepAliveRequestID])
+	case op == mvccwire.OpLeaseInfo && n[etcdfield.LeaseTimeToLiveRequestKeys] != 0:
+		return d.permitLease(reading, n[etcdfield.LeaseTimeToLiveRequestID])
 	case op == mvccwire.OpLeases:
 		d.eachLease(func(l Lease) bool {
 			err = d.permitLease(reading, l.ID)
 			return err == nil
 		})
 	case op == mvccwire.OpLeaseGrant || op == mvccwire.OpLeaseInfo || op == mvccwire.OpSummary:
-	case op == mvccwire.OpAlarm && n[1] == alarmGet:
+	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
 	default:
 		return d.permitAdmin()
 	}
@@ -236,14 +240,14 @@ func (d *draft) permitOther(op mvccwire.Op, n [4]int64) (err error) {
 
 // answerPermit answers OpPermit.
 func (d *draft) answerPermit(message []byte) error {
-	var n [2]int64
-	var b [4][]byte
+	var n [ownfield.PermitNeed + 1]int64
+	var b [ownfield.PermitRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
-	s := span{b[2], b[3]}
+	s := span{b[ownfield.PermitKey], b[ownfield.PermitRangeEnd]}
 	if len(s.key) == 0 {
 		s.key = []byte{0} // the least key, as in a watch
 	}
-	switch mvccwire.Need(n[1]) {
+	switch mvccwire.Need(n[ownfield.PermitNeed]) {
 	case mvccwire.NeedUser:
 	case mvccwire.NeedRead:
 		err = cmp.Or(err, d.permit(reading, s))
@@ -260,10 +264,10 @@ func (d *draft) answerPermit(message []byte) error {
 
 // answerCredentials answers OpCredentials.
 func (d *draft) answerCredentials(message []byte) error {
-	var b [2][]byte
+	var b [ownfield.AskCredentialsUser + 1][]byte
 	err := mvccwire.Decode(message, nil, b[:])
 	c := d.credentials()
-	if u, found := d.user(string(b[1])); found {
+	if u, found := d.user(string(b[ownfield.AskCredentialsUser])); found {
 		c.Found, c.Hash, c.NoPassword = true, u.Hash, u.NoPassword
 	}
 	d.out = c.Append(d.out)

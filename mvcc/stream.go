@@ -3,6 +3,7 @@ package mvcc
 import (
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -73,7 +74,7 @@ func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send fu
 			}
 			count += rest.count
 		}
-		return send(mvccwire.Answer{Revision: first, Message: mvccwire.AppendInt(mvccwire.AppendBool(c.pairs, 3, c.more), 4, count)}, true)
+		return send(mvccwire.Answer{Revision: first, Message: appendMoreAndCount(c.pairs, c.more, count)}, true)
 	}
 }
 
@@ -90,9 +91,14 @@ func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err e
 	if r.countOnly {
 		op = mvccwire.OpRange
 	}
-	q := mvccwire.AppendBytes(mvccwire.AppendBytes([]byte{byte(op)}, 1, r.key), 2, r.end)
-	q = mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(q, 3, max(r.limit, 0)), 4, r.revision), 6, int64(r.target))
-	b, err := ask(mvccwire.AppendBool(mvccwire.AppendBool(mvccwire.AppendBool(q, 7, r.serializable), 8, r.keysOnly), 9, r.countOnly))
+	q := mvccwire.AppendBytes([]byte{byte(op)}, etcdfield.RangeRequestKey, r.key)
+	q = mvccwire.AppendBytes(q, etcdfield.RangeRequestRangeEnd, r.end)
+	q = mvccwire.AppendInt(q, etcdfield.RangeRequestLimit, max(r.limit, 0))
+	q = mvccwire.AppendInt(q, etcdfield.RangeRequestRevision, r.revision)
+	q = mvccwire.AppendInt(q, etcdfield.RangeRequestSortTarget, int64(r.target))
+	q = mvccwire.AppendBool(q, etcdfield.RangeRequestSerializable, r.serializable)
+	q = mvccwire.AppendBool(q, etcdfield.RangeRequestKeysOnly, r.keysOnly)
+	b, err := ask(mvccwire.AppendBool(q, etcdfield.RangeRequestCountOnly, r.countOnly))
 	if err != nil {
 		return c, err
 	}
@@ -104,11 +110,11 @@ func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err e
 	f := mvccwire.Fields{Rest: a.Message}
 	for f.Next() {
 		switch f.Number {
-		case 2:
+		case etcdfield.RangeResponseKvs:
 			last, c.pairs = f.Bytes, a.Message[:len(a.Message)-len(f.Rest)]
-		case 3:
+		case etcdfield.RangeResponseMore:
 			c.more = f.Int != 0
-		case 4:
+		case etcdfield.RangeResponseCount:
 			c.count = f.Int
 		}
 	}

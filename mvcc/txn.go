@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -96,7 +97,7 @@ func (d *draft) satisfies(c *compare, v version) bool {
 }
 
 func (d *draft) execute(t *txnRequest) (err error) {
-	d.out = mvccwire.AppendBool(d.out, 2, t.succeeded)
+	d.out = mvccwire.AppendBool(d.out, etcdfield.TxnResponseSucceeded, t.succeeded)
 	for _, op := range t.chosen() {
 		if d.exhausted() {
 			return mvccwire.ErrTooMuchWork
@@ -104,13 +105,13 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		start, before, field := len(d.out), d.length(), 0
 		switch op := op.(type) {
 		case *rangeRequest:
-			field, err = fieldRange, d.rangeKeys(op)
+			field, err = etcdfield.ResponseOpResponseRange, d.rangeKeys(op)
 		case *putRequest:
-			field, err = fieldPut, d.put(op)
+			field, err = etcdfield.ResponseOpResponsePut, d.put(op)
 		case *deleteRequest:
-			field, err = fieldDelete, d.deleteRange(op)
+			field, err = etcdfield.ResponseOpResponseDeleteRange, d.deleteRange(op)
 		case *txnRequest:
-			field, err = fieldTxn, d.execute(op)
+			field, err = etcdfield.ResponseOpResponseTxn, d.execute(op)
 		}
 		if err != nil {
 			return err
@@ -125,11 +126,11 @@ func (d *draft) execute(t *txnRequest) (err error) {
 func (d *draft) wrap(start, size, field int) {
 	var buffers [4][32]byte
 	var revision []byte
-	if field != fieldTxn {
-		revision = mvccwire.AppendInt(buffers[0][:0], 3, d.now())
+	if field != etcdfield.ResponseOpResponseTxn {
+		revision = mvccwire.AppendInt(buffers[0][:0], etcdfield.ResponseHeaderRevision, d.now())
 	}
-	header := mvccwire.AppendBytes(buffers[1][:0], 1, revision)
+	header := mvccwire.AppendBytes(buffers[1][:0], etcdfield.AnyResponseHeader, revision)
 	response := append(mvccwire.AppendLength(buffers[2][:0], field, len(header)+size), header...)
-	op := append(mvccwire.AppendLength(buffers[3][:0], 3, len(response)+size), response...)
+	op := append(mvccwire.AppendLength(buffers[3][:0], etcdfield.TxnResponseResponses, len(response)+size), response...)
 	d.out = slices.Insert(d.out, start, op...)
 }

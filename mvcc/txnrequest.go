@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -12,14 +13,6 @@ const MaxTxnOps = 1 << 16
 
 // maxTxnDepth bounds the nesting of transactions.
 const maxTxnDepth = 256
-
-// The fields of etcd's RequestOp and ResponseOp.
-const (
-	fieldRange = iota + 1
-	fieldPut
-	fieldDelete
-	fieldTxn
-)
 
 type txnRequest struct {
 	compares  []compare
@@ -38,7 +31,7 @@ const (
 	targetValue
 	targetLease
 
-	firstOperand = 4
+	firstOperand = etcdfield.CompareVersion
 )
 
 // etcd's CompareResult.
@@ -68,7 +61,7 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 
 // parse takes one pass for each list, so that the first fault is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
-	var counts [4]int
+	var counts [etcdfield.TxnRequestFailure + 1]int // of comparisons, and of the operations in each branch
 	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
 		if f.Bytes != nil && f.Number < len(counts) {
@@ -82,7 +75,7 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 		return mvccwire.ErrTooManyOps
 	}
 	for f.Rest = message; f.Next(); {
-		if f.Number == 1 && f.Bytes != nil {
+		if f.Number == etcdfield.TxnRequestCompare && f.Bytes != nil {
 			c, err := parseCompare(f.Bytes)
 			if err != nil {
 				return err
@@ -91,9 +84,9 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 		}
 	}
 	t.traits = Traits{ReadOnly: true, Serializable: true}
-	for i := range t.branches {
+	for i, branch := range [...]int{etcdfield.TxnRequestSuccess, etcdfield.TxnRequestFailure} {
 		for f.Rest = message; f.Next(); {
-			if f.Number == 2+i && f.Bytes != nil {
+			if f.Number == branch && f.Bytes != nil {
 				op, err := parseOp(f.Bytes, maxOps, depth)
 				if err != nil {
 					return err
@@ -129,7 +122,7 @@ func (t *txnRequest) weigh(branch []any) {
 func parseOp(message []byte, maxOps, depth int) (any, error) {
 	f, field := mvccwire.Fields{Rest: message}, 0
 	for f.Next() {
-		if f.Bytes != nil && f.Number <= fieldTxn {
+		if f.Bytes != nil && f.Number <= etcdfield.RequestOpRequestTxn {
 			field, message = f.Number, f.Bytes
 		}
 	}
@@ -137,16 +130,16 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 		return nil, f.Err
 	}
 	switch field {
-	case fieldRange:
+	case etcdfield.RequestOpRequestRange:
 		r, err := parseRange(message)
 		return &r, err
-	case fieldPut:
+	case etcdfield.RequestOpRequestPut:
 		r, err := parsePut(message)
 		return &r, err
-	case fieldDelete:
+	case etcdfield.RequestOpRequestDeleteRange:
 		r, err := parseDelete(message)
 		return &r, err
-	case fieldTxn:
+	case etcdfield.RequestOpRequestTxn:
 		t := new(txnRequest)
 		return t, t.parse(message, maxOps, depth+1)
 	}
@@ -156,19 +149,20 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 func parseCompare(message []byte) (c compare, err error) {
 	f, operand := mvccwire.Fields{Rest: message}, int32(-1)
 	for f.Next() {
-		if isBytes := f.Number == 3 || f.Number == firstOperand+targetValue || f.Number == 64; isBytes != (f.Bytes != nil) {
+		isBytes := f.Number == etcdfield.CompareKey || f.Number == etcdfield.CompareValue || f.Number == etcdfield.CompareRangeEnd
+		if isBytes != (f.Bytes != nil) {
 			continue
 		}
 		switch {
-		case f.Number == 1:
+		case f.Number == etcdfield.CompareResult:
 			c.result = int32(f.Int)
-		case f.Number == 2:
+		case f.Number == etcdfield.CompareTarget:
 			c.target = int32(f.Int)
-		case f.Number == 3:
+		case f.Number == etcdfield.CompareKey:
 			c.key = f.Bytes
-		case f.Number == 64:
+		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
-		case f.Number <= firstOperand+targetLease:
+		case f.Number <= etcdfield.CompareLease:
 			operand, c.number, c.value = int32(f.Number-firstOperand), f.Int, f.Bytes
 		}
 	}

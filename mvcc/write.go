@@ -3,6 +3,7 @@ package mvcc
 import (
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -46,7 +47,7 @@ func (d *draft) put(p *putRequest) error {
 		kv.Lease = old.lease
 	}
 	if p.withPrev && old.exists() {
-		if err := d.answerPairs(2, []hit{{version: old}}); err != nil {
+		if err := d.answerPairs(etcdfield.PutResponsePrevKv, []hit{{version: old}}); err != nil {
 			return err
 		}
 	}
@@ -74,7 +75,7 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 			return !more
 		})
 		if r.withPrev {
-			if err := d.answerPairs(3, hits); err != nil {
+			if err := d.answerPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
 				return err
 			}
 		}
@@ -82,7 +83,7 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 			d.change(h.version, mvccwire.KeyValue{Key: h.key})
 		}
 	}
-	d.value = mvccwire.AppendInt(d.value[:0], 2, int64(count))
+	d.value = mvccwire.AppendInt(d.value[:0], etcdfield.DeleteRangeResponseDeleted, int64(count))
 	d.out = slices.Insert(d.out, start, d.value...)
 	return nil
 }

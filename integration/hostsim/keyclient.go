@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"flotilla/integration/hostsim/check"
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 )
@@ -45,13 +47,9 @@ func (s *Sim) visitKeyspace(c *client) {
 	})
 }
 
-// request encodes a request whose fields are all integers.
-func request(op mvccwire.Op, fields ...int64) []byte {
-	b := mvccwire.Request(op, nil)
-	for i, v := range fields {
-		b = mvccwire.AppendInt(b, i+1, v)
-	}
-	return b
+// request encodes a request with one number. Further fields can be appended.
+func request(op mvccwire.Op, field int, value int64) []byte {
+	return mvccwire.AppendInt(mvccwire.Request(op, nil), field, value)
 }
 
 func (s *Sim) drawCommand(op *operation) []byte {
@@ -64,13 +62,14 @@ func (s *Sim) drawCommand(op *operation) []byte {
 		return command
 	case n < 73:
 		k.lastLease++
-		return request(mvccwire.OpLeaseGrant, int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL)), k.lastLease)
+		grant := request(mvccwire.OpLeaseGrant, etcdfield.LeaseGrantRequestTTL, int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL)))
+		return mvccwire.AppendInt(grant, etcdfield.LeaseGrantRequestID, k.lastLease)
 	case n < 95:
-		return request(mvccwire.OpLeaseRenew, s.recentLease(20))
+		return request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, s.recentLease(20))
 	case n < 97:
-		return request(mvccwire.OpLeaseRevoke, s.recentLease(4))
+		return request(mvccwire.OpLeaseRevoke, etcdfield.LeaseRevokeRequestID, s.recentLease(4))
 	}
-	return request(mvccwire.OpCompact, s.recentRevision())
+	return request(mvccwire.OpCompact, etcdfield.CompactionRequestRevision, s.recentRevision())
 }
 
 // recentLease draws one of the last n ids. Its lease may be dead.
@@ -96,20 +95,23 @@ func (s *Sim) drawTxn(op *operation) *check.Txn {
 	return t
 }
 
-// encodeTxn returns the command for t. The numbers are those of the fields of etcd's TxnRequest and its parts.
+// encodeTxn returns the command for t.
 func encodeTxn(t *check.Txn) []byte {
-	const compareMod, opPut, opDelete = 2, 2, 3
+	const targetMod = 2 // etcd's Compare_MOD
 	b := mvccwire.Request(mvccwire.OpTxn, nil)
 	if t.Guard != "" {
-		compare := mvccwire.AppendBytes(mvccwire.AppendInt(nil, 2, compareMod), 3, []byte(t.Guard))
-		b = mvccwire.AppendBytes(b, 1, mvccwire.AppendInt(compare, 6, t.At))
+		compare := mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetMod)
+		compare = mvccwire.AppendBytes(compare, etcdfield.CompareKey, []byte(t.Guard))
+		b = mvccwire.AppendBytes(b, etcdfield.TxnRequestCompare, mvccwire.AppendInt(compare, etcdfield.CompareModRevision, t.At))
 	}
 	for _, w := range t.Writes {
-		kind, op := opDelete, mvccwire.AppendBytes(nil, 1, []byte(w.Key))
+		kind, op := etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, []byte(w.Key))
 		if w.Value != "" {
-			kind, op = opPut, mvccwire.AppendInt(mvccwire.AppendBytes(op, 2, []byte(w.Value)), 3, w.Lease)
+			kind, op = etcdfield.RequestOpRequestPut, mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte(w.Key))
+			op = mvccwire.AppendBytes(op, etcdfield.PutRequestValue, []byte(w.Value))
+			op = mvccwire.AppendInt(op, etcdfield.PutRequestLease, w.Lease)
 		}
-		b = mvccwire.AppendBytes(b, 2, mvccwire.AppendBytes(nil, kind, op))
+		b = mvccwire.AppendBytes(b, etcdfield.TxnRequestSuccess, mvccwire.AppendBytes(nil, kind, op))
 	}
 	return b
 }
@@ -124,20 +126,21 @@ func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 	case mvccwire.OpTxn:
 		k.revisions.Txn(k.txns[string(c.Data)], &k.leases)
 	case mvccwire.OpCompact:
-		k.revisions.Compact(asked[1])
+		k.revisions.Compact(asked[etcdfield.CompactionRequestRevision])
 	case mvccwire.OpLeaseGrant:
-		k.leases.Granted(asked[2], time.Duration(asked[1])*time.Second, s.now)
+		k.leases.Granted(asked[etcdfield.LeaseGrantRequestID], time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second, s.now)
 	case mvccwire.OpLeaseRenew:
-		s.broken("leases", k.leases.Renewed(asked[1], time.Duration(answered[3])*time.Second, s.now))
+		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
+		s.broken("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, s.now))
 	case mvccwire.OpLeaseRevoke:
-		k.leases.Revoked(asked[1])
-		k.revisions.LeaseEnded(asked[1])
+		k.leases.Revoked(asked[etcdfield.LeaseRevokeRequestID])
+		k.revisions.LeaseEnded(asked[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
 		if refusal == nil {
 			s.stats.Expired++
-			s.broken("leases", k.leases.Expired(asked[1], k.elected[c.Term], s.now))
-			k.revisions.LeaseEnded(asked[1])
-		} else if k.leases.Lives(asked[1]) {
+			s.broken("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], s.now))
+			k.revisions.LeaseEnded(asked[ownfield.ExpireLease])
+		} else if k.leases.Lives(asked[ownfield.ExpireLease]) {
 			s.stats.Spared++
 		}
 	}
@@ -148,8 +151,9 @@ func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 
 // rangeQuery asks for all keys at a revision, or now if it is 0.
 func rangeQuery(revision int64) []byte {
-	keys := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte("k")), 2, []byte("l"))
-	return mvccwire.Request(mvccwire.OpRange, mvccwire.AppendInt(keys, 4, revision))
+	keys := mvccwire.AppendBytes(nil, etcdfield.RangeRequestKey, []byte("k"))
+	keys = mvccwire.AppendBytes(keys, etcdfield.RangeRequestRangeEnd, []byte("l"))
+	return mvccwire.Request(mvccwire.OpRange, mvccwire.AppendInt(keys, etcdfield.RangeRequestRevision, revision))
 }
 
 // readKeyspace reads the present or the past linearizably.

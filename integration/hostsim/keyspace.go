@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/integration/hostsim/check"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
@@ -179,7 +180,8 @@ func (s *Sim) expireLeases(h *host) {
 	open, appliedIn := len(b.Leases), b.Term
 	for _, l := range b.Leases {
 		if chance(s.rng, s.rate(50)) { // a keep-alive in the last moment
-			s.submit(h, "keyspace's command", keyspaceGroup, request(mvccwire.OpLeaseRenew, l.ID), func(multiraft.Result, error) {})
+			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, l.ID)
+			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
 		}
 		s.submit(h, "keyspace's command", keyspaceGroup, b.Command(l), func(r multiraft.Result, err error) {
 			if err != nil || r.Term != b.Term {

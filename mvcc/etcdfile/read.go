@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/logstore/boltfile"
@@ -150,15 +151,15 @@ func (d *database) noteOmissions() error {
 
 func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	return d.each(leaseBucket, func(key, value []byte) error {
-		var field [3]int64
+		var field [etcdfield.LeaseTTL + 1]int64
 		if mvccwire.Decode(value, field[:], nil) != nil {
 			return faultf("the file is damaged: lease %.8x is malformed", key)
 		}
-		if (field[1] < 0) != negative {
+		if (field[etcdfield.LeaseID] < 0) != negative {
 			return nil
 		}
 		d.size += state.LeaseOverhead
-		return w.Lease(state.Lease{ID: field[1], TTL: field[2], Stamp: d.head.Stamp})
+		return w.Lease(state.Lease{ID: field[etcdfield.LeaseID], TTL: field[etcdfield.LeaseTTL], Stamp: d.head.Stamp})
 	})
 }
 

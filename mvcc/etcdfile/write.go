@@ -10,6 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/logstore/boltfile"
@@ -95,7 +96,8 @@ func (b *builder) build(from *state.Reader) (size int64, err error) {
 }
 
 func (b *builder) lease(l state.Lease) error {
-	return b.put(leaseBucket, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, l.ID), 2, l.TTL))
+	value := mvccwire.AppendInt(mvccwire.AppendInt(nil, etcdfield.LeaseID, l.ID), etcdfield.LeaseTTL, l.TTL)
+	return b.put(leaseBucket, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), value)
 }
 
 func (b *builder) record(r state.Record) error {

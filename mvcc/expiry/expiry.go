@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"flotilla/internal/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -39,7 +40,7 @@ type Batch struct {
 
 // Command returns the command that ends l, unless l was renewed or the leader has changed.
 func (b Batch) Command(l Lease) []byte {
-	return mvccwire.AppendInt(mvccwire.Expire(l.ID, l.Stamp), 3, int64(b.Term))
+	return mvccwire.AppendInt(mvccwire.Expire(l.ID, l.Stamp), ownfield.ExpireTerm, int64(b.Term))
 }
 
 // Queue holds the deadlines of one node. It is not safe for concurrent use.

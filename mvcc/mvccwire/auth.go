@@ -3,6 +3,8 @@ package mvccwire
 import (
 	"bytes"
 	"encoding/binary"
+
+	"flotilla/internal/ownfield"
 )
 
 // callerField is the number of the mark that names a request's Caller.
@@ -99,12 +101,13 @@ const (
 // Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for NeedRead and NeedWrite.
 // The answer is a Refusal, or has the Credentials of no user.
 func Permit(need Need, key, end []byte) []byte {
-	return AppendBytes(AppendBytes(AppendInt(nil, 1, int64(need)), 2, key), 3, end)
+	b := AppendInt(nil, ownfield.PermitNeed, int64(need))
+	return AppendBytes(AppendBytes(b, ownfield.PermitKey, key), ownfield.PermitRangeEnd, end)
 }
 
 // AskCredentials returns the query of OpCredentials for a user, who may be empty.
 func AskCredentials(user string) []byte {
-	return AppendBytes([]byte{byte(OpCredentials)}, 1, []byte(user))
+	return AppendBytes([]byte{byte(OpCredentials)}, ownfield.AskCredentialsUser, []byte(user))
 }
 
 // Credentials has what is needed to check a login.
@@ -118,19 +121,35 @@ type Credentials struct {
 	NoPassword bool   // whether the user is known only by certificate
 }
 
+// The fields of encoded Credentials.
+const (
+	credentialsEnabled = iota + 1
+	credentialsRevision
+	credentialsHasUsers
+	credentialsFound
+	credentialsHash
+	credentialsNoPassword
+)
+
 // Append appends c as the message that answers OpCredentials.
 func (c Credentials) Append(b []byte) []byte {
-	b = AppendBool(AppendBool(AppendInt(AppendBool(b, 1, c.Enabled), 2, int64(c.Revision)), 3, c.HasUsers), 4, c.Found)
+	b = AppendBool(b, credentialsEnabled, c.Enabled)
+	b = AppendInt(b, credentialsRevision, int64(c.Revision))
+	b = AppendBool(b, credentialsHasUsers, c.HasUsers)
+	b = AppendBool(b, credentialsFound, c.Found)
 	if len(c.Hash) > 0 {
-		b = AppendBytes(b, 5, c.Hash)
+		b = AppendBytes(b, credentialsHash, c.Hash)
 	}
-	return AppendBool(b, 6, c.NoPassword)
+	return AppendBool(b, credentialsNoPassword, c.NoPassword)
 }
 
 // ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash is part of message.
 func ReadCredentials(message []byte) (Credentials, error) {
-	var n [7]int64
-	var b [6][]byte
+	var n [credentialsNoPassword + 1]int64
+	var b [credentialsHash + 1][]byte
 	err := Decode(message, n[:], b[:])
-	return Credentials{n[1] != 0, uint64(n[2]), n[3] != 0, n[4] != 0, b[5], n[6] != 0}, err
+	return Credentials{
+		Enabled: n[credentialsEnabled] != 0, Revision: uint64(n[credentialsRevision]), HasUsers: n[credentialsHasUsers] != 0,
+		Found: n[credentialsFound] != 0, Hash: b[credentialsHash], NoPassword: n[credentialsNoPassword] != 0,
+	}, err
 }

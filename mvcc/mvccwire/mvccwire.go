@@ -1,12 +1,14 @@
 // Package mvccwire has the requests and answers of a keyspace's state machine.
 //
 // A request is one Op byte and the protobuf bytes of etcd's request. An answer is a status byte, the keyspace's revision and the
-// protobuf bytes of etcd's response without its header. The package needs only the standard library.
+// protobuf bytes of etcd's response without its header. The package needs no protobuf library.
 package mvccwire
 
 import (
 	"encoding/binary"
 	"errors"
+
+	"flotilla/internal/ownfield"
 )
 
 // Kind is the kind of group that a keyspace is.
@@ -67,11 +69,13 @@ func Within(query []byte, size int64) []byte { return AppendInt(query, WithinFie
 // Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
 // The caller may append a term as field 3. The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
-	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, 1, id), 2, int64(stamp))
+	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id), ownfield.ExpireStamp, int64(stamp))
 }
 
 // SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
-func SetQuota(quota int64) []byte { return AppendInt([]byte{byte(OpSetQuota)}, 1, quota) }
+func SetQuota(quota int64) []byte {
+	return AppendInt([]byte{byte(OpSetQuota)}, ownfield.SetQuotaBytes, quota)
+}
 
 // Answer is what a keyspace says to a request.
 type Answer struct {
@@ -110,17 +114,43 @@ type Summary struct {
 	AuthRevision int64 // 0 before the first change of users or roles, where etcd has 1
 }
 
+// The fields of an encoded Summary.
+const (
+	summaryRevision = iota + 1
+	summaryCompacted
+	summarySize
+	summarySizeInUse
+	summaryQuota
+	summaryKeys
+	summaryLeases
+	summaryWrites
+	summaryNoSpace
+	summaryAuthEnabled
+	summaryAuthRevision
+)
+
 // Append appends s as the message that answers OpSummary.
 func (s Summary) Append(b []byte) []byte {
-	for i, n := range [...]int64{s.Revision, s.Compacted, s.Size, s.SizeInUse, s.Quota, s.Keys, s.Leases, s.Writes} {
-		b = AppendInt(b, i+1, n)
-	}
-	return AppendInt(AppendBool(AppendBool(b, 9, s.NoSpace), 10, s.AuthEnabled), 11, s.AuthRevision)
+	b = AppendInt(b, summaryRevision, s.Revision)
+	b = AppendInt(b, summaryCompacted, s.Compacted)
+	b = AppendInt(b, summarySize, s.Size)
+	b = AppendInt(b, summarySizeInUse, s.SizeInUse)
+	b = AppendInt(b, summaryQuota, s.Quota)
+	b = AppendInt(b, summaryKeys, s.Keys)
+	b = AppendInt(b, summaryLeases, s.Leases)
+	b = AppendInt(b, summaryWrites, s.Writes)
+	b = AppendBool(b, summaryNoSpace, s.NoSpace)
+	b = AppendBool(b, summaryAuthEnabled, s.AuthEnabled)
+	return AppendInt(b, summaryAuthRevision, s.AuthRevision)
 }
 
 // ReadSummary decodes the Message that answers OpSummary.
 func ReadSummary(message []byte) (Summary, error) {
-	var n [12]int64
+	var n [summaryAuthRevision + 1]int64
 	err := Decode(message, n[:], nil)
-	return Summary{n[1], n[2], n[3], n[4], n[5], n[6], n[7], n[8], n[9] != 0, n[10] != 0, n[11]}, err
+	return Summary{
+		Revision: n[summaryRevision], Compacted: n[summaryCompacted], Size: n[summarySize], SizeInUse: n[summarySizeInUse],
+		Quota: n[summaryQuota], Keys: n[summaryKeys], Leases: n[summaryLeases], Writes: n[summaryWrites],
+		NoSpace: n[summaryNoSpace] != 0, AuthEnabled: n[summaryAuthEnabled] != 0, AuthRevision: n[summaryAuthRevision],
+	}, err
 }

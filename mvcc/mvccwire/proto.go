@@ -1,6 +1,10 @@
 package mvccwire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"flotilla/internal/etcdfield"
+)
 
 // Wire types of protobuf.
 const (
@@ -116,18 +120,24 @@ type KeyValue struct {
 
 // ReadKeyValue decodes a KeyValue. Key and Value are parts of message.
 func ReadKeyValue(message []byte) (KeyValue, error) {
-	var n [7]int64
-	var b [6][]byte
+	var n [etcdfield.KeyValueLease + 1]int64
+	var b [etcdfield.KeyValueValue + 1][]byte
 	err := Decode(message, n[:], b[:])
-	return KeyValue{b[1], b[5], n[2], n[3], n[4], n[6]}, err
+	return KeyValue{
+		Key: b[etcdfield.KeyValueKey], Value: b[etcdfield.KeyValueValue],
+		CreateRevision: n[etcdfield.KeyValueCreateRevision], ModRevision: n[etcdfield.KeyValueModRevision],
+		Version: n[etcdfield.KeyValueVersion], Lease: n[etcdfield.KeyValueLease],
+	}, err
 }
 
 // Append appends the same bytes that etcd stores for kv.
 func (kv KeyValue) Append(b []byte) []byte {
-	b = AppendBytes(b, 1, kv.Key)
-	b = AppendInt(AppendInt(AppendInt(b, 2, kv.CreateRevision), 3, kv.ModRevision), 4, kv.Version)
+	b = AppendBytes(b, etcdfield.KeyValueKey, kv.Key)
+	b = AppendInt(b, etcdfield.KeyValueCreateRevision, kv.CreateRevision)
+	b = AppendInt(b, etcdfield.KeyValueModRevision, kv.ModRevision)
+	b = AppendInt(b, etcdfield.KeyValueVersion, kv.Version)
 	if len(kv.Value) > 0 {
-		b = AppendBytes(b, 5, kv.Value)
+		b = AppendBytes(b, etcdfield.KeyValueValue, kv.Value)
 	}
-	return AppendInt(b, 6, kv.Lease)
+	return AppendInt(b, etcdfield.KeyValueLease, kv.Lease)
 }

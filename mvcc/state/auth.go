@@ -3,6 +3,7 @@ package state
 import (
 	"slices"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -53,8 +54,8 @@ type Permission struct {
 
 // The fields of an encoded User that a check of rights reads without decoding the rest.
 const (
-	UserRoleField  = 3
-	UserSinceField = 5
+	UserRoleField  = etcdfield.UserRoles
+	UserSinceField = 5 // flotilla's own, after the fields of etcd's User
 )
 
 // Size returns what u counts towards the quota and MaxAuth.
@@ -83,26 +84,27 @@ func (r Role) Fits() bool { return len(r.Name) <= MaxName && r.Size() <= MaxRole
 
 // Append appends u as etcd stores it, and Since as a further field unless it is 0.
 func (u User) Append(b []byte) []byte {
-	b = appendUnlessEmpty(mvccwire.AppendBytes(b, 1, []byte(u.Name)), 2, u.Hash)
+	b = appendUnlessEmpty(mvccwire.AppendBytes(b, etcdfield.UserName, []byte(u.Name)), etcdfield.UserPassword, u.Hash)
 	for _, role := range u.Roles {
 		b = mvccwire.AppendBytes(b, UserRoleField, []byte(role))
 	}
-	b = mvccwire.AppendBytes(b, 4, mvccwire.AppendBool(nil, 1, u.NoPassword))
+	b = mvccwire.AppendBytes(b, etcdfield.UserOptions, mvccwire.AppendBool(nil, etcdfield.UserAddOptionsNoPassword, u.NoPassword))
 	return mvccwire.AppendInt(b, UserSinceField, int64(u.Since))
 }
 
 // Append appends r as etcd stores it.
 func (r Role) Append(b []byte) []byte {
-	b = mvccwire.AppendBytes(b, 1, []byte(r.Name))
+	b = mvccwire.AppendBytes(b, etcdfield.RoleName, []byte(r.Name))
 	for _, p := range r.Permissions {
-		b = mvccwire.AppendBytes(b, 2, p.Append(nil))
+		b = mvccwire.AppendBytes(b, etcdfield.RoleKeyPermission, p.Append(nil))
 	}
 	return b
 }
 
 // Append appends p as etcd's message of that name.
 func (p Permission) Append(b []byte) []byte {
-	return appendUnlessEmpty(appendUnlessEmpty(mvccwire.AppendInt(b, 1, int64(p.Type)), 2, p.Key), 3, p.End)
+	b = mvccwire.AppendInt(b, etcdfield.PermissionPermType, int64(p.Type))
+	return appendUnlessEmpty(appendUnlessEmpty(b, etcdfield.PermissionKey, p.Key), etcdfield.PermissionRangeEnd, p.End)
 }
 
 func appendUnlessEmpty(b []byte, number int, v []byte) []byte {
@@ -115,12 +117,15 @@ func appendUnlessEmpty(b []byte, number int, v []byte) []byte {
 // ReadUser decodes what User.Append wrote. Hash is part of message.
 func ReadUser(message []byte) (User, error) {
 	var n [UserSinceField + 1]int64
-	var b [5][]byte
-	var options [2]int64
-	if mvccwire.Decode(message, n[:], b[:]) != nil || mvccwire.Decode(b[4], options[:], nil) != nil {
+	var b [etcdfield.UserOptions + 1][]byte
+	var options [etcdfield.UserAddOptionsNoPassword + 1]int64
+	if mvccwire.Decode(message, n[:], b[:]) != nil || mvccwire.Decode(b[etcdfield.UserOptions], options[:], nil) != nil {
 		return User{}, invalid("malformed user")
 	}
-	u := User{Name: string(b[1]), Hash: b[2], NoPassword: options[1] != 0, Since: uint64(n[UserSinceField])}
+	u := User{
+		Name: string(b[etcdfield.UserName]), Hash: b[etcdfield.UserPassword],
+		NoPassword: options[etcdfield.UserAddOptionsNoPassword] != 0, Since: uint64(n[UserSinceField]),
+	}
 	// A user beyond the limit is refused anyway, so a long message need not be decoded to its end.
 	for f := (mvccwire.Fields{Rest: message}); f.Next() && len(u.Roles) <= MaxUser/membershipOverhead; {
 		if f.Number == UserRoleField && f.Bytes != nil {
@@ -134,9 +139,9 @@ func ReadUser(message []byte) (User, error) {
 func ReadRole(message []byte) (r Role, err error) {
 	f := mvccwire.Fields{Rest: message}
 	for err == nil && f.Next() && len(r.Permissions) <= MaxRole/authOverhead {
-		if f.Number == 1 && f.Bytes != nil {
+		if f.Number == etcdfield.RoleName && f.Bytes != nil {
 			r.Name = string(f.Bytes)
-		} else if f.Number == 2 && f.Bytes != nil {
+		} else if f.Number == etcdfield.RoleKeyPermission && f.Bytes != nil {
 			var p Permission
 			p, err = ReadPermission(f.Bytes)
 			r.Permissions = append(r.Permissions, p)
@@ -150,10 +155,10 @@ func ReadRole(message []byte) (r Role, err error) {
 
 // ReadPermission decodes what Permission.Append wrote. Key and End are parts of message.
 func ReadPermission(message []byte) (Permission, error) {
-	var n [2]int64
-	var b [4][]byte
+	var n [etcdfield.PermissionPermType + 1]int64
+	var b [etcdfield.PermissionRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
-	return Permission{int32(n[1]), b[2], b[3]}, err
+	return Permission{int32(n[etcdfield.PermissionPermType]), b[etcdfield.PermissionKey], b[etcdfield.PermissionRangeEnd]}, err
 }
 
 func (a Auth) valid() bool {

@@ -66,8 +66,8 @@ func (r *Reader) Visit(v Visitor) error {
 		if err != nil {
 			return err
 		}
-		var n [4]int64
-		var b [5][]byte
+		var n [max(leaseStamp, recordDeleted) + 1]int64
+		var b [recordKV + 1][]byte
 		if mvccwire.Decode(r.body, n[:], b[:]) != nil {
 			return invalid("malformed frame")
 		}
@@ -83,10 +83,10 @@ func (r *Reader) Visit(v Visitor) error {
 				err = pass(role, r.rules.admitRole(role), v.Role)
 			}
 		case frameLease:
-			l := Lease{n[1], n[2], uint64(n[3])}
+			l := Lease{n[leaseID], n[leaseTTL], uint64(n[leaseStamp])}
 			err = pass(l, r.rules.admitLease(l), v.Lease)
 		case frameRecord:
-			c := Record{n[1], n[2], n[3] != 0, b[4]}
+			c := Record{n[recordRevision], n[recordSub], n[recordDeleted] != 0, b[recordKV]}
 			err = pass(c, r.rules.admitRecord(c), v.Record)
 		case frameEnd:
 			if _, err = r.r.ReadByte(); err == io.EOF {

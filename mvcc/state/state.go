@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -27,6 +28,33 @@ const (
 	frameEnd
 	frameUser
 	frameRole
+)
+
+// The fields of an encoded Head. The header of a keyspace's file has them too, and adds its own from number 12 on.
+const (
+	headRevision = iota + 1
+	headCompacted
+	headQuota
+	headStamp
+	headAlarm // repeated
+	headAuthRevision
+	headAuthEnabled
+	headAuthEnabledAt
+)
+
+// The fields of a lease's frame.
+const (
+	leaseID = iota + 1
+	leaseTTL
+	leaseStamp
+)
+
+// The fields of a record's frame.
+const (
+	recordRevision = iota + 1
+	recordSub
+	recordDeleted
+	recordKV
 )
 
 // Limits of a state.
@@ -87,37 +115,43 @@ type Record struct {
 
 // Append appends the encoding of h.
 func (h Head) Append(b []byte) []byte {
-	for i, n := range [...]int64{h.Revision, h.Compacted, h.Quota, int64(h.Stamp)} {
-		b = mvccwire.AppendInt(b, i+1, n)
-	}
+	b = mvccwire.AppendInt(b, headRevision, h.Revision)
+	b = mvccwire.AppendInt(b, headCompacted, h.Compacted)
+	b = mvccwire.AppendInt(b, headQuota, h.Quota)
+	b = mvccwire.AppendInt(b, headStamp, int64(h.Stamp))
 	for _, a := range h.Alarms {
-		b = mvccwire.AppendBytes(b, 5, a.Append(nil))
+		b = mvccwire.AppendBytes(b, headAlarm, a.Append(nil))
 	}
-	b = mvccwire.AppendBool(mvccwire.AppendInt(b, 6, int64(h.Auth.Revision)), 7, h.Auth.Enabled)
-	return mvccwire.AppendInt(b, 8, int64(h.Auth.EnabledAt))
+	b = mvccwire.AppendInt(b, headAuthRevision, int64(h.Auth.Revision))
+	b = mvccwire.AppendBool(b, headAuthEnabled, h.Auth.Enabled)
+	return mvccwire.AppendInt(b, headAuthEnabledAt, int64(h.Auth.EnabledAt))
 }
 
 // Append appends a as etcd's AlarmMember.
 func (a Alarm) Append(b []byte) []byte {
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, 1, int64(a.Member)), 2, int64(a.Type))
+	b = mvccwire.AppendInt(b, etcdfield.AlarmMemberMemberID, int64(a.Member))
+	return mvccwire.AppendInt(b, etcdfield.AlarmMemberAlarm, int64(a.Type))
 }
 
 // ReadHead decodes what Head.Append wrote.
 func ReadHead(b []byte) (Head, error) {
-	var n [9]int64
+	var n [headAuthEnabledAt + 1]int64
 	if mvccwire.Decode(b, n[:], nil) != nil {
 		return Head{}, invalid("malformed head")
 	}
-	h := Head{Revision: n[1], Compacted: n[2], Quota: n[3], Stamp: uint64(n[4]), Auth: Auth{uint64(n[6]), n[7] != 0, uint64(n[8])}}
+	h := Head{
+		Revision: n[headRevision], Compacted: n[headCompacted], Quota: n[headQuota], Stamp: uint64(n[headStamp]),
+		Auth: Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])},
+	}
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
-		if f.Number != 5 {
+		if f.Number != headAlarm {
 			continue
 		}
-		var a [3]int64
+		var a [etcdfield.AlarmMemberAlarm + 1]int64
 		if mvccwire.Decode(f.Bytes, a[:], nil) != nil {
 			return Head{}, invalid("malformed alarm")
 		}
-		h.Alarms = append(h.Alarms, Alarm{uint64(a[1]), int32(a[2])})
+		h.Alarms = append(h.Alarms, Alarm{uint64(a[etcdfield.AlarmMemberMemberID]), int32(a[etcdfield.AlarmMemberAlarm])})
 	}
 	return h, h.check()
 }

@@ -40,14 +40,16 @@ func (w *Writer) Role(r Role) error {
 
 // Lease writes the next lease. Ids rise as signed numbers.
 func (w *Writer) Lease(l Lease) error {
-	w.body = mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(w.body, 1, l.ID), 2, l.TTL), 3, int64(l.Stamp))
+	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, leaseID, l.ID), leaseTTL, l.TTL)
+	w.body = mvccwire.AppendInt(w.body, leaseStamp, int64(l.Stamp))
 	return w.frame(frameLease, nil, w.rules.admitLease(l))
 }
 
 // Record writes the next record. It may be one that the compaction has made obsolete, or name a lease that is gone.
 func (w *Writer) Record(r Record) error {
-	w.body = mvccwire.AppendBool(mvccwire.AppendInt(mvccwire.AppendInt(w.body, 1, r.Revision), 2, r.Sub), 3, r.Deleted)
-	w.body = mvccwire.AppendLength(w.body, 4, len(r.KV))
+	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, recordRevision, r.Revision), recordSub, r.Sub)
+	w.body = mvccwire.AppendBool(w.body, recordDeleted, r.Deleted)
+	w.body = mvccwire.AppendLength(w.body, recordKV, len(r.KV))
 	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
 }
 

@@ -1,6 +1,9 @@
 package watch
 
-import "flotilla/mvcc/mvccwire"
+import (
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
+)
 
 // Skip passes over a revision that is too large for a batch. The live watches fall behind, so that each stream reads its own part.
 // It does nothing unless the revision comes right after Revision.
@@ -65,7 +68,8 @@ func (x *Selection) Fragment() bool { return x.copies.root.Fragment }
 
 // AppendHead appends what precedes the events in a response to the only watch of x. With more, the response is a fragment.
 func (x *Selection) AppendHead(header []byte, more bool) []byte {
-	return mvccwire.AppendBool(mvccwire.AppendInt(header, fieldID, x.copies.root.id), fieldFragment, more)
+	b := mvccwire.AppendInt(header, etcdfield.WatchResponseWatchID, x.copies.root.id)
+	return mvccwire.AppendBool(b, etcdfield.WatchResponseFragment, more)
 }
 
 // EncodedSize is the size of e in a response.
@@ -73,9 +77,10 @@ func (e *Event) EncodedSize() int { return fieldSize(e.messageSize()) }
 
 // AppendEncoded appends e to a response.
 func (e *Event) AppendEncoded(b []byte) []byte {
-	b = mvccwire.AppendBool(mvccwire.AppendLength(b, fieldEvents, e.messageSize()), fieldDeleted, e.Deleted)
-	if b = mvccwire.AppendBytes(b, fieldKV, e.KV); len(e.Prev) > 0 {
-		b = mvccwire.AppendBytes(b, fieldPrev, e.Prev)
+	b = mvccwire.AppendLength(b, etcdfield.WatchResponseEvents, e.messageSize())
+	b = mvccwire.AppendBool(b, etcdfield.EventType, e.Deleted) // PUT is 0, DELETE is 1
+	if b = mvccwire.AppendBytes(b, etcdfield.EventKv, e.KV); len(e.Prev) > 0 {
+		b = mvccwire.AppendBytes(b, etcdfield.EventPrevKv, e.Prev)
 	}
 	return b
 }

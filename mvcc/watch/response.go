@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math/bits"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -44,21 +45,6 @@ func (r *Response) Events() iter.Seq[Event] {
 	}
 }
 
-// The fields of etcdserverpb.WatchResponse and mvccpb.Event.
-const (
-	fieldID        = 2
-	fieldCreated   = 3
-	fieldCanceled  = 4
-	fieldCompacted = 5
-	fieldReason    = 6
-	fieldFragment  = 7
-	fieldEvents    = 11
-
-	fieldDeleted = 1
-	fieldKV      = 2
-	fieldPrev    = 3
-)
-
 // sharedBytes is the size from which a record is not copied into a message. All watches then send the same memory.
 const sharedBytes = 256
 
@@ -70,7 +56,7 @@ const blockBytes = 16 << 10
 
 // Encoder turns responses into protobuf messages. The messages of one Encode share a few allocations.
 type Encoder struct {
-	// AppendHeader appends field 1 of a response.
+	// AppendHeader appends the header of a response, with its tag.
 	AppendHeader func(dst []byte, revision int64) []byte
 	// If a watch allows fragments, each of its messages is below FragmentBytes or has one event.
 	FragmentBytes int
@@ -109,28 +95,29 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 	for e := range r.Events() {
 		n := e.messageSize()
 		if r.fragment && size > bare && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
-			m.tail = mvccwire.AppendBool(m.tail, fieldFragment, true)
+			m.tail = mvccwire.AppendBool(m.tail, etcdfield.WatchResponseFragment, true)
 			if err := enc.Send(m.cut()); err != nil {
 				return err
 			}
 			m.parts, m.tail, size = m.parts[:0], r.appendHead(m.tail, enc.header), bare
 		}
 		size += fieldSize(n)
-		m.tail = mvccwire.AppendBool(mvccwire.AppendLength(m.tail, fieldEvents, n), fieldDeleted, e.Deleted)
-		m.add(fieldKV, e.KV)
-		m.add(fieldPrev, e.Prev)
+		m.tail = mvccwire.AppendLength(m.tail, etcdfield.WatchResponseEvents, n)
+		m.tail = mvccwire.AppendBool(m.tail, etcdfield.EventType, e.Deleted) // PUT is 0, DELETE is 1
+		m.add(etcdfield.EventKv, e.KV)
+		m.add(etcdfield.EventPrevKv, e.Prev)
 	}
 	return enc.Send(m.cut())
 }
 
 // appendHead appends all but the events.
 func (r *Response) appendHead(b, header []byte) []byte {
-	b = mvccwire.AppendInt(append(b, header...), fieldID, r.ID)
-	b = mvccwire.AppendBool(b, fieldCreated, r.Created)
-	b = mvccwire.AppendBool(b, fieldCanceled, r.Canceled)
-	b = mvccwire.AppendInt(b, fieldCompacted, r.Compacted)
+	b = mvccwire.AppendInt(append(b, header...), etcdfield.WatchResponseWatchID, r.ID)
+	b = mvccwire.AppendBool(b, etcdfield.WatchResponseCreated, r.Created)
+	b = mvccwire.AppendBool(b, etcdfield.WatchResponseCanceled, r.Canceled)
+	b = mvccwire.AppendInt(b, etcdfield.WatchResponseCompactRevision, r.Compacted)
 	if r.Reason != "" {
-		b = mvccwire.AppendBytes(b, fieldReason, []byte(r.Reason))
+		b = mvccwire.AppendBytes(b, etcdfield.WatchResponseCancelReason, []byte(r.Reason))
 	}
 	return b
 }

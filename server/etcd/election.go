@@ -5,6 +5,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/watch"
 )
 
@@ -21,7 +22,7 @@ func (c *call) campaign(request []byte) (encoded, error) {
 		return nil, err
 	}
 	cl, revision, err := c.acquire(r)
-	return c.lockResponse(revision, cl.leaderKey()), err
+	return c.responseWith(revision, etcdfield.CampaignResponseLeader, cl.leaderKey()), err
 }
 
 func (c *call) proclaim(request []byte) (encoded, error) {
@@ -36,7 +37,7 @@ func (c *call) proclaim(request []byte) (encoded, error) {
 	if err == nil && !done.succeeded {
 		return nil, errNotElected
 	}
-	return c.lockResponse(done.revision, nil), err
+	return c.bareResponse(done.revision), err
 }
 
 func (c *call) resign(request []byte) (encoded, error) {
@@ -45,7 +46,7 @@ func (c *call) resign(request []byte) (encoded, error) {
 		return nil, err
 	}
 	done, err := c.transact(cl.stands(), deleteOp(cl.key))
-	return c.lockResponse(done.revision, nil), err
+	return c.bareResponse(done.revision), err
 }
 
 func (c *call) elected(request []byte) (encoded, error) {
@@ -61,7 +62,7 @@ func (c *call) elected(request []byte) (encoded, error) {
 		return nil, errNoneElected
 	}
 	kv, err := proto.Marshal(seen.found[0])
-	return c.lockResponse(seen.revision, kv), err
+	return c.responseWith(seen.revision, etcdfield.LeaderResponseKv, kv), err
 }
 
 func (c *call) observe() error {
@@ -88,7 +89,7 @@ func (c *call) observeOne(name []byte) error {
 		leader = string(seen.found[0].Key)
 		kv, err := proto.Marshal(seen.found[0])
 		if err == nil {
-			err = c.send(c.lockResponse(seen.revision, kv))
+			err = c.send(c.responseWith(seen.revision, etcdfield.LeaderResponseKv, kv))
 		}
 		if err != nil {
 			return err
@@ -102,6 +103,6 @@ func (c *call) observeOne(name []byte) error {
 			return true, nil
 		}
 		leader = string(e.Key)
-		return false, c.send(c.lockResponse(e.Revision, e.KV))
+		return false, c.send(c.responseWith(e.Revision, etcdfield.LeaderResponseKv, e.KV))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"flotilla"
+	"flotilla/internal/etcdfield"
 )
 
 // Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a header must name the real term:
@@ -33,15 +34,19 @@ func (c *call) learnTerm() {
 // maxResponseHeader is the most that appendHeader appends.
 const maxResponseHeader = 2 + 4*(1+binary.MaxVarintLen64)
 
-// appendHeader appends the header as field 1 of a response.
+// appendHeader appends the header with its tag, as the first field of a response.
 func (c *call) appendHeader(dst []byte, revision int64) []byte {
 	return c.appendHeaderOf(dst, revision, c.keyspace.group.Term())
 }
 
 func (c *call) appendHeaderOf(dst []byte, revision int64, term flotilla.Term) []byte {
 	fields := make([]byte, 0, maxResponseHeader)
-	for i, value := range [...]uint64{c.keyspace.clusterID, uint64(c.server.host.NodeID()), uint64(revision), uint64(term)} {
-		fields = protowire.AppendVarint(protowire.AppendTag(fields, protowire.Number(i+1), protowire.VarintType), value)
+	number := func(field protowire.Number, value uint64) {
+		fields = protowire.AppendVarint(protowire.AppendTag(fields, field, protowire.VarintType), value)
 	}
-	return protowire.AppendBytes(protowire.AppendTag(dst, 1, protowire.BytesType), fields)
+	number(etcdfield.ResponseHeaderClusterID, c.keyspace.clusterID)
+	number(etcdfield.ResponseHeaderMemberID, uint64(c.server.host.NodeID()))
+	number(etcdfield.ResponseHeaderRevision, uint64(revision))
+	number(etcdfield.ResponseHeaderRaftTerm, uint64(term))
+	return protowire.AppendBytes(protowire.AppendTag(dst, etcdfield.AnyResponseHeader, protowire.BytesType), fields)
 }

@@ -54,7 +54,11 @@ func (c *call) watchHealth() error {
 	for told := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = pause.For(c.ctx, c.server.cfg.ElectionTimeout) {
 		if now := c.server.healthOf(request.Service).Status; now != told {
 			told = now
-			if err := c.send(encoded{mvccwire.AppendInt(nil, 1, int64(now))}); err != nil {
+			response, err := encode(&healthpb.HealthCheckResponse{Status: now})
+			if err == nil {
+				err = c.send(response)
+			}
+			if err != nil {
 				return err
 			}
 		}

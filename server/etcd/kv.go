@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -33,9 +34,8 @@ func (c *call) txn(message []byte) (encoded, error) {
 }
 
 func hasRangeEnd(rangeRequest []byte) bool {
-	const rangeEnd = 2
-	var fields [rangeEnd + 1][]byte
-	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[rangeEnd]) > 0
+	var fields [etcdfield.RangeRequestRangeEnd + 1][]byte
+	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[etcdfield.RangeRequestRangeEnd]) > 0
 }
 
 // rangeStream reads a chunk when the client has taken the one before.
@@ -54,7 +54,7 @@ func (c *call) rangeStream() error {
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
-		head := append(mvccwire.AppendLength(nil, 1, len(header)+len(chunk.Message)), header...)
+		head := append(mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, len(header)+len(chunk.Message)), header...)
 		return c.deliver(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/budget"
+	"flotilla/internal/etcdfield"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 )
@@ -44,7 +45,8 @@ func (c *call) leaseGrant(request []byte) (encoded, error) {
 
 func (c *call) grant(id, ttl int64) (mvccwire.Answer, error) {
 	ttl = max(ttl, c.server.cfg.minTTL())
-	return c.propose(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, ttl), 2, id))
+	request := mvccwire.AppendInt(mvccwire.AppendInt(nil, etcdfield.LeaseGrantRequestTTL, ttl), etcdfield.LeaseGrantRequestID, id)
+	return c.propose(mvccwire.OpLeaseGrant, request)
 }
 
 func (c *call) leaseRevoke(request []byte) (encoded, error) {
@@ -176,7 +178,7 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	for began, patience := time.Now(), cfg.ElectionTimeout; ; patience *= 2 {
 		ctx, cancel := context.WithTimeout(c.ctx, patience)
 		try.ctx = ctx
-		answer, err := try.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, id))
+		answer, err := try.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id))
 		cancel()
 		limit := cfg.requestTimeout() - cfg.ElectionTimeout
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {

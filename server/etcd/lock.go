@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
@@ -50,7 +51,7 @@ func (c *call) lock(request []byte) (encoded, error) {
 		return nil, err
 	}
 	cl, revision, err := c.acquire(r)
-	return c.lockResponse(revision, cl.key), err
+	return c.responseWith(revision, etcdfield.LockResponseKey, cl.key), err
 }
 
 func (c *call) unlock(request []byte) (encoded, error) {
@@ -59,7 +60,7 @@ func (c *call) unlock(request []byte) (encoded, error) {
 		return nil, err
 	}
 	done, err := c.transact(nil, deleteOp(r.name))
-	return c.lockResponse(done.revision, nil), err
+	return c.bareResponse(done.revision), err
 }
 
 // leaseOrNew returns lease, or grants one if it is 0.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -79,34 +80,43 @@ type campaignRequest struct {
 }
 
 func readCampaign(message []byte) (campaignRequest, error) {
-	var ints [3]int64
-	var blobs [4][]byte
+	var ints [etcdfield.CampaignRequestLease + 1]int64
+	var blobs [etcdfield.CampaignRequestValue + 1][]byte
 	err := mvccwire.Decode(message, ints[:], blobs[:])
-	return campaignRequest{name: blobs[1], lease: ints[2], value: blobs[3]}, err
+	return campaignRequest{
+		name: blobs[etcdfield.CampaignRequestName], lease: ints[etcdfield.CampaignRequestLease], value: blobs[etcdfield.CampaignRequestValue],
+	}, err
 }
 
 // readProclaim decodes a ProclaimRequest, or a ResignRequest, which has no value.
 func readProclaim(message []byte) (leader claim, value []byte, err error) {
-	var ints [5]int64
-	var outer, blobs [3][]byte
-	if err := mvccwire.Decode(message, nil, outer[:]); err != nil || outer[1] == nil {
+	var ints [etcdfield.LeaderKeyLease + 1]int64
+	var blobs [etcdfield.LeaderKeyKey + 1][]byte
+	var outer [etcdfield.ProclaimRequestValue + 1][]byte
+	if err := mvccwire.Decode(message, nil, outer[:]); err != nil || outer[etcdfield.ProclaimRequestLeader] == nil {
 		return claim{}, nil, cmp.Or(err, errNoLeaderKey)
 	}
-	err = mvccwire.Decode(outer[1], ints[:], blobs[:])
-	return claim{name: blobs[1], key: blobs[2], created: ints[3], lease: ints[4]}, outer[2], err
+	err = mvccwire.Decode(outer[etcdfield.ProclaimRequestLeader], ints[:], blobs[:])
+	return claim{
+		name: blobs[etcdfield.LeaderKeyName], key: blobs[etcdfield.LeaderKeyKey],
+		created: ints[etcdfield.LeaderKeyRev], lease: ints[etcdfield.LeaderKeyLease],
+	}, outer[etcdfield.ProclaimRequestValue], err
 }
 
 // leaderKey encodes cl as a LeaderKey.
 func (cl claim) leaderKey() []byte {
-	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, cl.name), 2, cl.key)
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, 3, cl.created), 4, cl.lease)
+	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, cl.name), etcdfield.LeaderKeyKey, cl.key)
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, cl.created), etcdfield.LeaderKeyLease, cl.lease)
 }
 
-// lockResponse encodes any of the responses: the header, and the second field unless it is nil.
-func (c *call) lockResponse(revision int64, second []byte) encoded {
+// bareResponse encodes a response that has only a header.
+func (c *call) bareResponse(revision int64) encoded { return encoded{c.appendHeader(nil, revision)} }
+
+// responseWith encodes a response that has one field after its header. A nil value is left out.
+func (c *call) responseWith(revision int64, field int, value []byte) encoded {
 	b := c.appendHeader(nil, revision)
-	if second != nil {
-		b = mvccwire.AppendBytes(b, 2, second)
+	if value != nil {
+		b = mvccwire.AppendBytes(b, field, value)
 	}
 	return encoded{b}
 }

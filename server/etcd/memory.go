@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla/internal/budget"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -58,10 +59,9 @@ func (c *call) admitRequest(size int, memory int64) error {
 
 // countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is allowed.
 func countParts(txn []byte, depth int) (n int64) {
-	const compare, nested = 1, 4
 	for f := (mvccwire.Fields{Rest: txn}); f.Next(); n++ {
-		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != compare && depth < maxDepth && op.Next(); {
-			if op.Number == nested {
+		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != etcdfield.TxnRequestCompare && depth < maxDepth && op.Next(); {
+			if op.Number == etcdfield.RequestOpRequestTxn {
 				n += countParts(op.Bytes, depth+1)
 			}
 		}

@@ -56,9 +56,27 @@ type token struct {
 	proof string
 }
 
+// The fields of a token's claims, which are encoded as protobuf.
+const (
+	tokenKeyspace = iota + 1
+	tokenUser
+	tokenClusterID
+	tokenLogin
+	tokenIssued
+)
+
+// The fields of a token's proof.
+const (
+	proofSignature = iota + 1
+	proofCertificates
+)
+
 func (t token) claims() []byte {
-	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(t.keyspace)), 2, []byte(t.user))
-	return mvccwire.AppendInt(mvccwire.AppendInt(mvccwire.AppendInt(b, 3, int64(t.clusterID)), 4, int64(t.login)), 5, t.issued.UnixNano())
+	b := mvccwire.AppendBytes(nil, tokenKeyspace, []byte(t.keyspace))
+	b = mvccwire.AppendBytes(b, tokenUser, []byte(t.user))
+	b = mvccwire.AppendInt(b, tokenClusterID, int64(t.clusterID))
+	b = mvccwire.AppendInt(b, tokenLogin, int64(t.login))
+	return mvccwire.AppendInt(b, tokenIssued, t.issued.UnixNano())
 }
 
 func (t token) text() string {
@@ -73,14 +91,14 @@ func parseToken(text string) (_ token, ok bool) {
 	}
 	text, proof, _ := strings.Cut(text, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(text)
-	var ints [6]int64
-	var blobs [3][]byte
-	if err != nil || mvccwire.Decode(claims, ints[:], blobs[:]) != nil || len(blobs[1]) == 0 {
+	var ints [tokenIssued + 1]int64
+	var blobs [tokenUser + 1][]byte
+	if err != nil || mvccwire.Decode(claims, ints[:], blobs[:]) != nil || len(blobs[tokenKeyspace]) == 0 {
 		return token{}, false
 	}
 	return token{
-		keyspace: string(blobs[1]), user: string(blobs[2]), clusterID: uint64(ints[3]), login: uint64(ints[4]),
-		issued: time.Unix(0, ints[5]), proof: proof,
+		keyspace: string(blobs[tokenKeyspace]), user: string(blobs[tokenUser]), clusterID: uint64(ints[tokenClusterID]),
+		login: uint64(ints[tokenLogin]), issued: time.Unix(0, ints[tokenIssued]), proof: proof,
 	}, true
 }
 
@@ -106,7 +124,8 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	if err != nil {
 		return fmt.Errorf("sign a token: %w", err)
 	}
-	proof := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, signature), 2, slices.Concat(node.Certificate.Certificate...))
+	proof := mvccwire.AppendBytes(nil, proofSignature, signature)
+	proof = mvccwire.AppendBytes(proof, proofCertificates, slices.Concat(node.Certificate.Certificate...))
 	t.proof = base64.RawURLEncoding.EncodeToString(proof)
 	return nil
 }
@@ -114,11 +133,11 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 // proves reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
 func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
 	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
-	var fields [3][]byte
+	var fields [proofCertificates + 1][]byte
 	if err != nil || mvccwire.Decode(proof, nil, fields[:]) != nil {
 		return false
 	}
-	chain, err := x509.ParseCertificates(fields[2])
+	chain, err := x509.ParseCertificates(fields[proofCertificates])
 	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, view, chain) {
 		return false
 	}
@@ -129,7 +148,7 @@ func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.G
 	case *rsa.PublicKey:
 		algorithm = x509.SHA256WithRSAPSS
 	}
-	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[1]) == nil
+	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[proofSignature]) == nil
 }
 
 // isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps a valid certificate, but

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -103,7 +104,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 	writer.put("a/1", "")
 	stream := sure(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
 	request := new(emptypb.Empty) // a LeaderRequest
-	request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, 1, []byte("a")))
+	request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, etcdfield.LeaderRequestName, []byte("a")))
 	wantError(t, stream.SendMsg(request), nil)
 	wantError(t, stream.RecvMsg(new(emptypb.Empty)), nil)
 	for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it

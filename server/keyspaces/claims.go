@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -164,15 +165,15 @@ func (l *ledger) add(m *mvcc.Machine, w claimWrite) {
 
 // stands reports whether the key that w wrote has not been deleted since.
 func stands(m *mvcc.Machine, w claimWrite) bool {
-	const key, keysOnly, maxCreateRevision, pairs = 1, 8, 13, 2 // fields of etcd's RangeRequest and RangeResponse
-	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, key, w.key)
-	b, err := m.Query(mvccwire.AppendInt(mvccwire.AppendBool(query, keysOnly, true), maxCreateRevision, w.revision))
+	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, w.key)
+	query = mvccwire.AppendBool(query, etcdfield.RangeRequestKeysOnly, true)
+	b, err := m.Query(mvccwire.AppendInt(query, etcdfield.RangeRequestMaxCreateRevision, w.revision))
 	if err != nil {
 		return true
 	}
-	var fields [pairs + 1][]byte
+	var fields [etcdfield.RangeResponseKvs + 1][]byte
 	answer, err := mvccwire.ReadAnswer(b)
-	return err != nil || mvccwire.Decode(answer.Message, nil, fields[:]) != nil || fields[pairs] != nil
+	return err != nil || mvccwire.Decode(answer.Message, nil, fields[:]) != nil || fields[etcdfield.RangeResponseKvs] != nil
 }
 
 // abandoned reports whether all writes that have made kv were given up.

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -69,7 +70,8 @@ func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map
 func (n *Node) compact(g flotilla.GroupID, revision int64) error {
 	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
 	defer cancel()
-	_, err := n.host.Group(g).Propose(ctx, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, revision)))
+	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
+	_, err := n.host.Group(g).Propose(ctx, mvccwire.Request(mvccwire.OpCompact, request))
 	return err
 }
 

@@ -17,18 +17,32 @@ type historyRequest struct {
 	skip     int64
 }
 
+// The fields of an encoded historyRequest.
+const (
+	requestGroup = iota + 1
+	requestFrom
+	requestWait
+	requestNoPrev
+	requestMaxBytes
+	requestSkip
+)
+
 func (q historyRequest) encode() []byte {
-	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, int64(q.group)), 2, q.from)
-	b = mvccwire.AppendBool(mvccwire.AppendBool(b, 3, q.wait), 4, q.noPrev)
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, 5, int64(q.maxBytes)), 6, q.skip)
+	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, requestGroup, int64(q.group)), requestFrom, q.from)
+	b = mvccwire.AppendBool(mvccwire.AppendBool(b, requestWait, q.wait), requestNoPrev, q.noPrev)
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, requestMaxBytes, int64(q.maxBytes)), requestSkip, q.skip)
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
-	var n [7]int64
-	if err := mvccwire.Decode(b, n[:], nil); err != nil || n[2] < 1 || n[5] < 0 || n[5] > maxResponse || n[6] < 0 {
+	var n [requestSkip + 1]int64
+	err := mvccwire.Decode(b, n[:], nil)
+	if err != nil || n[requestFrom] < 1 || n[requestMaxBytes] < 0 || n[requestMaxBytes] > maxResponse || n[requestSkip] < 0 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
-	return historyRequest{group: flotilla.GroupID(n[1]), from: n[2], wait: n[3] != 0, noPrev: n[4] != 0, maxBytes: int(n[5]), skip: n[6]}, nil
+	return historyRequest{
+		group: flotilla.GroupID(n[requestGroup]), from: n[requestFrom], wait: n[requestWait] != 0, noPrev: n[requestNoPrev] != 0,
+		maxBytes: int(n[requestMaxBytes]), skip: n[requestSkip],
+	}, nil
 }
 
 // history answers a historyRequest.

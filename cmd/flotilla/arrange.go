@@ -50,6 +50,7 @@ func arrange(app *cli.App, args []string) (invocation, error) {
 	r := findCommand(app, words)
 	v := invocation{args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
+	case r.cmd != nil && r.cmd.Action != nil && !r.help: // it runs by itself, whether or not it has subcommands
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
 		return v, unknownCommand(v, r.below, r.rest[0])
 	case r.help || r.cmd == nil:
@@ -93,10 +94,10 @@ func findCommand(app *cli.App, words []string) route {
 	return r
 }
 
-// eachCommand calls visit for every visible command without subcommands. Its path is like "kv put".
+// eachCommand calls visit for every visible command that does something itself. Its path is like "kv put".
 func eachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
 	for _, c := range visible(commands) {
-		if len(visible(c.Subcommands)) == 0 {
+		if c.Action != nil {
 			visit(c.Name, c)
 		}
 		eachCommand(c.Subcommands, func(path string, sub *cli.Command) { visit(c.Name+" "+path, sub) })
@@ -166,7 +167,11 @@ func unknownCommand(v invocation, commands []*cli.Command, name string) error {
 	hint := "commands: " + names(commands)
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
-		return usagef("poll instead: watch flotilla kv get KEY, or watch flotilla status")("keys cannot be watched")
+		return usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
+			"the keys of a keyspace can be watched, those of flotilla kv cannot")
+	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
+		return usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
+			"the keys of a keyspace can have leases, those of flotilla kv cannot")
 	case strings.HasPrefix(name, "-") && v.cmd == nil:
 		return usagef("flags follow the command: flotilla COMMAND %s ...", name)("flag %s before a command", name)
 	case strings.HasPrefix(name, "-"):

@@ -66,6 +66,9 @@ var flagWords = map[string][]string{
 func candidates(app *cli.App, before []string, current string) (lines []string) {
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
+	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
+		r.below = nil // a flag has been typed, so no subcommand follows
+	}
 	switch {
 	case len(r.below) > 0 && len(r.rest) > 0:
 		return nil

@@ -81,7 +81,11 @@ func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.
 	timed, cancel := c.operation()
 	defer cancel()
 	tls := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
-	err = fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls})
+	return orInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls}))
+}
+
+// orInterrupted returns err, as an interruption if a signal has ended ctx.
+func orInterrupted(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		if err == ctx.Err() {
 			return fail(exitInterrupted, errors.New("interrupted"), "")

@@ -42,6 +42,7 @@ func devCommand(sh *shell) *cli.Command {
 			text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
 			configFlag(),
 		},
+		Subcommands: devControlCommands(sh),
 		Action: action(func(ctx context.Context, s *settings) error {
 			d := devCluster{
 				sh: sh, size: int(s.number("nodes", 1, maxDevNodes)), groups: int(s.number("groups", 1, 10_000)),
@@ -76,8 +77,14 @@ type devCluster struct {
 	kept         bool // dir holds data from an earlier run
 	drain        time.Duration
 	log          *slog.Logger
-	nodes        []*node
+	ca           *pki.Authority
 	etcd         *devEtcd
+	control      *devControl
+
+	// Once the cluster is up, only the goroutine of live uses these. nodes are those that run, killed the ids of those that can be restarted.
+	nodes  []*node
+	killed []int
+	screen liveScreen
 }
 
 func (d *devCluster) run(ctx context.Context) (err error) {
@@ -105,7 +112,15 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		return err
 	}
 	d.beginEtcd(ctx)
-	file := devFile{Endpoints: d.endpoints(), TLSDir: d.tlsDir}
+	stopControl, err := d.listenForControl(ctx)
+	if err != nil {
+		return err
+	}
+	defer stopControl()
+	file := devFile{
+		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(),
+		Control: d.control.listener.Addr().String(), Secret: d.control.secret,
+	}
 	for _, n := range d.nodes {
 		file.HTTP = append(file.HTTP, n.httpAddr)
 	}
@@ -121,13 +136,12 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 }
 
 // start makes certificates and opens every node.
-func (d *devCluster) start(ctx context.Context) error {
-	ca, err := d.certify()
-	if err != nil {
+func (d *devCluster) start(ctx context.Context) (err error) {
+	if d.ca, err = d.certify(); err != nil {
 		return err
 	}
 	for i := 1; i <= d.size; i++ {
-		n, err := d.startNode(ctx, ca, i)
+		n, err := d.startNode(ctx, i)
 		switch {
 		case errors.Is(err, flotilla.ErrRemoved):
 			fmt.Fprintf(d.sh.out, "node %d was removed from the cluster and is not started\n", i)
@@ -174,8 +188,8 @@ func (d *devCluster) authority() (*pki.Authority, error) {
 	return ca, markAsDev(dir, ca)
 }
 
-func (d *devCluster) startNode(ctx context.Context, ca *pki.Authority, i int) (*node, error) {
-	bundle, err := ca.IssueNode(devClusterName, wire.NodeID(i), []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
+func (d *devCluster) startNode(ctx context.Context, i int) (*node, error) {
+	bundle, err := d.ca.IssueNode(devClusterName, wire.NodeID(i), []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
 	if err != nil {
 		return nil, err
 	}

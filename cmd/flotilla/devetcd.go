@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -17,8 +17,8 @@ import (
 
 const (
 	devBasePort = 7400
-	// devEtcdPort is where etcdctl looks by default.
-	devEtcdPort = 2379
+	// standardEtcdPort is where etcdctl looks by default.
+	standardEtcdPort = 2379
 )
 
 // devEtcd is how dev serves etcd's API.
@@ -31,12 +31,14 @@ type devEtcd struct {
 	// create creates that keyspace, once. It is set when ready is closed.
 	create func()
 	ready  chan struct{}
+	// bound has the address of each node that has listened. A node that is restarted must listen where its clients look.
+	bound map[int]string
 }
 
 // newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to others.
 // Scripts start such a dev and count its groups, so it gets no further group unasked.
 func newDevEtcd(base, port int) *devEtcd {
-	e := &devEtcd{port: devEtcdPort, ready: make(chan struct{})}
+	e := &devEtcd{port: standardEtcdPort, ready: make(chan struct{}), bound: map[int]string{}}
 	if port != 0 {
 		e.port, e.fixed = port, true
 	} else if base != devBasePort {
@@ -48,16 +50,17 @@ func newDevEtcd(base, port int) *devEtcd {
 // options are those of node i. Its clients wait for beginEtcd, or until ctx ends.
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	return etcdOptions{config: etcd.Config{Plain: true}, listen: func() (net.Listener, error) {
-		l, err := net.Listen("tcp", loopback(e.port+i-1))
+		l, err := net.Listen("tcp", cmp.Or(e.bound[i], loopback(e.port+i-1)))
 		switch busy := errors.Is(err, syscall.EADDRINUSE); {
 		case busy && e.fixed:
 			return nil, &exitError{exitUnavailable, "port_busy", errors.New(err.Error()), "choose another --etcd-port"}
-		case busy:
+		case busy && e.bound[i] == "":
 			l, err = net.Listen("tcp", loopback(0))
 		}
 		if err != nil {
 			return nil, err
 		}
+		e.bound[i] = l.Addr().String()
 		return preparedListener{l, func() {
 			select {
 			case <-e.ready:
@@ -110,10 +113,10 @@ func createDefaultKeyspace(ctx context.Context, host *flotilla.Host) error {
 	}
 }
 
-func (d *devCluster) etcdEndpoints() string {
+func (d *devCluster) etcdEndpoints() []string {
 	var list []string
 	for _, n := range d.nodes {
 		list = append(list, n.etcd.Addr())
 	}
-	return strings.Join(list, ",")
+	return list
 }

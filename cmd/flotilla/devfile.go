@@ -23,6 +23,11 @@ type devFile struct {
 	TLSDir    string   `json:"tls_dir"`
 	HTTP      []string `json:"http"`
 	PID       int      `json:"pid"`
+	// Etcd has the nodes' etcd ports, which have no TLS.
+	Etcd []string `json:"etcd"`
+	// Control and Secret are those of devControl.
+	Control string `json:"control"`
+	Secret  string `json:"secret"`
 }
 
 // readDevFile returns the file in the working directory, or false if there is none. A file left by a killed dev is an error,

@@ -28,14 +28,23 @@ func callName(arg0 string) string {
 func (d *devCluster) welcome(holder int) {
 	call, http := callName(os.Args[0]), d.nodes[0].httpAddr
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
-	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+"):", ""
-	for _, name := range []string{envName("config"), envName("tls-dir"), envName("endpoints")} {
+	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
+	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
+	for _, name := range []string{envName("config"), envName("tls-dir"), envName("etcd-endpoints"), envName("endpoints")} {
 		if os.Getenv(name) != "" {
 			where, suffix = name+" may lead to another cluster; for this one:", flags
 		}
 	}
 	if holder != 0 {
 		where, suffix = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder), flags
+	}
+	etcdSuffix := ""
+	if suffix != "" {
+		etcdSuffix = etcdFlags
+	}
+	crash := "" // dev kill finds a dev only by the file
+	if holder == 0 {
+		crash = fmt.Sprintf("  crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1\n", call)
 	}
 	title := "flotilla dev"
 	if d.sh.terminal {
@@ -46,6 +55,8 @@ func (d *devCluster) welcome(holder int) {
 
   %[5]s
 
+    %[6]s etcd put greeting hello%[10]s
+    %[6]s etcd watch greeting --rev 1%[10]s
     %[6]s kv put greeting hello%[7]s
     %[6]s kv get greeting%[7]s
     %[6]s kv scan greet%[7]s
@@ -56,27 +67,28 @@ func (d *devCluster) welcome(holder int) {
   in the browser:   http://%[8]s/
   over HTTP:        curl -X PUT --data-binary hello http://%[8]s/v1/kv/greeting
   as an etcd:       etcdctl --endpoints %[9]s put greeting hello
-  stop with Ctrl-C
+%[11]s  stop with Ctrl-C
 
-`, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, d.etcdEndpoints())
+`, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, strings.Join(d.etcdEndpoints(), ","), etcdSuffix, crash)
 }
 
-// live waits for a signal; on a terminal it shows meanwhile how the cluster is doing, redrawn in place.
+// live carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
 func (d *devCluster) live(signals <-chan os.Signal) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	var screen liveScreen
 	for {
 		select {
 		case <-signals:
 			fmt.Fprintln(d.sh.out, "stopping")
 			return nil
+		case order := <-d.control.orders:
+			order()
 		case <-ticker.C:
 			if d.sh.terminal {
-				screen.draw(escape.Bypass(d.sh.out), d.summary(&screen))
+				d.screen.draw(escape.Bypass(d.sh.out), d.summary(&d.screen))
 			}
 		}
-		if err := d.heedEnds(); err != nil || len(d.nodes) == 0 {
+		if err := d.heedEnds(); err != nil || len(d.nodes)+len(d.killed) == 0 {
 			return err
 		}
 	}
@@ -99,10 +111,16 @@ func (d *devCluster) heedEnds() error {
 // retire closes a node that was removed from the cluster.
 func (d *devCluster) retire(n *node) error {
 	d.nodes = slices.DeleteFunc(d.nodes, func(other *node) bool { return other == n })
-	fmt.Fprintf(d.sh.out, "node %d was removed from the cluster and has stopped\n", n.host.NodeID())
+	d.announce("node %d was removed from the cluster and has stopped", n.host.NodeID())
 	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
 	defer cancel()
 	return n.close(ctx)
+}
+
+// announce prints a line that stays. On a terminal it takes the place of the summary, which is drawn again below it.
+func (d *devCluster) announce(format string, args ...any) {
+	d.screen.draw(escape.Bypass(d.sh.out), "")
+	fmt.Fprintf(d.sh.out, format+"\n", args...)
 }
 
 // liveScreen remembers what was drawn last.
@@ -123,7 +141,10 @@ func (s *liveScreen) draw(w io.Writer, text string) {
 
 // summary is one line for each node and one for the cluster.
 func (d *devCluster) summary(s *liveScreen) string {
-	var b strings.Builder
+	lines := make([]string, d.size) // in the order of ids, whatever the order of restarts
+	for _, id := range d.killed {
+		lines[id-1] = fmt.Sprintf("  node %d  killed\n", id)
+	}
 	var applied uint64
 	var epoch flotilla.Epoch
 	for _, n := range d.nodes {
@@ -140,7 +161,7 @@ func (d *devCluster) summary(s *liveScreen) string {
 				leads++
 			}
 		}
-		fmt.Fprintf(&b, "  node %d  %-11s leads %3d of %d groups  peers %d  disk commits %d\n",
+		lines[st.Node-1] = fmt.Sprintf("  node %d  %-11s leads %3d of %d groups  peers %d  disk commits %d\n",
 			st.Node, state, leads, len(st.Groups), counters.Transport.Peers, counters.Log.Commits)
 	}
 	rate := 0.0
@@ -148,6 +169,5 @@ func (d *devCluster) summary(s *liveScreen) string {
 		rate = float64(applied-min(s.applied, applied)) / now.Sub(s.at).Seconds()
 	}
 	s.applied, s.at = applied, time.Now()
-	fmt.Fprintf(&b, "  epoch %d   %.0f commands/s applied\n", epoch, rate)
-	return b.String()
+	return strings.Join(lines, "") + fmt.Sprintf("  epoch %d   %.0f commands/s applied\n", epoch, rate)
 }

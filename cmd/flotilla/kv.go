@@ -17,7 +17,7 @@ func kvCommand(sh *shell) *cli.Command {
 	expect := text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
 	consistency := text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
-		Name: "kv", Usage: "write and read keys",
+		Name: "kv", Usage: "write and read the keys of the plain store, which has no watches and shares no keys with keyspaces",
 		Subcommands: []*cli.Command{
 			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect), Action: action(sh.kvPut)},
 			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency), Action: action(sh.kvGet)},
@@ -48,22 +48,22 @@ func (s *settings) key() []byte {
 }
 
 // value returns the second argument, or stdin for "-".
-func (s *settings) value(sh *shell) []byte {
+func (s *settings) value(sh *shell, limit int) []byte {
 	value := []byte(s.args[1])
 	if s.args[1] == "-" {
 		var err error
-		if value, err = io.ReadAll(io.LimitReader(sh.in, protocol.MaxValueBytes+1)); err != nil {
+		if value, err = io.ReadAll(io.LimitReader(sh.in, int64(limit)+1)); err != nil {
 			s.faults = append(s.faults, fmt.Errorf("read the value from stdin: %w", err))
 		}
 	}
-	if len(value) > protocol.MaxValueBytes {
-		s.faults = append(s.faults, fmt.Errorf("the value is larger than %d bytes", protocol.MaxValueBytes))
+	if len(value) > limit {
+		s.faults = append(s.faults, fmt.Errorf("the value is larger than %d bytes", limit))
 	}
 	return value
 }
 
 func (sh *shell) kvPut(ctx context.Context, s *settings) error {
-	key, value := s.key(), s.value(sh)
+	key, value := s.key(), s.value(sh, protocol.MaxValueBytes)
 	revision, only := s.expected()
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		var r client.Result

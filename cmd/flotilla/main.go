@@ -69,7 +69,8 @@ func newApp(sh *shell) *cli.App {
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
 		Commands: []*cli.Command{
 			serveCommand(sh), devCommand(sh),
-			kvCommand(sh), keyspaceCommand(sh), statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), benchCommand(sh),
+			etcdCommand(sh), keyspaceCommand(sh), kvCommand(sh),
+			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), configCommand(sh), versionCommand(sh),
 			completionCommand(sh), candidatesCommand(sh), manCommand(sh),
 		},

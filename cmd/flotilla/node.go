@@ -175,6 +175,20 @@ func (n *node) close(ctx context.Context) error {
 	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close())
 }
 
+// kill stops the node as a crash would: it hands nothing over, says goodbye to nobody and cuts its clients off.
+func (n *node) kill() error {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	if n.etcd != nil {
+		_ = n.etcd.Close(ended) // this and stopHTTP report the connections that they cut
+	}
+	err := n.host.Kill()
+	_ = n.stopHTTP(ended)
+	err = errors.Join(err, n.clients.Close(context.Background()))
+	n.keyspaces.Abandon()
+	return err
+}
+
 // stop closes the node within the drain time; a second signal ends the process at once.
 func (n *node) stop(drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)

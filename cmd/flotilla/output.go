@@ -33,7 +33,7 @@ func outputMode(asked string, sh *shell) string {
 // output reads -o.
 func (s *settings) output(sh *shell) string {
 	formats := []string{"table", "json"}
-	if s.command == "kv get" {
+	if s.command == "kv get" || s.command == "etcd get" || s.command == "etcd lease grant" {
 		formats = append(formats, "raw")
 	}
 	if s.given("output") {

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/pause"
+)
+
+// renewalsPerTTL is how often keep-alive renews a lease within its TTL. As with etcd's client, one renewal may fail without harm.
+const renewalsPerTTL = 3
+
+func leaseCommand(sh *shell) *cli.Command {
+	const once = "how long to try, a `DURATION`"
+	return &cli.Command{
+		Name: "lease", Usage: "manage leases, which delete their keys when they end",
+		Subcommands: []*cli.Command{
+			{
+				Name: "grant", ArgsUsage: "TTL", Usage: "make a lease that ends after TTL, in seconds or like 5m; -o raw prints its id alone",
+				Flags: etcdClientFlags(once), Action: action(sh.leaseGrant),
+			},
+			{
+				Name: "keep-alive", ArgsUsage: "ID", Usage: "renew a lease again and again, until Ctrl-C",
+				Flags: etcdClientFlags(untilBegun), Action: action(sh.leaseKeepAlive),
+			},
+			{
+				Name: "revoke", ArgsUsage: "ID", Usage: "end a lease now, and delete its keys",
+				Flags: etcdClientFlags(once), Action: action(sh.leaseRevoke),
+			},
+		},
+	}
+}
+
+// leaseID is written in hexadecimal, as etcdctl does, so that either program takes the ids of the other.
+type leaseID int64
+
+// String returns "" for 0, which stands for no lease.
+func (id leaseID) String() string {
+	if id == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%016x", int64(id))
+}
+
+func readLeaseID(s *settings, text string) leaseID {
+	id, err := strconv.ParseInt(text, 16, 64)
+	if err != nil || id == 0 {
+		s.faults = append(s.faults, fmt.Errorf("%q is no lease id: want the hexadecimal number that lease grant printed", text))
+	}
+	return leaseID(id)
+}
+
+// readTTL reads the argument TTL, in seconds.
+func readTTL(s *settings) int64 {
+	seconds, err := strconv.ParseInt(s.args[0], 10, 64)
+	if d, ok := units.Duration(s.args[0]); err != nil && ok && d%time.Second == 0 {
+		seconds, err = int64(d/time.Second), nil
+	}
+	if err != nil || seconds < 1 {
+		s.faults = append(s.faults, fmt.Errorf("%q is no TTL: want whole seconds from 1, like 30 or 5m", s.args[0]))
+	}
+	return seconds
+}
+
+// leaseJSON is what a command did to a lease.
+type leaseJSON struct {
+	Lease   string `json:"lease"`
+	TTL     int64  `json:"ttl_seconds,omitempty"`
+	Revoked bool   `json:"revoked,omitempty"`
+}
+
+func (sh *shell) leaseGrant(ctx context.Context, s *settings) error {
+	request := &pb.LeaseGrantRequest{TTL: readTTL(s)}
+	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
+		r, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, request)
+		if err != nil {
+			return err
+		}
+		id := leaseID(r.ID).String()
+		if k.mode == "raw" {
+			return sh.doneAs(k.mode, id, nil)
+		}
+		return sh.doneAs(k.mode, fmt.Sprintf("lease %s is granted for %ds", id, r.TTL), leaseJSON{Lease: id, TTL: r.TTL})
+	})
+}
+
+func (sh *shell) leaseRevoke(ctx context.Context, s *settings) error {
+	id := readLeaseID(s, s.args[0])
+	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
+		if _, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}); err != nil {
+			return err
+		}
+		return sh.doneAs(k.mode, "lease "+id.String()+" is revoked", leaseJSON{Lease: id.String(), Revoked: true})
+	})
+}
+
+func (sh *shell) leaseKeepAlive(ctx context.Context, s *settings) error {
+	id := readLeaseID(s, s.args[0])
+	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
+		return k.stream(ctx, sh, func(ctx context.Context, node *etcdNode, begun func()) error {
+			for {
+				ttl, err := renewLease(ctx, node.conn, id, k.patience())
+				if err != nil {
+					return err
+				}
+				begun()
+				if err := sh.show(k.mode, fmt.Sprintf("lease %s is renewed for %ds", id, ttl), leaseJSON{Lease: id.String(), TTL: ttl}); err != nil {
+					return err
+				}
+				if err := pause.For(ctx, time.Duration(ttl)*time.Second/renewalsPerTTL); err != nil {
+					return err
+				}
+			}
+		})
+	})
+}
+
+// renewLease renews a lease once, and returns its TTL in seconds.
+func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, patience time.Duration) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+	if err != nil {
+		return 0, err
+	}
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}) // if the stream has failed, Recv says why
+	r, err := stream.Recv()
+	if err == nil && r.TTL <= 0 {
+		err = rpctypes.ErrGRPCLeaseNotFound
+	}
+	return r.GetTTL(), err
+}

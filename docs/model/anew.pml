@@ -4,8 +4,8 @@
  * A few nodes decide by a membership that changes one node at a time and takes effect where it is known to be committed. Node X
  * loses its disk and is taken out and added again: a replica without log, term or vote, under an id that was a member before. A node that
  * has stood still since, a leader or a candidate, still counts it for what was there. The model asks what harm that does under the
- * rule of raft/anew.go: until the replica knows that the change is committed that made it a member, it helps only who shows that
- * he knows.
+ * rule of raft/anew.go: until the replica knows that the change is committed that made it a member, it helps only a node that
+ * shows that it knows.
  *
  *   Agreement         nobody commits at an index what another has not committed there
  *   OneLeaderPerTerm  nobody is elected in a term that has had a leader

@@ -9,7 +9,7 @@ import (
 )
 
 // An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the host watches whole nodes and calls
-// PeerLost.
+// PeerLost. This file has the rules of one replica; multiraft/sleep.go has the host's part and tells the whole story.
 //
 // The leader may sleep once every member, learners included, has the whole log on disk and has reported it as committed in this
 // term. It sends MsgSleep and sleeps. A follower with the same term and commit index sleeps silently, even if its log goes on with
@@ -36,13 +36,36 @@ func allPresent(wire.NodeID, int) Presence { return Present }
 // CanSleep reports whether this node leads a group that may sleep now. The host decides how long a group must be idle first.
 func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
 
+// canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that it can reach.
 func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
+	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingUnderWay() &&
+		c.followersCaughtUp(presence) && c.majorityHeard()
+}
+
+func (c *Core) isAwakeLeader() bool { return c.err == nil && c.role == Leader && !c.asleep }
+
+// allCommitted reports whether the leader's whole log is committed, including the entry that began its term.
+func (c *Core) allCommitted() bool { return c.commit >= c.lead.start && c.commit == c.log.last() }
+
+// allDurable reports whether no write is in flight, and no term, vote or compaction waits to be written.
+func (c *Core) allDurable() bool {
 	p := &c.persist
-	if c.err != nil || c.role != Leader || c.asleep || c.commit < c.lead.start || c.commit != c.log.last() ||
-		p.done != p.issued || p.dirty || p.compact != 0 || c.apply.handed != c.commit || len(c.out) > 0 || c.lead.dirty ||
-		len(c.apply.changes) > 0 || c.reads.waitingCount() > 0 || c.lead.transfer.to != wire.NoNode || c.membership.Joint() {
-		return false
-	}
+	return p.done == p.issued && !p.dirty && p.compact == 0
+}
+
+// allHandedOut reports whether the host has been given every committed entry and every message, and no append is due.
+func (c *Core) allHandedOut() bool {
+	return c.apply.handed == c.commit && len(c.out) == 0 && !c.lead.dirty
+}
+
+// nothingUnderWay reports whether no membership change, read or leadership transfer is unfinished.
+func (c *Core) nothingUnderWay() bool {
+	return len(c.apply.changes) == 0 && c.reads.waitingCount() == 0 && c.lead.transfer.to == wire.NoNode && !c.membership.Joint()
+}
+
+// followersCaughtUp reports whether every follower is present, has answered lately, holds the whole log and knows that it is
+// committed. An absent follower is left out once it has been silent for an election timeout, unless it is being sent a snapshot.
+func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
 		is := presence(f.Node(), f.Quiet())
@@ -56,7 +79,7 @@ func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 			return false
 		}
 	}
-	return c.majorityHeard()
+	return true
 }
 
 // silent reports whether f was not heard for an election timeout.
@@ -88,8 +111,12 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 // Asleep reports whether the core sleeps.
 func (c *Core) Asleep() bool { return c.asleep }
 
-// Wake ends the core's sleep. Its clock goes on from here: a leader's followers, and a follower's leader, are regarded as
-// heard just now, except followers that are absent or lost.
+// Wake ends the sleep of this replica alone and sends nothing. That is enough for a leader, whose next heartbeats wake its
+// followers. It is also enough for a follower that has just heard from its leader or is about to ask it something. Any other
+// follower needs Rouse, or it would wait in vain for heartbeats and then campaign.
+//
+// The core's clock goes on from here: a leader's followers, and a follower's leader, are regarded as heard just now, except
+// followers that are absent or lost.
 func (c *Core) Wake() {
 	if !c.asleep {
 		return
@@ -103,11 +130,12 @@ func (c *Core) Wake() {
 	c.lead.sinceHeartbeat = c.cfg.HeartbeatTicks // the next tick wakes the followers
 }
 
-// Rouse is Wake for the whole group: a follower also wakes its leader.
+// Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A follower also sends its leader a
+// message that wakes it, even if the follower itself was awake already.
 func (c *Core) Rouse() {
 	c.Wake()
 	if c.err == nil && c.role == Follower && c.leader != wire.NoNode {
-		c.send(c.present())
+		c.send(c.wakingReply())
 	}
 }
 
@@ -135,7 +163,8 @@ func freeIfEmpty[T any](s *[]T) {
 	}
 }
 
-// wakeFor ends the core's sleep because of a message.
+// wakeFor ends the core's sleep because of m, unless m is one more MsgSleep of this term. If the message is not from the leader,
+// the leader is woken too.
 func (c *Core) wakeFor(m *wire.Message) {
 	if !c.asleep || m.Type == wire.MsgSleep && m.Term == c.term {
 		return
@@ -146,8 +175,9 @@ func (c *Core) wakeFor(m *wire.Message) {
 	}
 }
 
-// present returns a heartbeat reply with our commit index, which wakes the leader.
-func (c *Core) present() wire.Message {
+// wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with our commit index. Hint 1 tells
+// it from a late answer to a real heartbeat, which the host may drop.
+func (c *Core) wakingReply() wire.Message {
 	m := to(c.leader, wire.MsgHeartbeatReply)
 	m.Index, m.Hint, m.Reject = c.commit, 1, c.unfit
 	return m

@@ -16,8 +16,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone", Also: ByHosts,
 		Edits: []Edit{{
 			"raft/multiraft/group.go",
-			"if g.rest.slept {",
-			"if g.rest.slept && !FAULT {",
+			"if g.sleep.slept {",
+			"if g.sleep.slept && !FAULT {",
 		}},
 	},
 	{

@@ -8,13 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// beacons watches other nodes on behalf of the sleeping groups (ADR 0010). It is safe for concurrent use.
+// beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or election timeouts of their own. It
+// sends each peer one beacon per tick, and tells the workers when a peer is lost, is back, or sends a wake-up for a group.
+// sleep.go tells the whole story. It is safe for concurrent use.
 //
 // It changes a peer's state before it tells the workers. So a replica that is about to sleep either sees the new state, or is
 // asleep when its worker gets the news.
 type beacons struct {
 	e    *Engine
-	boot uint64
+	boot uint64         // names this process in its beacons, so that peers notice a restart
 	out  []wire.Message // scratch of the ticker
 
 	mu    sync.Mutex
@@ -61,11 +63,11 @@ func (b *beacons) share(g *group, members []wire.NodeID) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, n := range g.rest.members {
+	for _, n := range g.sleep.members {
 		b.peer(n).shared--
 	}
-	g.rest.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool { return n == b.e.cfg.Self })
-	for _, n := range g.rest.members {
+	g.sleep.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool { return n == b.e.cfg.Self })
+	for _, n := range g.sleep.members {
 		b.peer(n).shared++
 	}
 }
@@ -75,14 +77,14 @@ func (b *beacons) share(g *group, members []wire.NodeID) {
 func (b *beacons) wakeMembers(g *group) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, n := range g.rest.members {
+	for _, n := range g.sleep.members {
 		p := b.peer(n)
 		p.raised++
 		p.unsent = append(p.unsent, g.id)
 	}
 }
 
-// tick gives up silent peers and sends the beacons, one frame per peer.
+// tick marks the peers as lost that have been silent for an election timeout, and sends the beacons, one frame per peer.
 func (b *beacons) tick() {
 	b.mu.Lock()
 	out := b.out[:0]

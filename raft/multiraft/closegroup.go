@@ -63,7 +63,7 @@ func (w *worker) proposeClosing(p *proposal) {
 	}
 	proposed := false
 	w.visit(g, func(core *raft.Core) {
-		g.used()
+		g.keepAwake()
 		index, term, err := core.Propose(closingData)
 		if proposed = true; err != nil {
 			p.settle(Result{}, g.typed(err))

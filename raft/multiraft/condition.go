@@ -94,7 +94,7 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 // noteWritten ends the replay before entries that replace others. Those were never committed, so nobody has seen them.
 // It also notes a command for storeCommit.
 func (g *group) noteWritten(entries []wire.Entry) {
-	g.rest.commanded = g.rest.commanded || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData })
+	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData })
 	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
 		g.replayTo.Store(uint64(entries[0].Index) - 1)
 	}
@@ -122,9 +122,9 @@ func (w *worker) heedCondition(g *group) {
 		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now})
 		g.changed()
 	}
-	g.rest.unfit = w.unfit(g)
-	g.core.SetUnfit(g.rest.unfit)
-	if !g.rest.unfit || g.view.Load().role != raft.Leader {
+	g.sleep.unfit = w.unfit(g)
+	g.core.SetUnfit(g.sleep.unfit)
+	if !g.sleep.unfit || g.view.Load().role != raft.Leader {
 		return
 	}
 	// A new leader has yet to hear which followers are fit, and may have a moment's replay left.

@@ -162,7 +162,7 @@ func (w *worker) heedFullLog() {
 	for _, g := range w.groups {
 		if g.view.Load().role == raft.Leader {
 			w.visit(g, func(core *raft.Core) {
-				g.used()
+				g.keepAwake()
 				core.Wake()
 			})
 		}

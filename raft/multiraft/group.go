@@ -28,7 +28,7 @@ type group struct {
 	slot        int       // its place in worker.groups
 	maxCommand  int32     // never changes; it shares a word with eager
 	eager       int32     // ticks for which GroupConfig.Campaign still holds
-	rest        restState
+	sleep       sleepState
 	incoming    []*proposal
 	pending     pendingBook
 	reads       readBook
@@ -83,8 +83,8 @@ func (g *group) publish(v *view) {
 	}
 	v.tenure = g.tenureAfter(g.view.Load(), v)
 	old := g.view.Swap(v)
-	if g.rest.slept {
-		g.rest.slept = false
+	if g.sleep.slept {
+		g.sleep.slept = false
 		g.e.beacons.wakeMembers(g)
 	}
 	if v.members.Index != old.members.Index {
@@ -170,7 +170,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil { // the machine may have applied changes of membership that the store has not been told of
 		g.snaps.begin(e, g, cfg.Applied)
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
-		g.rest.commanded = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
+		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 		if m, ok := cfg.Machine.(FileMachine); ok {
 			m.Attach(g.beginRead)

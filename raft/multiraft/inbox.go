@@ -172,8 +172,8 @@ func (b *inbox) swap(empty *mail, awaited int) {
 	}
 }
 
-// shed frees the spare capacity of the lists that grow with the number of groups.
-func (b *inbox) shed() {
+// freeBuffers frees the spare capacity of the lists that grow with the number of groups.
+func (b *inbox) freeBuffers() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	in := &b.mu.in

@@ -62,8 +62,8 @@ const (
 
 	// awakeElections is for how many election timeouts a group stays awake after a request.
 	awakeElections = 2
-	// shedFactor: a worker frees its buffers when the number of its groups awake has fallen by this factor.
-	shedFactor = 16
+	// freeBuffersFactor: a worker frees its buffers when the number of its groups awake has fallen by this factor.
+	freeBuffersFactor = 16
 	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.
 	freshBeaconTicks = 2
 	// answeringTicks is the longest silence of a follower that answers every heartbeat.

@@ -187,7 +187,7 @@ func (e *Engine) watchMachines() {
 	for id, event := range stuck {
 		if _, told := before[id]; !told {
 			e.emit(event)
-			e.rouse(id)
+			e.wakeGroup(id)
 		}
 		if g := e.lookup(id); g != nil {
 			waiting += g.bytes.Load()
@@ -197,7 +197,7 @@ func (e *Engine) watchMachines() {
 	for id := range before {
 		if _, still := stuck[id]; !still {
 			e.emit(MachineGoesOn{Group: id})
-			e.rouse(id)
+			e.wakeGroup(id)
 		}
 	}
 	e.relieveSaver(savers)

@@ -46,7 +46,7 @@ func (o *overload) skips(cfg *Config, ticking int) bool {
 // A candidate keeps the longer time for its votes.
 func (w *worker) tickLeaderlessMetadata() {
 	g := w.e.lookup(wire.MetadataGroup)
-	if g == nil || g.w != w || g.core == nil || !g.rest.ticking {
+	if g == nil || g.w != w || g.core == nil || !g.sleep.ticking {
 		return
 	}
 	if v := g.view.Load(); v.leader == wire.NoNode && v.role != raft.Candidate {

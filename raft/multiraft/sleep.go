@@ -7,34 +7,74 @@ import (
 	"flotilla/raft/wire"
 )
 
-// restState is the worker's state for a group's sleep. ADR 0010 lists what wakes a group.
-type restState struct {
-	ticking   bool          // it is in worker.ticking
-	slept     bool          // since its view last changed, so other replicas may sleep in reliance on that view
-	commanded bool          // a command was written to the log since storeCommit
-	unfit     bool          // as the core was told last; it is ticked until it is fit, so that its leader hears of that
-	awakeFor  int           // ticks for which it stays awake after a request
-	watched   int           // ticks since it woke or a member came into doubt; a follower must have answered within them
-	members   []wire.NodeID // the other members, as the beacons count them
+// A node may hold thousands of groups, most of them idle, and ticking them all would cost processor time and heartbeats for
+// nothing. So an idle group sleeps: its replicas are not ticked and send nothing. In their place, each node sends each other node
+// one beacon per tick (beacon.go). Sleep is never needed for safety, because a woken leader still needs a majority for every
+// read and write. The rules of a single core are in raft/sleep.go, and the reasons in docs/adr/0010-sleep.md.
+//
+// # When a group sleeps
+//
+// The leader decides, in tickSleep, at each tick. All of this must hold:
+//
+//   - It is not group 0, and Config.NoSleep is not set (maySleep).
+//   - The leader has had no proposal and no linearizable read for two election timeouts (keepAwake).
+//   - No request waits, and the machine has applied all that it was given (hasNoWork).
+//   - The node is not closing, its disk does not hang, the machine is not stuck, and no learner in reach awaits its promotion.
+//   - The whole log is committed and durable, no change or transfer is under way, and every follower has all of it
+//     (Core.SleepAmong). A follower whose node is gone is left out, as long as a majority remains (presence).
+//
+// The leader's core then sends MsgSleep instead of a heartbeat, and sleeps. A follower that has the same commit index and nothing
+// pending sleeps too, without an answer; any other wakes the leader again. So does one that cannot rely on the beacons of the
+// leader's node (checkSleep). On each node, finishSleep then shows the replica as asleep and has it taken off worker.ticking.
+//
+// # What wakes it
+//
+//   - A request. A proposal, a linearizable read, a membership change or a transfer wakes the core that it is given to, and the
+//     messages that it causes wake the others. A stale read goes straight to the machine and wakes nobody.
+//   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (sleepsThrough).
+//   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
+//     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left.
+//     If the node said goodbye, its followers do not wait for that (worker.peerLeft).
+//   - A wake-up. If a replica that has slept leaves service, or its role, term, leader or members change, group.publish has the
+//     next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.hear, recheck).
+//   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two nodes leads and the other follows
+//     wakes for a round of heartbeats (recheck).
+//   - Trouble on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the log runs full (heedFullLog),
+//     a write to the log hangs or the node closes (handOver). A follower that is fit again also wakes its group (heedCondition).
+//
+// Any call of a core through worker.call or worker.activate puts the group back on worker.ticking, and noteWake shows it as awake
+// if the core has woken. Core.Wake wakes one replica, which is enough on a leader. Core.Rouse works from any replica, because a
+// follower then wakes its leader too.
+
+// sleepState is what the worker keeps about the sleep of one group.
+type sleepState struct {
+	ticking        bool // the group is in worker.ticking
+	slept          bool // it has slept since its view last changed, so other replicas may still sleep in reliance on that view
+	commitUnstored bool // a command was written to the log since storeCommit last ran
+	unfit          bool // what the core was told last; an unfit replica is still ticked, so that its leader hears when it is fit
+
+	awakeFor int           // ticks for which it stays awake after a request
+	watched  int           // ticks since it woke or a member came into doubt; a follower must have answered within them
+	members  []wire.NodeID // the other members, as the beacons count them
 }
 
 // maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
-// used keeps g awake for the next request.
-func (g *group) used() { g.rest.awakeFor = awakeElections * g.e.cfg.electionTicks() }
+// keepAwake notes a request. g then stays awake for awakeElections election timeouts, because another one is likely to follow.
+func (g *group) keepAwake() { g.sleep.awakeFor = awakeElections * g.e.cfg.electionTicks() }
 
-// startTicking has g ticked until it rests again.
+// startTicking has g ticked until finishSleep says that it needs no more ticks.
 func (w *worker) startTicking(g *group) {
-	if !g.rest.ticking {
-		g.rest.ticking = true
+	if !g.sleep.ticking {
+		g.sleep.ticking = true
 		w.ticking = append(w.ticking, g)
 	}
 }
 
 // tickSleep puts an idle leader to sleep. It runs before the core's tick, so that MsgSleep takes the place of a heartbeat.
 func (w *worker) tickSleep(g *group) {
-	r, v := &g.rest, g.view.Load()
+	r, v := &g.sleep, g.view.Load()
 	switch {
 	case !g.maySleep():
 	case v.role != raft.Leader:
@@ -46,7 +86,7 @@ func (w *worker) tickSleep(g *group) {
 		}
 	case w.draining || g.ailment() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
 		g.core.Wake()
-	case r.awakeFor == 0 && !w.stalled && g.idle() && g.core.SleepAmong(g.presence):
+	case r.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
 		r.slept = true
 	}
 	g.noteWake()
@@ -56,11 +96,12 @@ func (w *worker) tickSleep(g *group) {
 	}
 }
 
-// storeCommit has a replica that falls asleep store its commit index, if its log may end in a command beyond the stored one. After
-// a crash it then knows all that it has shown, and can show it again without a leader. See lastCommand.
+// storeCommit has a replica that falls asleep write its commit index to the log, if a command may lie beyond the index stored so
+// far. After a crash, the replica then knows that everything it has shown to clients is committed, and can serve it again
+// without a leader. See lastCommand.
 func (g *group) storeCommit() {
-	if g.rest.commanded {
-		g.rest.commanded = false
+	if g.sleep.commitUnstored {
+		g.sleep.commitUnstored = false
 		g.core.StoreCommit()
 		g.w.activate(g)
 	}
@@ -71,11 +112,13 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.of(n).alive
 }
 
-// presence says what part follower n, last heard quiet ticks ago, can have in g's sleep.
+// presence tells the leader's core how to count follower n, which it last heard quiet ticks ago. Present: beacons pass both
+// ways, and the replica there has answered since it was last in doubt. Absent: its node is gone, and the group will be woken
+// when it is back. Anything else is Doubtful and keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.of(n); {
-	case p.alive && !p.mute && !refuses && quiet < g.rest.watched:
+	case p.alive && !p.mute && !refuses && quiet < g.sleep.watched:
 		return raft.Present
 	case !p.alive && !p.mute:
 		return raft.Absent
@@ -83,24 +126,27 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	return raft.Doubtful
 }
 
-// idle reports whether no request waits for the worker and the machine has applied all that it was given.
-func (g *group) idle() bool {
+// hasNoWork reports whether no request waits for the worker and the machine has applied all that it was given. That is a
+// condition for sleep, and says nothing about whether the core sleeps.
+func (g *group) hasNoWork() bool {
 	return len(g.incoming)+g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.told >= g.handed
 }
 
-// rests publishes that g sleeps, if it does, and reports whether it needs no more ticks.
-func (g *group) rests() bool {
+// finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core sleeps and the loop has no
+// work for g either, it shows the replica as asleep. It reports whether the worker can stop ticking g. Some replicas sleep and
+// are still ticked, though they send nothing: one with snapshot work, an unfit one, and a leader with learners.
+func (g *group) finishSleep() (stopTicking bool) {
 	if g.core == nil {
 		return true
 	}
-	if !g.core.Asleep() || g.active || !g.idle() {
+	if !g.core.Asleep() || g.active || !g.hasNoWork() {
 		return false
 	}
 	g.setAsleep(true)
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
 	v := g.view.Load()
-	return g.snaps.idle() && !g.rest.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
+	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
 
 // noteWake publishes that g's core has woken, if it has.
@@ -117,7 +163,7 @@ func (g *group) setAsleep(asleep bool) {
 	g.asleep.Store(asleep)
 	if e := g.e; asleep {
 		g.pending = pendingBook{}
-		e.appliers.shed(g)
+		e.appliers.freeQueue(g)
 		e.awake.Delete(g)
 		e.stats.asleep.Add(1)
 		e.stats.sleeps.Add(1)
@@ -129,23 +175,23 @@ func (g *group) setAsleep(asleep bool) {
 	g.changed()
 }
 
-// shed frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are empty.
-func (w *worker) shed() {
-	if w.crowd = max(w.crowd, len(w.ticking)); w.crowd < shedFactor*(len(w.ticking)+1) {
+// freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are empty.
+func (w *worker) freeBuffers() {
+	if w.peakTicking = max(w.peakTicking, len(w.ticking)); w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return
 	}
-	w.crowd, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
+	w.peakTicking, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
 	for _, b := range w.out.peers {
 		clear(b.lanes[:])
 		if len(b.lingering.msgs) == 0 {
 			b.lingering = lingering{}
 		}
 	}
-	w.inbox.shed()
+	w.inbox.freeBuffers()
 }
 
-// shed frees the memory of g's queue if that is empty.
-func (p *applyPool) shed(g *group) {
+// freeQueue frees the memory of g's queue if that is empty.
+func (p *applyPool) freeQueue(g *group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(g.run.queue) == 0 {
@@ -153,14 +199,16 @@ func (p *applyPool) shed(g *group) {
 	}
 }
 
-// stampSleep ties a MsgSleep to this process and to the wake-ups raised so far.
+// stampSleep writes into a MsgSleep which process sends it and how many wake-ups that has raised so far. The follower's
+// checkSleep can then tell a MsgSleep that was overtaken by a restart or a wake-up.
 func (w *worker) stampSleep(m *wire.Message) {
 	m.Context, m.Hint = w.e.beacons.boot, wire.Index(w.e.beacons.of(m.To).raised)
 }
 
-// checkSleep ends the sleep that m began, unless beacons will tell when its leader is gone. They will not if that news came first.
+// checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the beacons to tell it when its
+// leader is gone. If that news may have come before m, it will not come again, so the group is woken at once.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
-	g.rest.slept = true
+	g.sleep.slept = true
 	if p := w.e.beacons.of(m.From); !p.alive || m.Context != p.boot || uint64(m.Hint) < p.received {
 		g.core.Rouse()
 	}
@@ -175,7 +223,7 @@ func (g *group) sleepsThrough(m *wire.Message) bool {
 // reliesOn reports whether node n leads g, or follows this node in it.
 func (g *group) reliesOn(n wire.NodeID) bool {
 	v := g.view.Load()
-	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.rest.members, n))
+	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.sleep.members, n))
 }
 
 // recheck wakes g if it relies on node n. If all is well, the group sleeps again after one round of heartbeats.
@@ -183,13 +231,13 @@ func (w *worker) recheck(g *group, n wire.NodeID) {
 	if !g.reliesOn(n) {
 		return
 	}
-	if g.rest.watched = 0; g.core.Asleep() {
+	if g.sleep.watched = 0; g.core.Asleep() {
 		w.visit(g, (*raft.Core).Rouse)
 	}
 }
 
-// rouse wakes group id because the condition of its replica has changed. Only a replica that is ticked acts on that.
-func (e *Engine) rouse(id wire.GroupID) {
+// wakeGroup wakes group id because the condition of its replica has changed, which heedCondition notices only during a tick.
+func (e *Engine) wakeGroup(id wire.GroupID) {
 	if g := e.lookup(id); g != nil && g.asleep.Load() {
 		g.w.inbox.order(func(w *worker) { w.visit(g, (*raft.Core).Rouse) })
 	}

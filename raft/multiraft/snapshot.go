@@ -185,8 +185,8 @@ func (s *snapshots) tick(w *worker, g *group) {
 	s.awaited(g.core)
 }
 
-// idle reports whether tick has nothing to do or to wait for.
-func (s *snapshots) idle() bool {
+// needsNoTicks reports whether tick has nothing to do or to wait for.
+func (s *snapshots) needsNoTicks() bool {
 	return !s.making && !s.wanted && !s.missed && !s.compact && s.pause+s.again+len(s.sends) == 0
 }
 

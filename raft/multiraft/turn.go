@@ -39,14 +39,14 @@ func (w *worker) takeIn() {
 		awaited = 0
 	}
 	w.mail.reset()
-	w.shed()
+	w.freeBuffers()
 	w.inbox.swap(&w.mail, awaited)
 	for _, do := range w.mail.orders {
 		do(w)
 	}
 }
 
-// tick ticks the groups that do not rest, if a tick has passed.
+// tick ticks the groups on the ticking list, if a tick has passed, and takes those off the list that have fallen asleep.
 func (w *worker) tick() {
 	if w.mail.ticks == 0 || w.halted {
 		return
@@ -64,8 +64,8 @@ func (w *worker) tick() {
 		}
 	}
 	w.ticking = slices.DeleteFunc(w.ticking, func(g *group) bool {
-		g.rest.ticking = !g.rests()
-		return !g.rest.ticking
+		g.sleep.ticking = !g.finishSleep()
+		return !g.sleep.ticking
 	})
 }
 
@@ -171,7 +171,7 @@ func (w *worker) stepMessage(l *letter) {
 	}
 	switch {
 	case l.m.Type == wire.MsgReadIndex:
-		g.used()
+		g.keepAwake()
 	case l.m.Type == wire.MsgSleep && g.core.Asleep():
 		w.checkSleep(g, &l.m)
 	}
@@ -202,7 +202,7 @@ func (w *worker) propose() {
 // the log here, or are refused with the name of the new leader.
 func (w *worker) proposeGroup(g *group) {
 	defer w.contain(g)
-	g.used()
+	g.keepAwake()
 	if g.core.HandingOver() {
 		return
 	}
@@ -258,7 +258,7 @@ func (w *worker) askReads() {
 	}
 	for _, g := range w.active {
 		if g.core != nil && len(g.reads.waiting) > 0 {
-			g.used()
+			g.keepAwake()
 			w.visit(g, g.reads.ask)
 		}
 	}

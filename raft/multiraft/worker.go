@@ -31,7 +31,7 @@ type worker struct {
 
 	outstanding int // log batches on their way to the disk
 	stallTicks  int // ticks since one of them was handed over or one became durable
-	crowd       int // the most groups that were ticking since the buffers were last freed
+	peakTicking int // the most groups that were ticking since the buffers were last freed
 	overload    overload
 	stalled     bool
 	sawFull     bool // Engine.full as of the last tick
@@ -118,7 +118,7 @@ func (w *worker) disown(g *group) {
 // evict ends a quarantined group's part in the loop.
 func (w *worker) evict(g *group) {
 	g.core = nil
-	g.rest.slept = true // even if this replica missed the MsgSleep
+	g.sleep.slept = true // even if this replica missed the MsgSleep
 	g.standDown(g.fault.Load())
 }
 

@@ -62,7 +62,7 @@ func (a *active) backlog() backlog {
 	return a.mu.backlog
 }
 
-// size is about what bbolt will use of its file once it is fed.
+// size estimates how much of its file bbolt will use once the backlog has been fed to it.
 func (a *active) size() int64 {
 	b := a.backlog()
 	return b.fileBytes + b.bytes
@@ -106,7 +106,7 @@ func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) erro
 func (a *active) append(seq uint64, blob []byte) error {
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
-		a.feeding <- struct{}{} // a transaction under way makes room
+		a.feeding <- struct{}{} // wait for the transaction under way, which frees room in the journal
 		err = a.toJournal(seq, blob)
 		<-a.feeding
 	}
@@ -261,7 +261,7 @@ func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
 // putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.
 func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
 	blobs := tx.Bucket(bucketBlobs)
-	blobs.FillPercent = 1 // keys only rise: half empty pages would stay so
+	blobs.FillPercent = 1 // keys only rise, so a page that was split half empty would never fill
 	if len(blob) <= ownBucketBytes {
 		return blobs.Put(sequenceKey(seq), blob)
 	}

@@ -73,7 +73,7 @@ func (s *Store) isClosed() bool {
 // check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index, so it reads without the lock.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
-	defer func() { // clear would cost as much as the largest batch ever had groups
+	defer func() { // key by key, because the cost of clear grows with the largest size that the map ever had
 		for i := range batch {
 			delete(w.shapes, batch[i].Group)
 		}
@@ -95,8 +95,9 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// demand returns the bytes of entries in batch, and how much of the reserve it must leave. The more an update is needed to make
-// room, the deeper it may go. Group 0 leaves more than the catalog needs to apply its entries.
+// demand returns the bytes of entries in batch, and how much of the disk's reserve must stay free after it. Updates that help to
+// make room may use more of the reserve than ordinary entries; Options.ReserveBytes has the shares. The share of group 0 leaves
+// enough for the catalog to apply its entries.
 func (s *Store) demand(batch []wire.LogUpdate) (size, reserve int64) {
 	all := s.opts.ReserveBytes
 	reserve = all / 4
@@ -181,7 +182,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// halt makes the store refuse every later commit, because the disk may now hold something else than the index says.
+// halt makes the store refuse every later commit, because the disk may now differ from what the index says.
 func (s *Store) halt(cause error) error {
 	err := fmt.Errorf("%w: %w; restart the node once the disk is sound", wire.ErrFenced, cause)
 	s.halted.Store(&err)

@@ -2,11 +2,11 @@
 //
 // One Commit writes the updates of any number of groups as one value, a blob, to a journal, at the cost of one fdatasync.
 // bbolt gets the blobs in the background, many in one transaction. Truncation and
-// compaction change an index in memory; no key is ever deleted. The files are called editions. One is written at a time, each
-// start begins a new one, and an old one is removed when it holds no live entry. See DESIGN.md.
+// compaction change an index in memory; no key is ever deleted. A bbolt file with its journal is an edition. One is
+// written at a time, each start begins a new one, and an old one is removed when it holds no live entry. See DESIGN.md.
 //
 // A successful Commit survives a crash or power cut. Checksums keep damaged data from being served. After a failed write the
-// store refuses all further commits.
+// store halts: it refuses all further commits.
 //
 // One goroutine calls Commit; any number may read. Entry data is shared with readers and must not change.
 //

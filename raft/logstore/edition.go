@@ -17,7 +17,7 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// edition is one file of the log. Acquire source before reading from it.
+// edition is one numbered part of the log: a bbolt file with its journal. Acquire source before reading from it.
 type edition struct {
 	num  uint32
 	path string
@@ -30,8 +30,8 @@ type edition struct {
 	source *source
 }
 
-// source is an open file to read records from: through bbolt while it is written, with preads (see boltfile) after. It
-// is closed when it has been retired and the last reader has let go.
+// source is an open file to read records from. While the edition is active, reads go through bbolt; once it is sealed, they use
+// preads (see boltfile). A source is closed when the store has retired it and the last reader has released it.
 type source struct {
 	active *active
 	file   *sealed

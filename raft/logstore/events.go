@@ -19,13 +19,13 @@ type Opened struct {
 // file, its edition. It is not the wire.Generation of the data directory.
 type Rotated struct{ Generation uint32 }
 
-// Unlinked says that an edition nobody needed was removed.
+// Unlinked says that a log file was removed, because it held no live entry.
 type Unlinked struct {
 	Generation uint32
 	Bytes      int64
 }
 
-// Draining says that what is alive in an edition is being copied forward.
+// Draining says that the live entries of the oldest log file are being copied to the active one, so that it can be removed.
 type Draining struct {
 	Generation uint32
 	LiveBytes  int64

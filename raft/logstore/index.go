@@ -37,7 +37,7 @@ func (rec *record) span(ed uint32, seq uint64) span {
 	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), edition: ed, seq: seq, off: rec.off}
 }
 
-// spanCounts says how many spans point into each edition. One that has none is needed by nobody.
+// spanCounts says how many spans point into each edition. An edition without any holds no live entry and can be removed.
 type spanCounts map[uint32]int
 
 // group is the in-memory index of one group's log. It holds no entry data.

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reclaimShare: Reclaim begins if RotateBytes/reclaimShare are dead. Less is not worth a new file, with its journal.
+// reclaimShare: Reclaim begins only if at least RotateBytes/reclaimShare bytes of the log are dead. Less is not worth a new file
+// with its journal.
 const reclaimShare = 32
 
 // Reclaim takes one step to give the room of compacted and dropped entries back, for a caller whose disk is short of it. It
@@ -47,8 +48,8 @@ func (s *Store) Reclaim() (more bool) {
 	return more
 }
 
-// worthReclaiming reports whether removing the oldest file is possible and leads to a gain. It may be all alive itself, and keep
-// dead files behind it.
+// worthReclaiming reports whether the oldest file can be removed and whether that gains room. Even a file with only live entries
+// may be worth copying, because files are removed oldest first and it may keep dead ones behind it.
 func (s *Store) worthReclaiming() bool {
 	live, inOldest, total, _ := s.weigh()
 	if total-live < max(s.opts.RotateBytes/reclaimShare, live/2) {

@@ -123,7 +123,7 @@ func (r *replay) end(ed *edition, want uint64) {
 	}
 }
 
-// absorb turns damage into suspicion of all groups and passes on every other error.
+// absorb makes all groups suspect if err reports damage, so that the replay can go on. It returns any other error.
 func (r *replay) absorb(err error) error {
 	if damage, ok := errors.AsType[*CorruptionError](corruption(err)); ok {
 		r.suspectAll(damage)
@@ -227,7 +227,7 @@ func (r *replay) align(ed *edition, m *marker, records stateValues) {
 	r.allSuspect = nil
 }
 
-// trusted says that nothing seen so far concerns group id.
+// trusted reports whether none of the damage seen so far can concern group id.
 func (r *replay) trusted(id wire.GroupID) bool { return r.allSuspect == nil && r.suspects[id] == nil }
 
 // agrees reports whether the replayed group matches its state record. A record of a quarantine always matches, because a scrub

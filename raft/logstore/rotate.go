@@ -93,7 +93,8 @@ func (h *housekeeper) collect(s *Store) error {
 	return o.err
 }
 
-// takeOver returns the new file if the coming commit should rotate, and otherwise nil. The file stays the spare until switchTo.
+// takeOver returns the prepared edition if the coming commit should rotate to it, and otherwise nil. That edition stays the
+// spare until switchTo, because its first commit may still be refused.
 func (h *housekeeper) takeOver(s *Store) (*edition, error) {
 	w := &s.writer
 	if w.edition == nil {

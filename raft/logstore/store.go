@@ -77,16 +77,28 @@ func (o *Options) journalBytes() int64 {
 	return max(minJournalBytes, min(o.RotateBytes/8, maxJournalBytes))
 }
 
-// Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for
-// concurrent use.
+// Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for concurrent use.
+//
+// A commit must cost one sync however many groups it serves, and readers must not wait for it. So Commit appends one blob to the
+// journal of the active edition, and then updates an index in memory that says where each entry is. Readers look an entry up
+// under the index's lock and read the file without it.
+//
+// Invariants:
+//
+//   - The index changes only after the disk has, so readers see only durable data.
+//   - The index of a group is changed only with both writing and mu held, so the holder of either may read it.
+//   - Editions are removed oldest first, and only when the index points to nothing in them.
+//   - After a write with an unknown outcome, the store has halted: it takes no more commits, and reads go on.
 type Store struct {
 	opts Options
-	lock *os.File
+	lock *os.File // keeps other processes out of the directory
 
-	// writing is held by Commit, Reclaim and Close. committing detects concurrent Commits, which are a bug of the caller.
+	// writing is held by Commit, Reclaim and Close, and guards writer and house. committing detects concurrent Commits, which are
+	// a bug of the caller.
 	writing    sync.Mutex
 	committing atomic.Bool
 	writer     writer
+	house      housekeeper
 
 	// mu guards the index. It is never held during I/O.
 	mu struct {
@@ -96,19 +108,17 @@ type Store struct {
 		closed   bool
 	}
 
-	// halted is set once, when a write has failed with an unknown outcome. Every later Commit returns that error.
-	halted atomic.Pointer[error]
-	// commits is the sequence of the last durable blob.
-	commits atomic.Uint64
+	// Anyone may read these without a lock.
+	halted  atomic.Pointer[error] // set once; every later Commit returns it
+	commits atomic.Uint64         // the sequence of the last durable blob
 	stats   counters
-	house   housekeeper
 }
 
 // writer is what only the committing goroutine touches.
 type writer struct {
 	edition *edition // the active one; nil before the first commit
-	next    uint64
-	last    uint32 // highest edition number given out
+	next    uint64   // the sequence of the next blob
+	last    uint32   // highest edition number given out
 	// counts are the spans in each edition; order has the editions from oldest to active.
 	counts spanCounts
 	order  []*edition

@@ -18,7 +18,7 @@ type applyJob struct {
 	waiters []waiter     // by rising index
 	read    *read
 	freeze  *wire.Snapshot // freeze the machine's current state as this snapshot
-	install *taking
+	install *installation
 	last    func() // the replica was removed; the machine is not called after this
 }
 
@@ -59,7 +59,7 @@ func (w *worker) applyGroup(job *applyJob) {
 			if e.Kind == wire.EntryChange {
 				w.applyChange(g, e)
 			}
-			if w.due(g, e) { // split the job, so that the state is frozen at exactly this entry
+			if w.snapshotDue(g, e) { // split the job, so that the state is frozen at exactly this entry
 				rest := entries[i+1:]
 				job.entries = job.entries[:len(job.entries)-len(rest)]
 				w.submit(job)
@@ -89,15 +89,15 @@ type applier struct {
 	jobs []applyJob
 	done int // how many of jobs are dealt with
 	applyBatch
-	call    foreignCall
+	call    machineCall
 	calling *group // not nil during callMachine
 }
 
-// callMachine is Engine.inline for Apply and Query, which are too frequent for a goroutine per call.
+// callMachine is Engine.callInline for Apply and Query, which are too frequent for a goroutine per call.
 // If the machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its remaining jobs on.
 func (a *applier) callMachine(g *group, method string, f func() error, ended func(error)) {
 	a.calling = g
-	a.e.inline(&a.call, g.id, method, f, ended)
+	a.e.callInline(&a.call, g.id, method, f, ended)
 	a.calling = nil
 }
 
@@ -108,7 +108,7 @@ type applyBatch struct {
 	bytes    int // of the entries they came from
 }
 
-// span says which commands of the batch came from one entry.
+// span says which commands of the batch came from one entry, and which proposals wait for their results.
 type span struct {
 	index   wire.Index
 	term    wire.Term
@@ -120,7 +120,7 @@ type span struct {
 // due. If the machine has no space, entries are held back, but reads of the applied state go on.
 func (a *applier) run(g *group) {
 	a.done = 0
-	stuck := a.fails(g, a.resume(g))
+	noSpace := a.handleError(g, a.resume(g))
 	for ; a.done < len(a.jobs); a.done++ {
 		job := &a.jobs[a.done]
 		fault := g.fault.Load()
@@ -131,24 +131,25 @@ func (a *applier) run(g *group) {
 			job.refuse(fault)
 		case job.read != nil:
 			g.run.park(job.read)
-		case stuck:
+		case noSpace:
 			g.run.held.jobs = append(g.run.held.jobs, *job)
 		default:
-			if stuck = a.fails(g, a.gather(g, job)); stuck {
+			if noSpace = a.handleError(g, a.gather(g, job)); noSpace {
 				g.run.held.jobs = append(g.run.held.jobs, *job)
 			} else if fault := g.fault.Load(); fault != nil {
 				job.refuse(fault)
 			}
 		}
 	}
-	if !stuck {
-		a.fails(g, a.flush(g))
+	if !noSpace {
+		a.handleError(g, a.flush(g))
 	}
 	a.serveReads(g)
 }
 
-// fails handles an error of the machine. For wire.ErrNoSpace it holds the batch and returns true. Any other error quarantines g.
-func (a *applier) fails(g *group, err error) (stuck bool) {
+// handleError deals with an error of the machine, if there is one. For wire.ErrNoSpace it keeps the batch for a retry and
+// returns true. Any other error quarantines g.
+func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	switch {
 	case err == nil:
 		return false
@@ -218,7 +219,7 @@ func (a *applier) flush(g *group) error {
 		}
 		g.run.given = a.commands[len(a.commands)-1].Index
 	}
-	g.freed()
+	g.spaceAgain()
 	g.applied.Store(uint64(last.index))
 	a.settle(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
@@ -241,7 +242,7 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 		}
 		failure = fmt.Errorf("apply entries %d to %d of group %d: %w", a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
 		if _, aborted := err.(*guard.Abort); aborted { // after a Goexit, no caller is left to do this
-			a.fails(g, failure)
+			a.handleError(g, failure)
 		}
 	})
 	return results, failure
@@ -283,9 +284,10 @@ func (a *applier) clear() {
 	a.commands, a.spans, a.bytes = a.commands[:0], a.spans[:0], 0
 }
 
-// held is the batch for which a machine had no space, and the jobs queued behind it. The core's MaxCommittedBytes bounds it.
-// Owner: the applier that runs the group.
-type held struct {
+// heldWork is the batch for which a machine had no space, and the jobs queued behind it. They wait here so that the applier can
+// serve other groups, and are retried with each tick. The core's MaxCommittedBytes bounds them. Owner: the applier that runs the
+// group.
+type heldWork struct {
 	batch *applyBatch // nil if none is held
 	jobs  []applyJob
 }
@@ -293,7 +295,7 @@ type held struct {
 // hold keeps the applier's batch for the next try, which comes with a tick.
 func (a *applier) hold(g *group, why error) {
 	g.run.held.batch, a.applyBatch = new(a.applyBatch), applyBatch{}
-	if !g.stuck.Swap(true) {
+	if !g.noSpace.Swap(true) {
 		g.e.spaceless.Store(g, nil)
 		g.e.emit(ApplyWaits{Group: g.id, Err: why})
 	}
@@ -306,7 +308,7 @@ func (a *applier) resume(g *group) error {
 	}
 	a.applyBatch = *g.run.held.batch
 	a.jobs = append(g.run.held.jobs, a.jobs...)
-	g.run.held = held{}
+	g.run.held = heldWork{}
 	if g.fault.Load() != nil {
 		a.abandon(g)
 		return nil
@@ -314,21 +316,21 @@ func (a *applier) resume(g *group) error {
 	return a.flush(g)
 }
 
-// freed ends the wait for space, if there was one.
-func (g *group) freed() {
-	if g.stuck.Load() && g.stuck.Swap(false) {
+// spaceAgain ends the wait for space, if there was one.
+func (g *group) spaceAgain() {
+	if g.noSpace.Load() && g.noSpace.Swap(false) {
 		g.e.spaceless.Delete(g)
 		g.e.emit(ApplyGoesOn{Group: g.id})
 	}
 }
 
 // drop fails the requests in the held batch and jobs.
-func (h *held) drop(g *group, why *wire.Error) {
+func (h *heldWork) drop(g *group, why *wire.Error) {
 	if h.batch != nil {
 		h.batch.refuse(g, why)
 	}
 	for i := range h.jobs {
 		h.jobs[i].refuse(why)
 	}
-	*h = held{}
+	*h = heldWork{}
 }

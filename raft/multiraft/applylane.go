@@ -91,8 +91,9 @@ func (p *applyPool) wakeGrower() {
 	}
 }
 
-// grow adds an applier whenever a group has waited applierPatience for one.
-// If the timer is late and the queue moves, processors are lacking, and more appliers would only delay the workers.
+// grow adds an applier whenever a group has waited applierPatience for one, because the present ones are then blocked in their
+// machines. There is one exception. If the timer fired late and the queue did move, the node is short of processors, not of
+// appliers, and more of them would only delay the workers.
 func (p *applyPool) grow() {
 	l := &p.mu.data
 	for {

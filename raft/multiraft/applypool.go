@@ -32,7 +32,7 @@ type applyState struct {
 	given   wire.Index // of the last command applied, or of the last snapshot restored
 	parked  []*read    // by rising index
 	sweepAt int
-	held    held
+	held    heldWork
 }
 
 func newApplyPool(e *Engine) *applyPool {
@@ -52,7 +52,8 @@ func (p *applyPool) submit(job applyJob) {
 // close.
 func (p *applyPool) last(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
 
-// read queues r, unless it needs no applier; false after close.
+// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose index is applied already
+// needs no applier, and is released at once.
 func (p *applyPool) read(r *read) bool {
 	if r.beside && uint64(r.index) <= r.g.applied.Load() {
 		r.g.w.inbox.callers.Expect(1)
@@ -120,7 +121,7 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	g.run.running = false
 	if len(g.run.queue) > 0 {
-		p.push(g) // behind the others: fair
+		p.push(g) // behind the other groups, so that a busy one cannot starve them
 	} else {
 		g.run.scheduled = false
 	}
@@ -173,7 +174,7 @@ func (s *applyState) park(r *read) {
 	s.parked = slices.Insert(s.parked, at, r)
 }
 
-// reached returns how many of the parked reads wait for no more than applied.
+// reached returns how many of the parked reads can be answered once the machine has applied that index. They are the first ones.
 func (s *applyState) reached(applied wire.Index) int {
 	return sort.Search(len(s.parked), func(i int) bool { return s.parked[i].index > applied })
 }

@@ -69,7 +69,7 @@ func (w *worker) proposeClosing(p *proposal) {
 			p.settle(Result{}, g.typed(err))
 			return
 		}
-		g.lostLead = 0
+		g.deposedTicks = 0
 		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
 	})
 	if !proposed {

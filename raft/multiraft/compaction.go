@@ -66,12 +66,14 @@ func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
 
-// compact drops the log up to the newest snapshot, with three exceptions.
-// The tail stays.
-// Entries stay that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state,
-// beyond which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
-// Entries after g.kept stay. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
-// If bare is set, there is no tail, and followers are kept no more than the size of the state.
+// compact drops the log up to the newest snapshot, except for these entries:
+//
+//   - The tail, so that a follower that lags a little needs no snapshot.
+//   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
+//     which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
+//   - Those after g.kept. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
+//
+// If bare is set, the disk is short of room: no tail stays, and no more than the size of the state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	s := &g.snaps
 	s.newest, s.bytes = w.e.newest(g.id) // a damaged snapshot may have been set aside
@@ -79,7 +81,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
-	to, forFollowers := min(s.newest, s.told, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
+	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
 	if !bare {
 		to, forFollowers = min(to, s.log.before(w.tail(s))), max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
 	}
@@ -93,7 +95,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	gone := core.Compact(to, least)
 	s.log.forget(gone)
 	if gone < to { // kept for a follower, which may fall silent and not need it
-		s.again = w.e.cfg.electionTicks()
+		s.compactIn = w.e.cfg.electionTicks()
 	}
 	w.activate(g)
 }

@@ -51,7 +51,7 @@ func TestLargeStateIsWrittenSeldom(t *testing.T) {
 	g := &group{snaps: snapshots{machine: &recorder{}, bytes: 2 << 30}}
 	e, due := wire.Entry{Data: make([]byte, 1<<20)}, 0
 	for e.Index = 1; e.Index <= 1024; e.Index++ {
-		if w.due(g, &e) {
+		if w.snapshotDue(g, &e) {
 			due++
 		}
 	}

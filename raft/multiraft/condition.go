@@ -68,7 +68,7 @@ func (g *group) ailment() Condition {
 		return Stalled
 	case holdsApplier(g.e.calls.stuckNow()[g.id].Method):
 		return Stuck
-	case g.e.pace.slow.Load():
+	case g.e.slowness.slow.Load():
 		return Slow
 	}
 	return Fit
@@ -77,9 +77,10 @@ func (g *group) ailment() Condition {
 // maxIdleTail bounds the entries that lastCommand reads. Each election leaves one.
 const maxIdleTail = 16
 
-// lastCommand returns an index up to which a replica may have applied commands before this start. known is an index that it will
-// reach without a leader. The stored commit index lags, so every command in the log counts. Other entries change nothing that
-// a client sees.
+// lastCommand returns how far a replica must replay before it may serve again: the highest index at which it may have applied a
+// command before this start. known is an index that it will reach without a leader. The stored commit index lags, so every
+// command in the log counts. Entries without commands at the end of the log do not, because they change nothing that a client
+// sees.
 func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
@@ -91,8 +92,8 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 	return last
 }
 
-// noteWritten ends the replay before entries that replace others. Those were never committed, so nobody has seen them.
-// It also notes a command for storeCommit.
+// noteWritten looks at entries on their way to the log. If they replace entries that the replica was to replay, replayTo falls:
+// those were never committed, so no client has seen them. It also notes for storeCommit whether there is a command among them.
 func (g *group) noteWritten(entries []wire.Entry) {
 	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData })
 	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
@@ -100,13 +101,14 @@ func (g *group) noteWritten(entries []wire.Entry) {
 	}
 }
 
-// unfit reports whether g should avoid the leadership. A replica that has applied all that it knows to be committed replays only
-// for lack of a leader, so it may become one.
+// unfit reports whether g should avoid the leadership. Replaying counts only while the machine is behind what it was given. A
+// replica that has applied all of that is waiting for a leader to commit the rest, so it may as well become that leader.
 func (w *worker) unfit(g *group) bool {
-	return w.draining || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.told < g.handed
+	return w.draining || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handed
 }
 
-// newlyStuck reports whether g is Stuck since so short a time that its followers could not have told of the same yet.
+// newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same command, they have not had the
+// time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
 	return g.ailment() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
@@ -114,8 +116,8 @@ func (g *group) newlyStuck() bool {
 
 // heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
 func (w *worker) heedCondition(g *group) {
-	if now := g.condition(); now != g.told {
-		g.told = now
+	if now := g.condition(); now != g.lastCondition {
+		g.lastCondition = now
 		g.changed()
 	}
 	if now, told := g.core.UnfitFollowers(), g.ailingPeers(); !slices.Equal(now, told.unfit) {

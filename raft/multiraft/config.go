@@ -47,8 +47,8 @@ type Config struct {
 	SnapshotSends int
 	// EpochBump makes the command that this node proposes to group 0 each time it becomes that group's leader. It may be nil.
 	EpochBump func(wire.Term) []byte
-	// Promote says whether a learner that has caught up is to become a voter of the group: placement may want
-	// it to stay one. Called by workers often, it must not block. Nil promotes all.
+	// Promote says whether a learner that has caught up is to become a voter of the group, because placement may want it to stay
+	// a learner. Workers call it often, so it must not block. Nil promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
 	// NoteRestore durably replaces the note of a group's last restore. The next start passes it in GroupConfig.Restored. It may
 	// wait for the disk, is called concurrently for different groups, and may be nil.

@@ -96,15 +96,15 @@ const (
 	slowElections = 8
 )
 
-// logPace judges whether the log is persistently slow.
-type logPace struct {
+// logSlowness judges whether the log is slow for more than a moment.
+type logSlowness struct {
 	score int // owned by the ticker
 	slow  atomic.Bool
 }
 
-// watchPace looks at the write under way. The ticker calls it.
-func (e *Engine) watchPace() {
-	p, limit := &e.pace, slowElections*e.cfg.electionTicks()
+// watchSlowness looks at the write under way. The ticker calls it.
+func (e *Engine) watchSlowness() {
+	p, limit := &e.slowness, slowElections*e.cfg.electionTicks()
 	switch {
 	case e.log.hangs(e.cfg.ElectionTimeout) != nil:
 	case e.log.hangs(max(e.cfg.ElectionTimeout/slowShare, e.cfg.Heartbeat)) != nil:
@@ -121,4 +121,4 @@ func (e *Engine) watchPace() {
 }
 
 // DiskSlow reports whether the log is persistently slow. The replicas here are then Slow at best.
-func (e *Engine) DiskSlow() bool { return e.pace.slow.Load() }
+func (e *Engine) DiskSlow() bool { return e.slowness.slow.Load() }

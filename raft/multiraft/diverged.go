@@ -47,7 +47,8 @@ func (w *worker) stepCore(g *group, m *wire.Message) bool {
 	return false
 }
 
-// overhear looks at a message for g, which is out of service.
+// overhear looks at a message for g, which is out of service. A heartbeat proves that the group goes on under another leader,
+// which GroupStatus.LeftBehind and Outvoted report.
 func (g *group) overhear(m *wire.Message) {
 	if m.Type != wire.MsgHeartbeat {
 		return

@@ -12,51 +12,76 @@ import (
 )
 
 // Engine drives all groups of a node. Its methods are safe for concurrent use.
+//
+// Raft needs the network, the disk and the state machine, and each of them can be slow or hang. The engine gives each its own
+// goroutines, so that none holds up the others: workers run the cores, one log writer commits for all groups, appliers run the
+// machines, savers write snapshots, and one ticker keeps the time. They pass work to each other through queues.
+//
+// Invariants:
+//
+//   - A group always belongs to the same worker, which its id determines.
+//   - At most one creation, restart or removal of a group is under way at a time.
+//   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those that wait for a stuck machine
+//     count only against Config.GroupBytes.
+//   - After a log commit with an unknown outcome, the engine has halted for good, and no group acts here any more.
+//   - A stop closes each queue before it empties it, so every request is either answered or refused at once.
 type Engine struct {
-	cfg            Config
-	workers        []*worker
-	log            *logWriter
-	saver, remover *saver // of snapshots
-	metadataSaver  *saver // of group 0, once the engine is started
-	beacons        beacons
-	early          earlyMail
-	calls          callWatch
-	pace           logPace
-	stepped        bool // driven by a Stepper: no goroutine is started
-	appliers       *applyPool
-	groups         sync.Map // wire.GroupID -> *group
-	awake          sync.Map // *group -> nil: those of groups that do not sleep
-	spaceless      sync.Map // *group -> nil: those whose machine has no space
-	feeds          sync.Map // *Feed -> nil
-	moving         sync.Map // wire.GroupID of replicas that are being created or removed
+	// The parts. They are set up before the first use and never replaced; each says what guards its own state.
+	cfg           Config
+	stepped       bool // driven by a Stepper: no goroutine is started
+	workers       []*worker
+	log           *logWriter
+	appliers      *applyPool
+	saver         *saver // writes the snapshots of data groups
+	metadataSaver *saver // writes those of group 0, once the engine is started
+	remover       *saver // removes snapshots
+	beacons       beacons
+	early         earlyMail
+	calls         callWatch
+	slowness      logSlowness
 
+	// The replicas. groups is the register; the two sets after it spare a report the walk over thousands of sleeping ones.
+	groups    sync.Map // wire.GroupID -> *group
+	awake     sync.Map // set of *group: those that do not sleep
+	spaceless sync.Map // set of *group: those whose machine has no space
+	claimed   sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
+	feeds     sync.Map // set of *Feed: who is told when the status of a replica changes
+
+	// Memory that is reused, so that a request or a frame of messages need not allocate.
 	proposals sync.Pool // of *proposal
 	reads     sync.Pool // of *read
 	sortings  sync.Pool // of *sorting
-	bytes     atomic.Int64
-	sends     atomic.Int64 // outgoing snapshot transfers
-	reserved  atomic.Int64 // the tick until which a slot is kept for urgent transfers
-	ticks     atomic.Int64 // since the start
-	stats     counters
 
-	// nextTick is closed and replaced by the ticker, so that a waiting read needs no timer of its own.
-	nextTick atomic.Pointer[chan struct{}]
+	// What all groups share, written by any goroutine. A taker adds first, and subtracts again if the sum is over the limit.
+	bytes       atomic.Int64 // of waiting requests, within nodeRoom
+	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
+	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
+	stats       counters
 
-	ready    chan struct{} // closed by the worker of group 0
-	isReady  atomic.Bool
-	halted   atomic.Bool // by the log writer
-	full     atomic.Bool // by the log writer
-	failedCh chan struct{}
+	// The time, written by the ticker.
+	ticks    atomic.Int64                  // since the start
+	nextTick atomic.Pointer[chan struct{}] // closed and replaced at each tick, so that a waiting read needs no timer of its own
+
+	// Readiness, written once by the worker of group 0: isReady is set, then ready is closed.
+	isReady atomic.Bool
+	ready   chan struct{}
+
+	// The state of the log, written by the log writer. halt sets halted, stores failure and closes failedCh, once and in that order.
+	full     atomic.Bool // the last commit found no space; this passes
+	halted   atomic.Bool
 	failure  atomic.Pointer[error]
+	failedCh chan struct{}
 
+	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, ends life, closes done, and waits for looping and
+	// then for running.
 	started atomic.Bool
-	closing atomic.Bool // refuses new work
-	life    context.Context
-	end     context.CancelCauseFunc
-	hurry   chan struct{}  // closed by Kill
-	done    chan struct{}  // closed when the goroutines are to return
-	looping sync.WaitGroup // workers and the ticker: they wait for nothing outside
-	running sync.WaitGroup // the log writer and the appliers
+	closing atomic.Bool             // new work is refused
+	hurry   chan struct{}           // closed by Kill, to skip the draining
+	life    context.Context         // for work that must end with the engine, such as forwards and snapshot transfers
+	end     context.CancelCauseFunc // ends life
+	done    chan struct{}           // closed when the goroutines are to return
+	looping sync.WaitGroup          // the workers and the ticker, which never wait for anything outside
+	running sync.WaitGroup          // the log writer, appliers and savers, which may hang in the disk or in a machine
 	once    struct{ start, hurry, stop sync.Once }
 	stopErr error // written within once.stop
 }
@@ -139,7 +164,7 @@ func (e *Engine) keepTime() {
 			e.tick()
 			close(*e.nextTick.Swap(new(make(chan struct{}))))
 			e.watchMachines()
-			e.watchPace()
+			e.watchSlowness()
 		}
 	}
 }

@@ -20,7 +20,7 @@ const methodRead = "a read of its file"
 
 // fileRead is a read under way. They are pooled, because a scan makes thousands.
 type fileRead struct {
-	foreignCall
+	machineCall
 	end func()
 }
 
@@ -33,13 +33,13 @@ func (g *group) beginRead() (end func()) {
 		r = new(fileRead)
 		r.end = r.finish
 	}
-	r.foreignCall = foreignCall{group: g.id, method: methodRead, reader: g}
-	g.e.calls.lists[g.id%callShards].add(&r.foreignCall)
+	r.machineCall = machineCall{group: g.id, method: methodRead, reader: g}
+	g.e.calls.lists[g.id%callShards].add(&r.machineCall)
 	return r.end
 }
 
 func (r *fileRead) finish() {
-	r.reader.e.calls.lists[r.group%callShards].remove(&r.foreignCall)
+	r.reader.e.calls.lists[r.group%callShards].remove(&r.machineCall)
 	r.reader = nil
 	fileReads.Put(r)
 }

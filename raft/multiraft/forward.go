@@ -154,7 +154,8 @@ func readOnly(err error) error {
 	return err
 }
 
-// forward sends req to another node and returns its answer. The wait ends with ctx or until. The latter must end with the engine.
+// forward sends req to another node and returns its answer. It gives up when ctx, the caller's context, or until ends. until
+// must end when the engine stops, if not before.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
@@ -276,8 +277,9 @@ func typed(id wire.GroupID, err error, code wire.Code) *wire.Error {
 // typed returns a core's refusal as a *wire.Error of g.
 func (g *group) typed(err error) *wire.Error { return typed(g.id, err, wire.CodeInternal) }
 
-// guest is a proposal that another node forwarded and for which no goroutine waits.
-type guest struct {
+// forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it: whoever has
+// its outcome calls done.
+type forwardedProposal struct {
 	mu   sync.Mutex // orders its start, its answer and its caller's leaving
 	r    request
 	done func(reply []byte, err error)
@@ -296,7 +298,7 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 	if g == nil || g.clogged() || !g.vetsAtOnce(req.data) { // a slow Vet would hold up the peer's requests for all groups
 		return nil
 	}
-	s := &guest{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
+	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
 	s.r.tell = s.answered
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -316,7 +318,7 @@ func (g *group) vetsAtOnce(command []byte) bool {
 	return g.vet == nil || g.quickVet && g.e.cfg.NoGoexit && len(command) <= maxQuickVetBytes
 }
 
-func (s *guest) answered(out outcome) {
+func (s *forwardedProposal) answered(out outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.r.local != nil {
@@ -325,7 +327,7 @@ func (s *guest) answered(out outcome) {
 	}
 }
 
-func (s *guest) leave(cause error) {
+func (s *forwardedProposal) leave(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.r.local != nil {
@@ -334,4 +336,4 @@ func (s *guest) leave(cause error) {
 	}
 }
 
-func (s *guest) finish() { s.done(s.r.reply(s.r.out.result, s.r.out.err)) }
+func (s *forwardedProposal) finish() { s.done(s.r.reply(s.r.out.result, s.r.out.err)) }

@@ -9,61 +9,85 @@ import (
 	"flotilla/raft/wire"
 )
 
-// group is one replica on this node. Its fields have one owner each; there is no lock.
+// group is one replica on this node.
+//
+// Three kinds of goroutine work on a replica at the same time: its worker runs the core, an applier runs the machine, and callers
+// bring requests and read the status. None may wait for another, or one slow machine would hold up all groups of a worker. So a
+// group has no lock. Each field either never changes, or belongs to one goroutine, or is atomic. Work passes from one owner to the
+// next through the worker's inbox and the apply pool.
+//
+// Invariants:
+//
+//   - A committed entry goes from the core to the apply pool to the machine, in order and once. So kept <= applied <= commit,
+//     and none of the three falls.
+//   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with the apply pool. Whoever holds it
+//     releases the bytes that it has reserved and answers it, at most once.
+//   - fault is set once and never cleared. The worker then sets core to nil and fails the requests that it holds (evict), and the
+//     appliers refuse theirs. RestartGroup does not revive a group; it makes a new one.
+//
+// A sleeping replica costs little more than this struct and its core. The small fields stand next to each other so that there is
+// no padding, and TestReplicaStaysSmall bounds the size.
 type group struct {
-	id       wire.GroupID
-	e        *Engine
-	w        *worker
-	machine  StateMachine               // called by the applier that runs the group
-	vet      func(command []byte) error // nil accepts every command
-	readers  chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
-	progress *atomic.Uint64             // nil unless machine is a Progressor
+	// Set by newGroup and never changed, so anyone may read them.
+	id         wire.GroupID
+	e          *Engine
+	w          *worker
+	machine    StateMachine               // called by the applier that runs the group
+	vet        func(command []byte) error // nil accepts every command
+	readers    chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	progress   *atomic.Uint64             // nil unless machine is a Progressor
+	maxCommand int32                      // in bytes
+	quickVet   bool                       // GroupConfig.QuickVet
 
-	// Owned by the worker.
-	core        *raft.Core
-	active      bool      // it is in worker.active
-	quickVet    bool      // never changes; it shares a word with active
-	told        Condition // as of the last tick
-	lostLead    int32     // ticks since leadership was lost with proposals pending
-	slot        int       // its place in worker.groups
-	maxCommand  int32     // never changes; it shares a word with eager
-	eager       int32     // ticks for which GroupConfig.Campaign still holds
-	sleep       sleepState
-	incoming    []*proposal
-	pending     pendingBook
-	reads       readBook
-	transfer    []*transferWait
-	promote     wire.Index                      // the promotion under way, 0 for none
-	learner     wire.NodeID                     // caught up as of this turn, NoNode for none
-	bumped      wire.Term                       // the last term in which the epoch bump was proposed
-	handed      wire.Index                      // last index handed to apply
-	refused     map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
-	appliedTerm wire.Term                       // of the last entry the machine applied
-	seen        uint64                          // the applied index plus the progress, as of the last tick
-	snaps       snapshots                       // anyone may read snaps.machine, which never changes
+	// Owned by the worker: the core, and the group's place in the worker's lists.
+	active        bool       // it is in worker.active
+	lastCondition Condition  // as of the last tick, to tell the feeds of a change
+	position      int        // its index in worker.groups
+	core          *raft.Core // nil once the replica is out of service or removed
+	sleep         sleepState
 
-	// Written by one, read by anyone.
-	view    atomic.Pointer[view] // by the worker
-	commit  atomic.Uint64        // by the worker
-	applied atomic.Uint64        // by the applier
-	kept    atomic.Uint64        // by the applier: a machine on disk restarts at this index or later
-	// replayTo is the index below which the replica is Replaying, by the worker.
-	replayTo atomic.Uint64
-	// snapshot is the index of the newest one here, by the worker.
-	snapshot    atomic.Uint64
-	fault       atomic.Pointer[wire.Error] // set once, by a quarantine or the removal
-	stuck       atomic.Bool                // by the applier: the machine has no space
-	asleep      atomic.Bool                // by the worker
-	still       atomic.Int32               // by the worker: ticks without progress
-	overheard   atomic.Uint32              // Engine.ticks, cut off, at the last heartbeat for a replica that is out of service; 0 for none
-	steadySince atomic.Int64               // by the worker: Engine.ticks when the leader changed
-	// ailing is by the worker, and nil before the first peer was ailing.
-	ailing atomic.Pointer[ailingPeers]
-	bytes  atomic.Int64 // waiting commands and requests
-	// nextAbort is the tick from which RequestPanicked is emitted again.
-	nextAbort atomic.Int64
+	// Owned by the worker: the requests that it holds. answerAll fails them all.
+	incoming     []*proposal     // not in the log yet; they outlast a turn only during a hand-over
+	pending      pendingBook     // in the log, and not committed yet
+	reads        readBook        // linearizable reads without a read index
+	transfer     []*transferWait // callers that wait for the leadership to move
+	deposedTicks int32           // since the leadership was lost with proposals pending
 
-	// Owned by the applier that runs the group; the queue by the pool.
+	// Owned by the worker: what it does of its own accord about elections and members.
+	campaignTicks int32                           // for which GroupConfig.Campaign still holds
+	bumpedTerm    wire.Term                       // the last term in which the epoch bump was proposed
+	learner       wire.NodeID                     // caught up as of this turn, NoNode for none
+	promote       wire.Index                      // the entry of the promotion under way, 0 for none
+	refused       map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
+
+	// Owned by the worker: how far the machine is, as the worker knows it.
+	handed       wire.Index // the last entry given to the apply pool
+	appliedTerm  wire.Term  // of the last entry that the machine has reported as applied
+	lastProgress uint64     // the applied index plus the machine's progress counter, as of the last tick
+	snaps        snapshots  // anyone may read snaps.machine, which never changes
+
+	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
+	view        atomic.Pointer[view]        // replaced through publish
+	ailing      atomic.Pointer[ailingPeers] // nil before the first peer was ailing
+	commit      atomic.Uint64               // the last entry given to the apply pool; an install raises it from the applier
+	replayTo    atomic.Uint64               // the replica is Replaying until it has applied this index
+	snapshot    atomic.Uint64               // the index of the newest snapshot here
+	steadySince atomic.Int64                // Engine.ticks when the leader last changed
+	stillTicks  atomic.Int32                // for which a leader has had entries to apply and its machine has done nothing
+	asleep      atomic.Bool
+
+	// Written by the applier that runs the group, and read by anyone.
+	applied atomic.Uint64 // raised only after the machine has returned, so the data is visible by then
+	kept    atomic.Uint64 // a machine on disk restarts at this index or later, so compaction stops here
+	noSpace atomic.Bool   // the machine has refused a batch for lack of space, and run.held has it
+
+	// Written by any goroutine.
+	overheard atomic.Uint32              // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	fault     atomic.Pointer[wire.Error] // why the replica is out of service, closed or removed; nil while it serves
+	bytes     atomic.Int64               // reserved by waiting requests, within Config.GroupBytes
+	nextAbort atomic.Int64               // the tick from which RequestPanicked is emitted again
+
+	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	run applyState
 }
 
@@ -76,7 +100,8 @@ type view struct {
 	tenure  *tenure // set by publish; nil before the first leader
 }
 
-// publish replaces g's view, keeps the totals, and wakes the members that may rely on the old view. Only g's worker calls it.
+// publish replaces g's view and updates the node's totals. If g has slept, other members may still be asleep in reliance on the
+// old view, so they get a wake-up. Only g's worker calls it.
 func (g *group) publish(v *view) {
 	if v.leader != g.view.Load().leader {
 		g.steadySince.Store(g.e.ticks.Load())
@@ -142,7 +167,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
 	g.reads.next = seed
 	if cfg.Campaign {
-		g.eager = int32(e.cfg.electionTicks())
+		g.campaignTicks = int32(e.cfg.electionTicks())
 	}
 	g.steadySince.Store(e.ticks.Load())
 	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either
@@ -189,12 +214,12 @@ func (g *group) leaderElsewhere() wire.NodeID {
 	return wire.NoNode
 }
 
-// reserve is take for a proposal. It also fails while the log or the machine cannot write.
+// reserve reserves n bytes for a proposal, as take does. It also fails while the log or the machine cannot write.
 func (g *group) reserve(n int) error {
 	if g.e.halted.Load() || g.logFull() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
 	}
-	if g.stuck.Load() {
+	if g.noSpace.Load() {
 		return g.errorf(wire.CodeStorage, "the state machine has no space: see the node's status")
 	}
 	return g.take(n)

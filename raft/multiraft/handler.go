@@ -54,7 +54,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	e.putBack(s)
 }
 
-// sorting is the scratch of one HandleMessages call: letters by worker.
+// sorting is the reusable memory in which one call of HandleMessages sorts the messages of a frame by worker.
 type sorting struct {
 	letters  [][]letter
 	refusals []wire.Message
@@ -90,7 +90,7 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 // refusedBy records that a peer does not serve g. The peer's other groups are not affected.
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
-	if g.eager > 0 {
+	if g.campaignTicks > 0 {
 		return // the peer is about to create its replica
 	}
 	w.recheck(g, m.From)
@@ -205,7 +205,7 @@ func (e *Engine) deliverEarly(g *group) {
 		e.early.kept = nil // an empty map keeps its memory
 	}
 	e.early.mu.Unlock()
-	if found && e.ticks.Load()-l.tick <= eagerTicks && g.fault.Load() == nil {
+	if found && e.ticks.Load()-l.tick <= campaignInterval && g.fault.Load() == nil {
 		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]letter{{g: g, m: l.m}})))
 	}
 }

@@ -66,7 +66,7 @@ func (g *group) diskErr() error {
 	if g.logFull() {
 		return errLogFull
 	}
-	if g.stuck.Load() && g.fault.Load() == nil {
+	if g.noSpace.Load() && g.fault.Load() == nil {
 		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
 	}
 	return g.e.log.hangs(g.e.cfg.ElectionTimeout)

@@ -72,7 +72,7 @@ type inbox struct {
 		sync.Mutex
 		closed bool
 		in     mail
-		held   bool // the last swap left the proposals
+		held   bool // the last swap left the proposals here, because the disk is behind
 	}
 }
 
@@ -148,7 +148,7 @@ func (b *inbox) deliver(letters []letter) (dropped int) {
 // silent.
 func (b *inbox) tick() { b.put(func(in *mail) { in.ticks = 1 }) }
 
-// persisted tells that turns of this worker are durable, and which tokens were in them.
+// persisted tells the worker that so many of its log batches are durable, and which updates were in them.
 func (b *inbox) persisted(marks []durableMark, turns int) {
 	b.put(func(in *mail) {
 		in.durable = append(in.durable, marks...)
@@ -161,8 +161,8 @@ func (b *inbox) applied(mark appliedMark) {
 	b.put(func(in *mail) { in.applied = append(in.applied, mark) })
 }
 
-// swap takes everything out into empty, which becomes the mail filled next. Proposals stay, unless the mail reports at least
-// awaited log batches as durable.
+// swap hands the collected mail to the worker in exchange for empty, which is filled next. awaited is how many of the worker's
+// log batches must be durable before it takes more proposals. If the mail reports fewer, the proposals stay in the inbox.
 func (b *inbox) swap(empty *mail, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -26,7 +26,7 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 		g.promote = 0
 	}
 	if rd.Term != before.term || rd.Leader != wire.NoNode {
-		g.eager = 0
+		g.campaignTicks = 0
 	}
 	if rd.Leader != before.leader {
 		w.e.emit(LeaderChanged{Group: g.id, Term: rd.Term, Leader: rd.Leader})
@@ -40,28 +40,29 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 			g.reads.ask(g.core)
 		}
 	}
-	w.e.latch(g)
+	w.e.checkReady(g)
 }
 
-// standEarly campaigns for GroupConfig.Campaign, until an election is under way or a leader is known.
-func (g *group) standEarly(core *raft.Core) {
-	if g.eager == 0 {
+// campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its timeout. It repeats that
+// every campaignInterval ticks, until an election is under way or a leader is known.
+func (g *group) campaignEarly(core *raft.Core) {
+	if g.campaignTicks == 0 {
 		return
 	}
-	if (g.e.cfg.electionTicks()-int(g.eager))%eagerTicks == 0 {
+	if (g.e.cfg.electionTicks()-int(g.campaignTicks))%campaignInterval == 0 {
 		core.Campaign()
 	}
-	g.eager--
+	g.campaignTicks--
 }
 
 // bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called in the
 // turn in which the new leader's no-op leaves, and again if the core had no room for it.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
-	if w.e.cfg.EpochBump == nil || g.bumped == term {
+	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
 		return
 	}
 	if _, _, err := g.core.Propose(packOne(w.e.cfg.EpochBump(term))); err == nil {
-		g.bumped = term
+		g.bumpedTerm = term
 		w.e.stats.acquisitions.Add(1)
 	}
 }
@@ -70,14 +71,15 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 // that does not arrive within two election timeouts, they fail with CodeUnknownOutcome. They fail at once if this replica could not
 // apply them anyway.
 func (g *group) waitOutLeader() {
-	if g.lostLead++; int(g.lostLead) > 2*g.e.cfg.electionTicks() || !g.ailment().Serves() {
-		g.lostLead = 0
+	if g.deposedTicks++; int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.ailment().Serves() {
+		g.deposedTicks = 0
 		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has told the outcome"))
 	}
 }
 
-// latch closes the channel of Ready when its condition holds. Only the worker of group 0 gets that far.
-func (e *Engine) latch(g *group) {
+// checkReady closes the channel of Ready once group 0 has applied an entry of the current leader's term. For any other group it
+// does nothing, so only one worker ever closes the channel.
+func (e *Engine) checkReady(g *group) {
 	if g.id != wire.MetadataGroup || e.isReady.Load() {
 		return
 	}
@@ -91,11 +93,13 @@ func (e *Engine) latch(g *group) {
 // Ready returns a channel that is closed once group 0 has applied here an entry of the current leader's term. It stays closed.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// tenure is the leadership of one term, as one replica sees it. A proposal waits within the tenure of the leader that it went to.
+// tenure bounds how long a proposal waits for a leader that has been replaced. It stands for the leadership of one term, as one
+// replica sees it, and a proposal waits within the tenure of the leader that it went to.
 //
 // A leader that was replaced usually still answers what it had taken in. One whose machine hangs never does, although its node
-// is alive. So a tenure lapses when its leader is no longer the known one, and ends two election timeouts later. That time
-// does not run while this replica is still applying the entries of the term, because the former leader may be doing the same.
+// is alive. So a tenure lapses when its leader is no longer the known one, and ends two election timeouts later; its proposals
+// then fail with an unknown outcome. That time does not run while this replica is still applying the entries of the term,
+// because the former leader may be doing the same.
 type tenure struct {
 	g    *group
 	term wire.Term

@@ -16,7 +16,8 @@ const (
 	lateTimer       = 5 * time.Millisecond
 	// stuckElections is after how many election timeouts without progress a call of a machine counts as stuck.
 	stuckElections = 2
-	// cloggedBytes may wait for a stuck machine before forwarded requests are refused: 128 small ones, of the thousands that a peer may send.
+	// cloggedBytes may wait for a stuck machine before forwarded requests for its group are refused. That is 128 small requests,
+	// few against the thousands that a peer may have under way.
 	cloggedBytes = 16 << 10
 	// maxConcurrentQueries bounds the calls of one machine's QueryConcurrent at a time.
 	maxConcurrentQueries = 32
@@ -33,7 +34,7 @@ const (
 	commandOverhead = 128
 	// maxReusedBytes bounds the buffer that a pooled proposal keeps. Its spare capacity is not counted in NodeBytes.
 	maxReusedBytes = 512
-	// callShards is the number of lists of foreign calls: enough that two running groups rarely share a lock.
+	// callShards is the number of lists of machine calls: enough that two running groups rarely share a lock.
 	callShards = 64
 
 	// defaultNodeBytes and defaultGroupBytes bound what waits in the node and in one group: a node survives
@@ -41,9 +42,8 @@ const (
 	defaultNodeBytes  = 64 << 20
 	defaultGroupBytes = 8 << 20
 
-	// maxOutstandingBatches is how many turns of one worker may be on their way to the disk before it
-	// leaves proposals where they are: one being written and one that waits keep the disk busy, and what
-	// comes in meanwhile is packed together.
+	// maxOutstandingBatches is how many log batches of one worker may be on their way to the disk before it leaves new proposals
+	// in its inbox. One that is being written and one that waits keep the disk busy. What comes in meanwhile is packed together.
 	maxOutstandingBatches = 2
 
 	// slowCommit is the commit time that callers notice. A good disk takes half a millisecond, a shared one a few.
@@ -68,20 +68,21 @@ const (
 	freshBeaconTicks = 2
 	// answeringTicks is the longest silence of a follower that answers every heartbeat.
 	answeringTicks = 3
-	// eagerTicks is the interval at which GroupConfig.Campaign asks again, because the other replicas may not have existed yet.
-	eagerTicks = 2
+	// campaignInterval is after how many ticks GroupConfig.Campaign asks again: the other replicas may not have existed yet.
+	campaignInterval = 2
 	// maxEarlyLetters bounds earlyMail, at twice the replicas that a steward makes at once.
 	maxEarlyLetters = 1024
 
 	// minSweep is the number of parked reads from which park looks for abandoned ones.
 	minSweep = 64
 
-	// defaultSnapshotBytes: a start replays up to that much of each group's log, some seconds; a smaller figure would write
-	// states more often than commands. defaultSnapshotSends: a transfer is limited by its pace, not by its number.
+	// defaultSnapshotBytes: a start replays up to that much of each group's log, which takes some seconds. With less, writing
+	// states would cost more than writing commands.
 	defaultSnapshotBytes = 64 << 20
+	// defaultSnapshotSends is small because the courier's pace limits the transfers, so more of them would not be faster.
 	defaultSnapshotSends = 2
-	// minSnapshotBytes is what a group's log may reach however many groups there are; fullLogs is how many groups may reach
-	// SnapshotBytes at the same time: together they bound what a node's logs take.
+	// minSnapshotBytes and fullLogs bound the sum of a node's logs. Up to fullLogs groups may each grow by SnapshotBytes between
+	// two snapshots. More groups share that room, but each gets at least minSnapshotBytes.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
 	// minTailBytes of log survive a compaction however many groups there are.

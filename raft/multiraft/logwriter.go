@@ -21,11 +21,12 @@ type logBatch struct {
 	turns   []logTurn
 }
 
-// logTurn is what came from one worker's turn.
+// logTurn is the part of a batch that one turn of a worker has submitted.
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// folded counts other turns of w that this one stands for, because nothing is left of them.
+	// folded counts further turns of w that this one stands for. On a full disk, their updates have all gone ahead or were
+	// discarded, but w must still hear that the turns are done (foldEmptyTurns).
 	folded int
 }
 
@@ -56,33 +57,48 @@ func (b *logBatch) reset() {
 	b.updates, b.marks, b.turns = b.updates[:0], b.marks[:0], b.turns[:0]
 }
 
-// logWriter is the goroutine that writes the log. When idle, it commits at once. Whatever the workers submit during a commit goes
-// into the next one together. It never waits to fill a batch.
+// logWriter is the goroutine that writes the log of all groups.
+//
+// A sync costs about the same for one update as for a thousand, so the groups share it. When the writer is idle, it commits at
+// once. Whatever the workers submit during a commit goes into the next one together. It never waits to fill a batch, so a lone
+// write pays for one sync and no timer. An update goes this way:
+//
+//	worker.persist -> submit -> queue -> take -> writing -> LogStore.Commit -> deliver -> inbox -> Core.Persisted
+//
+// Invariants:
+//
+//   - The updates of one group are written in the order in which they were submitted. Only on a full disk do some groups overtake
+//     others (fulldisk.go).
+//   - A worker hears that an update is durable only after Commit has returned nil for it. The cores hold their votes and
+//     acknowledgements back until then.
+//   - After wire.ErrNoSpace nothing was written, so the updates stay and are retried. After any other error nobody knows what the
+//     disk holds, so the engine halts and nothing is written again.
 type logWriter struct {
-	e    *Engine
-	wake chan struct{} // capacity 1
-	// bytes counts the entries that were handed over and are not durable.
-	bytes atomic.Int64
-	// since is when the commit under way began, in nanoseconds of Config.Now; 0 for none.
-	since atomic.Int64
-	// inStore is true during a call of the store, and entered is Engine.ticks at the start of that call.
-	inStore atomic.Bool
-	entered atomic.Int64
-	// exhausted says that the store has no space even for group 0.
-	exhausted atomic.Bool
-	// closing maps the id of a group that is being closed to the tick until which it may use the store's reserve.
-	closing sync.Map
+	e *Engine
 
+	// The way in: workers append to the queue and ring wake. The lock is never held during a write.
 	mu struct {
 		sync.Mutex
 		queue logBatch
 	}
+	wake  chan struct{} // capacity 1
+	bytes atomic.Int64  // of the entries that were submitted and are not durable yet; see full
 
-	// Owned by the goroutine.
-	writing logBatch
-	began   time.Time  // the commit under way
-	more    bool       // that commit left turns in the queue
-	told    []delivery // by worker
+	// The commit under way, owned by the writer's goroutine.
+	writing    logBatch
+	began      time.Time
+	more       bool       // it has left turns in the queue, because of maxCommitBytes
+	deliveries []delivery // what each worker is told afterwards, by its number
+
+	// How long the store is taking, written by the writer and read by anyone. Busy needs the precision of the clock. A hang is
+	// judged in ticks, which do not jump when the clock is set.
+	since   atomic.Int64 // when the commit under way began, in nanoseconds of Config.Now; 0 for none
+	inStore atomic.Bool  // a call of the store is under way
+	entered atomic.Int64 // Engine.ticks at the start of that call
+
+	// Who may still write when the disk is full.
+	exhausted atomic.Bool // by the writer: the store has no space even for group 0
+	closing   sync.Map    // by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
 }
 
 // delivery is what one worker is told after a commit.
@@ -92,7 +108,7 @@ type delivery struct {
 }
 
 func newLogWriter(e *Engine) *logWriter {
-	return &logWriter{e: e, wake: make(chan struct{}, 1), told: make([]delivery, e.cfg.Workers)}
+	return &logWriter{e: e, wake: make(chan struct{}, 1), deliveries: make([]delivery, e.cfg.Workers)}
 }
 
 func (l *logWriter) ring() { bell.Ring(l.wake) }
@@ -126,8 +142,8 @@ func (l *logWriter) loop(done <-chan struct{}) {
 	}
 }
 
-// commit makes durable what is queued in one disk commit and tells the workers. Without space it keeps the batch
-// and tries again when it is rung next, at the latest with the next tick.
+// commit writes what is queued in one disk commit and tells the workers. If the disk has no space, it keeps the batch and
+// retries when it is next woken, at the latest with the next tick.
 func (l *logWriter) commit() {
 	if l.begin() {
 		l.finish()
@@ -156,7 +172,7 @@ func (l *logWriter) finish() {
 		l.e.spaceAgain()
 		l.e.stats.commit(l.writing.turns, l.e.cfg.Now().Sub(l.began))
 		for _, t := range l.writing.turns {
-			l.told[t.w.number].turns += 1 + t.folded
+			l.deliveries[t.w.number].turns += 1 + t.folded
 			l.bytes.Add(int64(-t.bytes))
 		}
 		l.deliver(l.writing.marks)
@@ -195,7 +211,7 @@ func (l *logWriter) take() (more bool) {
 	return more
 }
 
-// write calls the store; a store that panics has an unknown outcome like one that fails.
+// write calls the store. A panic there becomes an error, because its outcome is as unknown as that of a failed commit.
 func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -214,11 +230,11 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 // deliver tells each worker, in one go, which tokens and how many of its turns became durable.
 func (l *logWriter) deliver(marks []durableMark) {
 	for _, m := range marks {
-		d := &l.told[m.w.number]
+		d := &l.deliveries[m.w.number]
 		d.marks = append(d.marks, m)
 	}
-	for n := range l.told {
-		d := &l.told[n]
+	for n := range l.deliveries {
+		d := &l.deliveries[n]
 		if len(d.marks) == 0 && d.turns == 0 {
 			continue
 		}

@@ -9,22 +9,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// foreignCall is a call into the embedder's code that has not returned yet.
-type foreignCall struct {
-	group  wire.GroupID
-	method string
-	reader *group       // the replica that reads, for methodRead
-	slot   int          // in its callList, guarded by that lock
-	age    atomic.Int64 // ticks since the call last made progress
-	seen   uint64       // the machine's progress at the last tick; owned by the ticker
-	inside atomic.Bool  // it has called back into the engine, to read or write a snapshot
+// machineCall is a call into the embedder's code, a state machine or a Vet, that has not returned yet. Such code may panic, call
+// runtime.Goexit or block for ever, and none of that may harm the other groups. So every call is guarded, and listed where the
+// ticker can see how long it takes.
+type machineCall struct {
+	group    wire.GroupID
+	method   string
+	reader   *group       // the replica that reads, for methodRead
+	position int          // in its callList, guarded by that lock
+	age      atomic.Int64 // ticks since the call last made progress
+	seen     uint64       // the machine's progress at the last tick; owned by the ticker
+	inside   atomic.Bool  // it has called back into the engine, to read or write a snapshot
 }
 
 // pause stops the call's clock until resume, because time spent in the snapshot store is not the machine's.
-func (c *foreignCall) pause() { c.inside.Store(true) }
+func (c *machineCall) pause() { c.inside.Store(true) }
 
 // resume starts the call's clock from zero.
-func (c *foreignCall) resume() {
+func (c *machineCall) resume() {
 	c.age.Store(0)
 	c.inside.Store(false)
 }
@@ -62,24 +64,24 @@ func holdsApplier(method string) bool {
 	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
 }
 
-// callWatch knows the foreign calls under way. The zero value is ready.
+// callWatch knows the machine calls under way. The zero value is ready.
 type callWatch struct {
 	lists      [callShards]callList                          // by group id
 	stuck      atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
 	stuckBytes atomic.Int64                                  // waiting in the groups of stuck
 }
 
-// callList holds the foreign calls of some of the groups.
+// callList holds the machine calls of some of the groups.
 type callList struct {
 	mu    sync.Mutex
-	calls []*foreignCall
+	calls []*machineCall
 }
 
-// inline runs f, which calls method of group id's machine, in this goroutine. Then it passes f's error, or a *guard.Abort, to ended.
-// After a runtime.Goexit in f, ended still runs, but inline does not return. c is memory that the caller may reuse afterwards.
-// Every call into a machine or a Vet goes through here, so that the ticker finds those that are stuck.
-func (e *Engine) inline(c *foreignCall, id wire.GroupID, method string, f func() error, ended func(error)) {
-	*c = foreignCall{group: id, method: method}
+// callInline runs f, which calls method of group id's machine, in this goroutine. Then it passes f's error, or a *guard.Abort,
+// to ended. After a runtime.Goexit in f, ended still runs, but callInline does not return. c is memory that the caller may reuse
+// afterwards. Every call into a machine or a Vet goes through here, so that the ticker finds those that are stuck.
+func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f func() error, ended func(error)) {
+	*c = machineCall{group: id, method: method}
 	list := &e.calls.lists[id%callShards]
 	list.add(c)
 	var err error
@@ -90,16 +92,17 @@ func (e *Engine) inline(c *foreignCall, id wire.GroupID, method string, f func()
 	guard.Run(f, &err)
 }
 
-// foreign is inline for a goroutine that must survive a runtime.Goexit: f runs in another one.
-func (e *Engine) foreign(id wire.GroupID, method string, f func(*foreignCall) error) error {
+// callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in another goroutine and waits
+// for it, unless the engine is stepped or Config.NoGoexit is set.
+func (e *Engine) callIsolated(id wire.GroupID, method string, f func(*machineCall) error) error {
 	var c struct {
-		foreignCall
+		machineCall
 		ended sync.WaitGroup
 		err   error
 	}
 	c.ended.Add(1)
 	call := func() {
-		e.inline(&c.foreignCall, id, method, func() error { return f(&c.foreignCall) }, func(err error) {
+		e.callInline(&c.machineCall, id, method, func() error { return f(&c.machineCall) }, func(err error) {
 			c.err = err
 			c.ended.Done()
 		})
@@ -113,25 +116,25 @@ func (e *Engine) foreign(id wire.GroupID, method string, f func(*foreignCall) er
 	return c.err
 }
 
-func (l *callList) add(c *foreignCall) {
+func (l *callList) add(c *machineCall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.slot = len(l.calls)
+	c.position = len(l.calls)
 	l.calls = append(l.calls, c)
 }
 
-func (l *callList) remove(c *foreignCall) {
+func (l *callList) remove(c *machineCall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := len(l.calls) - 1
 	last := l.calls[n]
-	l.calls[c.slot], last.slot = last, c.slot
+	l.calls[c.position], last.position = last, c.position
 	l.calls[n] = nil
 	l.calls = l.calls[:n]
 }
 
 // each visits every call under way, with its list locked.
-func (w *callWatch) each(visit func(*foreignCall)) {
+func (w *callWatch) each(visit func(*machineCall)) {
 	for i := range w.lists {
 		l := &w.lists[i]
 		l.mu.Lock()
@@ -155,7 +158,7 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 // who also chose how long it takes. The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
-	w.each(func(c *foreignCall) {
+	w.each(func(c *machineCall) {
 		if c.inside.Load() || c.method == methodQueryBeside {
 			return
 		}
@@ -207,15 +210,16 @@ func (e *Engine) watchMachines() {
 // such groups would leave no room for the others. GroupBytes still bounds each of them.
 func (e *Engine) nodeRoom() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
 
-// clogged reports whether requests pile up behind a stuck machine. Peers get no more of them in, because
-// all groups share the room for forwarded requests.
+// clogged reports whether requests pile up behind a stuck machine. Forwarded requests for g are then refused, because all groups
+// share the transport's room for them.
 func (g *group) clogged() bool {
 	call, stuck := g.e.calls.stuckNow()[g.id]
 	return stuck && !bySaver(call.Method) && g.bytes.Load() > cloggedBytes
 }
 
-// requestAborted returns the error for a request on which method, which changes nothing, did not return.
-// The event is emitted once per election timeout and group, because callers decide how often this happens.
+// requestAborted returns the error for a request whose query or Vet panicked or called runtime.Goexit. Those change nothing, so
+// the replica stays in service. The event is emitted once per election timeout and group, because callers decide how often this
+// happens.
 func (g *group) requestAborted(code wire.Code, method string, abort *guard.Abort) *wire.Error {
 	now, next := g.e.ticks.Load(), g.nextAbort.Load()
 	if now >= next && g.nextAbort.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {

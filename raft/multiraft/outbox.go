@@ -14,7 +14,7 @@ type outbox struct {
 	clock   lingerClock
 }
 
-// peerBuffer holds what goes to one peer. One per peer ever written to: members of groups, 64 nodes at most.
+// peerBuffer holds what goes to one peer. It is kept once made, which is cheap because a cluster has at most 64 nodes.
 type peerBuffer struct {
 	id        wire.NodeID
 	lanes     [wire.LaneAppend + 1][]wire.Message

@@ -19,7 +19,7 @@ type proposal struct {
 	empty   bool            // an entry without content
 	cost    int
 	buffer  []byte // memory for data that is reused with the proposal
-	vetting foreignCall
+	vetting machineCall
 }
 
 // Propose has group id's machine apply data and returns the result. data is copied. If another node leads the group, the request
@@ -94,10 +94,10 @@ func (n NotYet) Error() string { return string(n) }
 // vet refuses a command that the machine could not read.
 func (p *proposal) vet() (err error) {
 	g := p.g
-	if g.e.cfg.NoGoexit { // unlike foreign, this allocates nothing
-		g.e.inline(&p.vetting, g.id, methodVet, func() error { return g.vet(p.data) }, func(result error) { err = result })
+	if g.e.cfg.NoGoexit { // unlike callIsolated, this allocates nothing
+		g.e.callInline(&p.vetting, g.id, methodVet, func() error { return g.vet(p.data) }, func(result error) { err = result })
 	} else {
-		err = g.e.foreign(g.id, methodVet, func(*foreignCall) error { return g.vet(p.data) })
+		err = g.e.callIsolated(g.id, methodVet, func(*machineCall) error { return g.vet(p.data) })
 	}
 	if abort, ok := err.(*guard.Abort); ok {
 		return g.requestAborted(wire.CodeBadRequest, methodVet, abort)

@@ -21,7 +21,7 @@ func (a *applier) serveReads(g *group) {
 	}
 }
 
-// serve answers and removes the first n parked reads. They share one foreign call until a query fails, because such a call
+// serve answers and removes the first n parked reads. They share one machine call until a query fails, because such a call
 // costs more than a typical query.
 func (a *applier) serve(g *group, n int) {
 	served, asking := 0, false
@@ -76,7 +76,7 @@ type ContextQuerier interface {
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
-// askBeside returns an answer that is the caller's.
+// askBeside calls a ConcurrentQuerier, which answers beside the applier. The caller owns the answer.
 func askBeside(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
 	if q, ok := m.(ContextQuerier); ok {
 		return q.QueryContext(ctx, request)
@@ -85,7 +85,8 @@ func askBeside(ctx context.Context, m StateMachine, request []byte) ([]byte, err
 	return bytes.Clone(answer), err
 }
 
-// queryBeside has a ConcurrentQuerier answer r, whose index is applied, without an applier. The results are those of caller.wait.
+// queryBeside has a ConcurrentQuerier answer r, whose index is applied. The query runs in a goroutine of its own, beside the
+// applier, so that neither waits for the other. The results are those of caller.wait.
 func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wire.Error) {
 	if err := g.take(r.cost); err != nil {
 		return outcome{err: err}, nil
@@ -105,7 +106,7 @@ func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wi
 			return
 		}
 		var value []byte
-		g.e.inline(new(foreignCall), g.id, "QueryConcurrent", func() (err error) {
+		g.e.callInline(new(machineCall), g.id, "QueryConcurrent", func() (err error) {
 			value, err = askBeside(ctx, g.machine, r.request)
 			return err
 		}, func(err error) {

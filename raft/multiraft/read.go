@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// read is a caller that waits for a state of the machine. Owner: first the worker, then the applier.
+// read is a query or a Watcher.Wait that waits until the machine has applied index. A linearizable read belongs to the worker
+// until it has its read index; then, like the others, to the applier.
 type read struct {
 	caller
 	g       *group
@@ -22,7 +23,7 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
-	beside  bool // finish only says that the index is applied: queryBeside asks the machine
+	beside  bool // for a ConcurrentQuerier: finish only says that the index is applied, and queryBeside then asks
 }
 
 // finish releases and answers r.

@@ -19,7 +19,7 @@ func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.M
 
 // HasGroup reports whether a group has a replica here. While one is being created or removed, the error is CodeOverloaded.
 func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
-	if _, claimed := e.moving.Load(id); claimed {
+	if _, claimed := e.claimed.Load(id); claimed {
 		return false, busy(id)
 	}
 	return e.lookup(id) != nil, nil
@@ -44,7 +44,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 		return
 	}
 	update := wire.LogUpdate{Group: cfg.ID, Create: true, SetMembership: true, Membership: origin}
-	e.forget(cfg.ID, func(err error) { // a crash may have left snapshots of an earlier replica
+	e.dropSnapshots(cfg.ID, func(err error) { // a crash may have left snapshots of an earlier replica
 		if err != nil {
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
@@ -76,12 +76,12 @@ func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
 // claim reserves group id for one creation or removal. If another is under way, it tells then and returns false. Otherwise the
 // operation must end with done, which frees the group and calls then, even if its caller has left.
 func (e *Engine) claim(id wire.GroupID, then func(error)) (done func(error), ok bool) {
-	if _, held := e.moving.LoadOrStore(id, true); held {
+	if _, held := e.claimed.LoadOrStore(id, true); held {
 		then(busy(id))
 		return nil, false
 	}
 	return func(err error) {
-		e.moving.Delete(id)
+		e.claimed.Delete(id)
 		then(err)
 	}, true
 }
@@ -143,7 +143,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 // removeRest drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
 func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
 	if _, held := e.cfg.Log.State(id); !held {
-		e.forget(id, then)
+		e.dropSnapshots(id, then)
 		return
 	}
 	e.order(id, then, func(w *worker) { e.dropLog(w, id, then) })
@@ -152,7 +152,7 @@ func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
 // dropLog drops the log of a claimed group, then its snapshots. In the other order, a crash between the two would look like
 // damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, then func(error)) {
-	w.commitAlone(func() { e.forget(id, then) }, wire.LogUpdate{Group: id, Drop: true})
+	w.commitAlone(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
 }
 
 // closeMachine closes a machine that is an io.Closer.
@@ -163,7 +163,7 @@ func (g *group) closeMachine() error {
 	}
 	admit := g.excludeReaders()
 	defer admit()
-	return g.e.foreign(g.id, "Close", func(*foreignCall) error { return c.Close() })
+	return g.e.callIsolated(g.id, "Close", func(*machineCall) error { return c.Close() })
 }
 
 // await calls start and waits for its callback. If the wait ends early, the operation goes on.

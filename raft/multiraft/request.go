@@ -29,7 +29,7 @@ type request struct {
 	applied  wire.Index      // for an opQueryStale from a peer: how far the replica was before it
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
-	tell     func(outcome)   // the callback of a Call or a guest for the local answer; nil if wait is used
+	tell     func(outcome)   // the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
 
 	g         *group
 	local     *caller     // not nil while the request waits here
@@ -142,8 +142,8 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 	}
 }
 
-// redirected takes the error of a hop. If it says that a proposal had no effect, and another leader is known by now, r is
-// sent on its way there, and the result is true.
+// redirected decides what follows when a forwarded request has failed with err. If it is a proposal that certainly had no
+// effect, and the leadership has moved meanwhile, r is retried at the new leader and the result is true.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	if !ok || r.op != opPropose || r.redirects == maxRedirects || refusal.Ambiguous() || !refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
@@ -156,7 +156,7 @@ func (r *request) redirected(err error) bool {
 	}
 	r.redirects++
 	r.proposal, r.hop, r.out = nil, leader, outcome{}
-	if leader == e.cfg.Self || leader == wire.NoNode { // the worker here knows best, and holds it during the election
+	if leader == e.cfg.Self || leader == wire.NoNode { // the local worker proposes it, or holds it until the hand-over ends
 		r.hop = wire.NoNode
 		r.fail(r.beginProposal())
 	}
@@ -175,7 +175,9 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	}
 }
 
-// waitHere is caller.wait with the things that a Stepper lacks: the detour, the end of a tenure and concurrent queries.
+// waitHere waits for the local answer, as caller.wait does. It adds three things that need a goroutine, so a Stepper lacks them:
+// a read may be sent on to the leader (waitOrDetour), a proposal gives up on a leader that was replaced (waitInTenure), and a
+// ConcurrentQuerier is asked beside the applier (queryBeside).
 func (r *request) waitHere(ctx context.Context) (out outcome, left *wire.Error) {
 	switch {
 	case r.op == opQuery:

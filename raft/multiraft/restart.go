@@ -24,8 +24,8 @@ type startError struct {
 func (e *startError) Error() string { return e.cause.Error() }
 func (e *startError) Unwrap() error { return e.cause }
 
-// Passing reports whether RestartGroup may bring back a replica that is out of service with err. Either its machine has asked for
-// that by ErrReopen, or its start has met an obstacle that left the machine intact.
+// Passing reports whether err is a passing fault, so that RestartGroup may bring back the replica that it took out of service.
+// Either the machine has asked for that by ErrReopen, or the replica's start has met an obstacle that left the machine intact.
 func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) {
 		return true
@@ -78,7 +78,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	if cfg.ID != id || cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("restart group %d: state machine is missing", id)
 	}
-	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // the first term derives from the earlier seed, so no two are equal
+	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // reads.next derives from the earlier seed, so no two salts are equal
 	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(then func(error)) {
 			e.order(id, then, func(w *worker) { w.commitAlone(func() { then(nil) }, u) })
@@ -108,7 +108,7 @@ func (g *group) quiesce(then func(error)) {
 		w.commitAlone(func() { then(nil) }, wire.LogUpdate{Group: g.id})
 	}
 	ordered := e.appliers.last(g, func() {
-		g.excludeReaders()() // later ones see the fault
+		g.excludeReaders()() // waits for the concurrent queries under way; later ones see the fault
 		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next order.
 		e.order(g.id, then, settle)
 	})

@@ -62,7 +62,7 @@ func (e *Engine) drain(ctx context.Context) {
 	}
 }
 
-// beginDrain has the workers hand over what they lead and tell when nothing is left.
+// beginDrain has the workers hand over their leaderships. Each closes its channel drained when it has nothing left to wait for.
 func (e *Engine) beginDrain() {
 	for _, w := range e.workers {
 		w.inbox.order(func(w *worker) { w.draining = true; w.handOver() })

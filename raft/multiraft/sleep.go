@@ -129,7 +129,7 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 // hasNoWork reports whether no request waits for the worker and the machine has applied all that it was given. That is a
 // condition for sleep, and says nothing about whether the core sleeps.
 func (g *group) hasNoWork() bool {
-	return len(g.incoming)+g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.told >= g.handed
+	return len(g.incoming)+g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.applied >= g.handed
 }
 
 // finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core sleeps and the loop has no

@@ -286,19 +286,19 @@ func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 	}
 	withSlowFollower := func(t *testing.T) dormitory {
 		d := newDormitory(t, 1, nil)
-		d.on(3).pace.slow.Store(true)
+		d.on(3).slowness.slow.Store(true)
 		return d
 	}
 	t.Run("while the group sleeps", func(t *testing.T) {
 		d := withSlowFollower(t)
 		wantUnfit(t, d, 3)
-		d.on(3).pace.slow.Store(false)
+		d.on(3).slowness.slow.Store(false)
 		wantUnfit(t, d)
 	})
 	t.Run("between its last reply and the sleep", func(t *testing.T) {
 		d := withSlowFollower(t)
 		deliver := d.withhold(wire.MsgSleep)
-		d.on(3).pace.slow.Store(false)
+		d.on(3).slowness.slow.Store(false)
 		d.pass(1)
 		deliver()
 		wantUnfit(t, d)
@@ -434,7 +434,7 @@ func TestBirthsShareCommits(t *testing.T) {
 		}
 		d.settle()
 	}
-	d.within(eagerTicks, "node 1 leads", func() bool { return d.on(1).Totals().Led == *manyGroups })
+	d.within(campaignInterval, "node 1 leads", func() bool { return d.on(1).Totals().Led == *manyGroups })
 	if commits := d.on(1).Stats().Commits; commits != 3 {
 		t.Errorf("%d commits, want one each for the logs, the votes and the first entries", commits)
 	}

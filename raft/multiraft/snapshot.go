@@ -9,32 +9,46 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshots is the worker's state for a group's snapshots and log compaction. DESIGN.md has a state diagram of the flags.
+// snapshots is the state of a group's snapshots and log compaction. The worker owns it.
+//
+// The log must not grow for ever, so the machine's state is saved from time to time and the log before it is dropped. Saving,
+// sending and installing a state can each take minutes, and the worker must not wait. So it only starts them and notes here what
+// is under way; an applier, a saver or the courier does the work and reports back through the inbox. What cannot start now is
+// noted too, and tick tries it again. DESIGN.md has a state diagram of the flags.
+//
+// Invariants:
+//
+//   - A snapshot is begun only when the group is free: none is being made or installed, and no pause follows a failure.
+//   - The log is never compacted beyond newest or applied, so snapshot and log together always give the whole state.
+//   - Each caller in asked, and the caller of an install, is answered once, at the latest by drop when the replica stops.
+//   - While tick has something to do or to wait for, the group is ticked even in its sleep (needsNoTicks).
 type snapshots struct {
-	machine Snapshotter // nil if the group makes no snapshots
-	// newest is the index of the newest stored snapshot, 0 for none; bytes is the size of its state.
-	newest wire.Index
-	bytes  int64
-	// grown counts the bytes of log since a snapshot last came due; log maps indexes to byte positions.
-	grown int64
-	log   logMarks
-	// told is the applied index that the core has been told.
-	told wire.Index
+	machine Snapshotter // nil if the group makes no snapshots; it never changes
 
-	// making is set while a snapshot is frozen and written. wanted asks for one as soon as free allows.
-	making, wanted bool
-	// missed is set if a snapshot came due when free was false. It turns into wanted when the group is idle.
-	missed  bool
-	beyond  wire.Index // if not 0, only a snapshot after this index satisfies wanted
-	lull    int        // ticks since the machine was last given an entry
-	pause   int        // ticks until the next try after a failure
-	asked   []snapshotAsk
-	compact bool // try to compact the log in the next turn
-	again   int  // ticks until compact is set again, 0 for never
+	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
+	newest wire.Index // of the newest stored snapshot, 0 for none
+	bytes  int64      // the size of its state
+	grown  int64      // bytes of log since a snapshot last came due
 
-	needs  []raft.SnapshotNeed // of this turn
-	sends  []*sending
-	taking *taking // the install under way, else nil
+	// Making a snapshot.
+	asked      []snapshotAsk // waiting callers of MakeSnapshot
+	beyond     wire.Index    // if not 0, only a snapshot after this index satisfies wanted
+	quietTicks int           // since the machine was last given an entry
+	pause      int           // ticks until the next try after a failure
+	making     bool          // a state is being frozen or written
+	wanted     bool          // one is to be made as soon as the group is free
+	missed     bool          // one came due while the group was not free; after a quiet election timeout, this becomes wanted
+
+	// Compacting the log (compaction.go).
+	compact   bool       // try it in the next turn
+	compactIn int        // ticks until compact is set again, 0 for never
+	applied   wire.Index // the applied index that the core has been told; it lags behind group.applied
+	log       logMarks   // how many bytes of log follow an index
+
+	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
+	needs      []raft.SnapshotNeed // the followers that the core has named in this turn
+	sends      []*snapshotSend     // one per follower at most; each holds back compaction
+	installing *installation       // nil unless an install is under way
 }
 
 // snapshotAsk is a caller of MakeSnapshot.
@@ -43,11 +57,12 @@ type snapshotAsk struct {
 	then func(wire.Snapshot, error)
 }
 
-// due counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision uses sizes
-// and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer.
+// snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision
+// uses sizes and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer.
+//
 // With many groups the threshold shrinks, to bound the sum of their logs. For a large state it grows. It grows by doubling,
 // because replicas learn a state's size at different times and should still agree.
-func (w *worker) due(g *group, e *wire.Entry) bool {
+func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s, size := &g.snaps, int64(e.Size())
 	if s.machine == nil {
 		return false
@@ -56,7 +71,7 @@ func (w *worker) due(g *group, e *wire.Entry) bool {
 		s.compact = true
 	}
 	s.grown += size
-	s.lull = 0
+	s.quietTicks = 0
 	worth := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
 	for worth < s.bytes/stateShare {
 		worth *= 2
@@ -65,7 +80,8 @@ func (w *worker) due(g *group, e *wire.Entry) bool {
 		return false
 	}
 	s.grown = 0
-	// If the group is busy, skip this snapshot: a delayed one would match no other replica's. tick makes up for it when idle.
+	// If the group is not free, skip this snapshot: a delayed one would match no other replica's. tick makes up for it once the
+	// group is quiet.
 	s.missed = !s.free()
 	return !s.missed
 }
@@ -95,7 +111,7 @@ func (w *worker) takeSnapshot(g *group) {
 
 // free reports whether a snapshot could be made now.
 func (s *snapshots) free() bool {
-	return s.machine != nil && !s.making && s.taking == nil && s.pause == 0
+	return s.machine != nil && !s.making && s.installing == nil && s.pause == 0
 }
 
 // saved handles the end of an attempt to make a snapshot.
@@ -169,25 +185,25 @@ func (s *snapshots) tick(w *worker, g *group) {
 	if s.pause > 0 {
 		s.pause--
 	}
-	if s.lull++; s.missed && s.lull > w.e.cfg.electionTicks() {
+	if s.quietTicks++; s.missed && s.quietTicks > w.e.cfg.electionTicks() {
 		s.missed, s.wanted = false, true
 	}
 	if s.wanted {
 		w.takeSnapshot(g)
 	}
-	if s.again > 0 {
-		s.again--
-		s.compact = s.compact || s.again == 0
+	if s.compactIn > 0 {
+		s.compactIn--
+		s.compact = s.compact || s.compactIn == 0
 	}
 	if s.compact {
 		w.activate(g)
 	}
-	s.awaited(g.core)
+	s.cancelUnawaited(g.core)
 }
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.making && !s.wanted && !s.missed && !s.compact && s.pause+s.again+len(s.sends) == 0
+	return !s.making && !s.wanted && !s.missed && !s.compact && s.pause+s.compactIn+len(s.sends) == 0
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
@@ -196,8 +212,8 @@ func (s *snapshots) drop(why *wire.Error) {
 	for _, x := range s.sends {
 		x.cancel(why)
 	}
-	if t := s.taking; t != nil {
-		s.taking = nil
+	if t := s.installing; t != nil {
+		s.installing = nil
 		t.then(why)
 	}
 }

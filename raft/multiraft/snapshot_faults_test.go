@@ -227,8 +227,8 @@ func TestInstallOfACoreThatFails(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	var err error
-	g.snaps.taking = &taking{state: wire.Snapshot{Index: 9, Term: 1}, then: func(e error) { err = e }}
-	g.w.installed(g, g.snaps.taking, nil) // it panics: no install was begun
+	g.snaps.installing = &installation{state: wire.Snapshot{Index: 9, Term: 1}, then: func(e error) { err = e }}
+	g.w.installed(g, g.snaps.installing, nil) // it panics: no install was begun
 	wantCode(t, err, wire.CodeQuarantined)
 	if told := eventsOf[SnapshotInstalled](n.events); len(told) > 0 {
 		t.Errorf("told of %+v", told)
@@ -367,11 +367,11 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 func TestAppliedMarkBehindAnInstall(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
-	g.snaps.told, g.appliedTerm = 5, 2
+	g.snaps.applied, g.appliedTerm = 5, 2
 	g.w.inbox.applied(appliedMark{g: g, index: 0, term: 1})
 	g.w.turn()
-	if g.snaps.told != 5 || g.appliedTerm != 2 {
-		t.Errorf("after %d of term 2 was installed: %d of term %d", 5, g.snaps.told, g.appliedTerm)
+	if g.snaps.applied != 5 || g.appliedTerm != 2 {
+		t.Errorf("after %d of term 2 was installed: %d of term %d", 5, g.snaps.applied, g.appliedTerm)
 	}
 }
 

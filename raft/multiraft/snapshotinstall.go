@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// taking is the install of a stored snapshot into this replica; snapshotstream/DESIGN.md has the steps. Immutable.
-type taking struct {
+// installation is the install of a received and stored snapshot into this replica. snapshotstream/DESIGN.md has the steps.
+// Immutable.
+type installation struct {
 	state wire.Snapshot
 	then  func(error)
 }
@@ -67,7 +68,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 		then(g.takesNoSnapshots())
 		return
 	}
-	if g.snaps.taking != nil { // on this code the sender keeps its log: see group.installs
+	if g.snaps.installing != nil { // on this code the sender keeps its log: see group.stillInstalling
 		then(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
 	}
@@ -103,12 +104,12 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(err
 		then(err)
 		return
 	}
-	e.order(id, then, func(w *worker) { w.beginInstall(g, &taking{state: s, then: then}) })
+	e.order(id, then, func(w *worker) { w.beginInstall(g, &installation{state: s, then: then}) })
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
 // (I18).
-func (w *worker) beginInstall(g *group, t *taking) {
+func (w *worker) beginInstall(g *group, t *installation) {
 	if w.halted || g.core == nil {
 		t.then(g.outOfService())
 		return
@@ -121,14 +122,14 @@ func (w *worker) beginInstall(g *group, t *taking) {
 	case err != nil:
 		t.then(&wire.Error{Code: wire.CodeNotApplied, Group: g.id, Cause: err})
 	default:
-		g.snaps.taking = t
+		g.snaps.installing = t
 		w.e.appliers.submit(applyJob{g: g, install: t})
 	}
 }
 
 // install is the applier's part. It restores the data before it advances the applied index, so a watcher is never ahead of the
 // data.
-func (a *applier) install(g *group, t *taking) error {
+func (a *applier) install(g *group, t *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	admit := g.excludeReaders()
 	defer admit()
@@ -152,11 +153,11 @@ func (a *applier) install(g *group, t *taking) error {
 }
 
 // installed is the worker's part after the restore. If err is not nil, the machine is unchanged.
-func (w *worker) installed(g *group, t *taking, err error) {
-	if g.snaps.taking != t || g.core == nil {
+func (w *worker) installed(g *group, t *installation, err error) {
+	if g.snaps.installing != t || g.core == nil {
 		return // the replica stopped meanwhile, and drop has answered
 	}
-	g.snaps.taking = nil
+	g.snaps.installing = nil
 	if err != nil {
 		w.visit(g, func(core *raft.Core) { core.AbandonInstall() })
 		w.e.emit(SnapshotFailed{Group: g.id, Err: err})
@@ -190,13 +191,13 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 	g.snaps.begin(w.e, g, s.Index)
 	w.e.stats.snapshotsInstalled.Add(1)
 	w.e.emit(SnapshotInstalled{Group: g.id, Snapshot: *s})
-	w.e.latch(g)
+	w.e.checkReady(g)
 }
 
 // begin resets the byte counts of a log whose machine is at index applied.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.newest, s.bytes = e.newest(g.id)
-	s.told = applied
+	s.applied = applied
 	g.publishSnapshot()
 	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it.
 	uncounted := int64(applied-min(applied, s.newest)) * uncountedEntryBytes

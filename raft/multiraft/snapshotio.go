@@ -52,8 +52,8 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, between 
 	var broken error
 	undefined := false // even if a damaged snapshot was the cause
 	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
-		from := &witness{from: r, e: e, between: between}
-		err := e.foreign(id, "Restore", func(c *foreignCall) error {
+		from := &restoreReader{from: r, e: e, between: between}
+		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
 			from.call = c
 			return m.Restore(s.Index, from)
 		})
@@ -80,12 +80,13 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, between 
 
 var errReturned = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
 
-// witness is the reader that Restore gets. It fails when the engine stops, and remembers how far it was read and why it ended early.
-type witness struct {
+// restoreReader is the reader that Restore gets. It fails when the engine stops, and remembers how far it was read and why it
+// ended early. That is how load finds a Restore that claims success without having read the whole state.
+type restoreReader struct {
 	from    io.Reader
 	e       *Engine
 	between func(bytes int) error
-	call    *foreignCall
+	call    *machineCall
 
 	mu     sync.Mutex // a machine may have left a goroutine behind
 	closed bool
@@ -96,7 +97,7 @@ type witness struct {
 }
 
 // Read implements io.Reader.
-func (w *witness) Read(p []byte) (n int, err error) {
+func (w *restoreReader) Read(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -120,14 +121,14 @@ func (w *witness) Read(p []byte) (n int, err error) {
 }
 
 // close ends the machine's access. From then on the fields need no lock.
-func (w *witness) close() {
+func (w *restoreReader) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closed = true
 }
 
 // checkEnd returns an error unless a Restore that has returned nil has had the whole state, verified.
-func (w *witness) checkEnd() error {
+func (w *restoreReader) checkEnd() error {
 	if w.eof {
 		return nil
 	}
@@ -152,11 +153,11 @@ func CheckConsumed(state io.Reader) error {
 
 var errNotFrozen = errors.New("the state machine's Freeze returned neither a state nor an error")
 
-// interruptible is the writer that Frozen.WriteTo gets. It fails when the engine stops or the group ends, and from then on.
-type interruptible struct {
+// snapshotWriter is the writer that Frozen.WriteTo gets. It fails when the engine stops or the group ends, and from then on.
+type snapshotWriter struct {
 	to   io.Writer
 	g    *group
-	call *foreignCall
+	call *machineCall
 
 	mu    sync.Mutex // a machine may have left a goroutine behind
 	bytes int64
@@ -164,7 +165,7 @@ type interruptible struct {
 }
 
 // Write implements io.Writer. It splits p, because one large write at the store's pace could delay a stop for long.
-func (w *interruptible) Write(p []byte) (n int, err error) {
+func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.call.pause()
@@ -184,7 +185,7 @@ func (w *interruptible) Write(p []byte) (n int, err error) {
 const bufioBytes = 4096
 
 // finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted and err.
-func (w *interruptible) finish(counted int64, err error) error {
+func (w *snapshotWriter) finish(counted int64, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	failed := w.err

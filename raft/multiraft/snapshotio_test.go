@@ -117,7 +117,7 @@ func allCauses(err error) (text string) {
 func TestWriteToMustReturnTheErrorOfAWrite(t *testing.T) {
 	r, full := io.Pipe()
 	r.CloseWithError(wire.ErrNoSpace)
-	w := &interruptible{to: full, g: &group{e: &Engine{life: t.Context()}}, call: new(foreignCall)}
+	w := &snapshotWriter{to: full, g: &group{e: &Engine{life: t.Context()}}, call: new(machineCall)}
 	n, _ := w.Write([]byte("state"))
 	if err := w.finish(int64(n), nil); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("a WriteTo that hides a failed write: %v", err)

@@ -94,7 +94,7 @@ func (s *saver) close() {
 // freeze has the machine freeze its state, which is then written while the machine goes on.
 func (a *applier) freeze(g *group, state wire.Snapshot) error {
 	var frozen Frozen
-	err := a.e.foreign(g.id, "Freeze", func(*foreignCall) (err error) {
+	err := a.e.callIsolated(g.id, "Freeze", func(*machineCall) (err error) {
 		frozen, err = g.snaps.machine.Freeze()
 		return err
 	})
@@ -118,8 +118,8 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 // save writes a frozen state.
 func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 	err := e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
-		to, counted := &interruptible{to: w, g: g}, int64(0)
-		err := e.foreign(g.id, methodWriteTo, func(c *foreignCall) (err error) {
+		to, counted := &snapshotWriter{to: w, g: g}, int64(0)
+		err := e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
 			to.call = c
 			counted, err = frozen.WriteTo(to)
 			return err
@@ -146,8 +146,8 @@ func (e *Engine) ended(g *group) error {
 	return nil
 }
 
-// forget removes the snapshots of a group and calls then, both outside of the loop.
-func (e *Engine) forget(id wire.GroupID, then func(error)) {
+// dropSnapshots has the remover drop the snapshots of a group and call then, so that no worker waits for the disk.
+func (e *Engine) dropSnapshots(id wire.GroupID, then func(error)) {
 	if e.cfg.Snapshots == nil {
 		then(nil)
 		return
@@ -159,7 +159,7 @@ func (e *Engine) forget(id wire.GroupID, then func(error)) {
 }
 
 func (e *Engine) closeFrozen(g *group, f Frozen) error {
-	return e.foreign(g.id, methodCloseFrozen, func(*foreignCall) error { return f.Close() })
+	return e.callIsolated(g.id, methodCloseFrozen, func(*machineCall) error { return f.Close() })
 }
 
 // discard closes a state that is not written because the engine stops.

@@ -16,9 +16,9 @@ var errNotAwaited = errors.New("the snapshot is not awaited any more")
 // errSilent cancels a transfer that made no progress for too long; a new one replaces it.
 var errSilent = errors.New("nothing was heard of it for too long: another transfer goes on")
 
-// sending is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until then.
+// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until then.
 // Owner: the worker.
-type sending struct {
+type snapshotSend struct {
 	to     wire.NodeID
 	term   wire.Term  // in which the transfer began
 	least  wire.Index // the log after this index is kept for the follower
@@ -65,9 +65,9 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	}
 	left = false
 	ctx, cancel := context.WithCancelCause(w.e.life)
-	x := &sending{to: need.Node, term: need.Term, least: need.Index, cancel: cancel}
+	x := &snapshotSend{to: need.Node, term: need.Term, least: need.Index, cancel: cancel}
 	s := &g.snaps
-	s.sends = append(slices.DeleteFunc(s.sends, func(x *sending) bool { return x.to == need.Node }), x)
+	s.sends = append(slices.DeleteFunc(s.sends, func(x *snapshotSend) bool { return x.to == need.Node }), x)
 	report := func(r raft.SnapshotReport) {
 		g.w.inbox.order(func(w *worker) { w.report(g, x, r) })
 	}
@@ -79,14 +79,14 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 }
 
 // report tells the core about x's progress. If x was dropped, it does not: the core would credit the transfer that replaced x.
-func (w *worker) report(g *group, x *sending, r raft.SnapshotReport) {
+func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, x) {
 		w.visit(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
 	}
 }
 
 // sent handles the end of a transfer. The follower counts as caught up only when it acknowledges that its log has moved.
-func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
+func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
 	x.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
 	if w.halted || g.core == nil {
@@ -96,7 +96,7 @@ func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
 	switch {
 	case err == nil:
 		w.e.stats.snapshotsSent.Add(1)
-	case g.installs(err):
+	case g.stillInstalling(err):
 		report = raft.SnapshotProgress
 	default:
 		report = raft.SnapshotFailed
@@ -107,17 +107,17 @@ func (w *worker) sent(g *group, x *sending, index wire.Index, err error) {
 	}
 }
 
-// installs reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress. Otherwise
+// stillInstalling reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress. Otherwise
 // the leader would compact its log during a long install, and a follower under load would need one snapshot after another.
-func (g *group) installs(err error) bool {
+func (g *group) stillInstalling(err error) bool {
 	said, ok := errors.AsType[*wire.Error](err)
 	return ok && said.Code == wire.CodeOverloaded && said.Group == g.id
 }
 
-// awaited cancels the transfers that the core no longer waits for, and allows the compaction that they held back.
-func (s *snapshots) awaited(core *raft.Core) {
+// cancelUnawaited cancels the transfers that the core no longer waits for, and allows the compaction that they held back.
+func (s *snapshots) cancelUnawaited(core *raft.Core) {
 	n := len(s.sends)
-	s.sends = slices.DeleteFunc(s.sends, func(x *sending) bool {
+	s.sends = slices.DeleteFunc(s.sends, func(x *snapshotSend) bool {
 		if core.AwaitsSnapshot(x.to, x.term) {
 			return false
 		}
@@ -148,13 +148,13 @@ func useless(err error) bool {
 // only one. Otherwise it would compete with the learners of hundreds of moving groups.
 func (e *Engine) beginSend(urgent bool) bool {
 	slots, now := int64(e.cfg.SnapshotSends), e.ticks.Load()
-	if !urgent && now < e.reserved.Load() {
+	if !urgent && now < e.urgentUntil.Load() {
 		slots = max(slots-1, 1)
 	}
 	if e.sends.Add(1) > slots {
 		e.endSend()
 		if urgent { // the core asks again within one election timeout
-			e.reserved.Store(now + 2*int64(e.cfg.electionTicks()))
+			e.urgentUntil.Store(now + 2*int64(e.cfg.electionTicks()))
 		}
 		return false
 	}

@@ -12,6 +12,8 @@ import (
 // errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
+// errUnmoved says that the log has yet to be moved to a restored snapshot, which AddGroup cannot do in a running engine. Its
+// text completes that of moveLog's error.
 var errUnmoved = errors.New("a restart of the replica finishes it")
 
 // restored is the state from which a replica starts.

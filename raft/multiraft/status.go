@@ -124,25 +124,25 @@ func (g *group) status() GroupStatus {
 func (g *group) watchProgress() {
 	applied, waits := g.applied.Load(), false
 	done := applied + g.progressed()
-	if g.view.Load().role == raft.Leader && done == g.seen {
+	if g.view.Load().role == raft.Leader && done == g.lastProgress {
 		_, last := g.e.cfg.Log.Bounds(g.id)
 		waits = uint64(last) > applied
 	}
-	g.seen = done
+	g.lastProgress = done
 	if waits {
-		g.still.Add(1)
+		g.stillTicks.Add(1)
 	} else {
-		g.still.Store(0)
+		g.stillTicks.Store(0)
 	}
 }
 
 // whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no entry takes two election timeouts.
 func (g *group) whyStuck() error {
-	still := g.still.Load()
+	still := g.stillTicks.Load()
 	switch {
 	case g.logFull():
 		return g.errorf(wire.CodeStorage, "the log has no space")
-	case g.stuck.Load():
+	case g.noSpace.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")
 	case int(still) > 2*g.e.cfg.electionTicks():
 		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait", time.Duration(still)*g.e.cfg.Heartbeat)

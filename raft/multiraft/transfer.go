@@ -97,7 +97,7 @@ func (g *group) endTransfers(why *wire.Error) {
 	g.transfer = nil
 }
 
-// handOver offers every group led here to its best placed follower and returns how many there are.
+// handOver offers every group led by this worker to its best placed follower, and returns how many groups it leads.
 func (w *worker) handOver() (led int) {
 	for _, g := range w.groups {
 		if g.core == nil || g.view.Load().role != raft.Leader {
@@ -106,7 +106,7 @@ func (w *worker) handOver() (led int) {
 		led++
 		w.visit(g, func(core *raft.Core) {
 			if to := successor(core); to != wire.NoNode {
-				_ = core.TransferTo(to) // one under way already is as good
+				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be under way already
 			}
 		})
 	}

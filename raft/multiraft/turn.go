@@ -74,11 +74,11 @@ func (w *worker) tickGroup(g *group) {
 	w.heedCondition(g)
 	w.tickSleep(g)
 	g.core.Tick()
-	g.standEarly(g.core)
+	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
 		g.waitOutLeader()
 	}
-	if g.stuck.Load() {
+	if g.noSpace.Load() {
 		w.e.appliers.put(g, nil)
 	}
 	g.watchProgress()
@@ -113,10 +113,10 @@ func (w *worker) step() {
 	}
 	for _, a := range w.mail.applied {
 		w.visit(a.g, func(core *raft.Core) { core.Applied(a.index) })
-		if a.index > a.g.snaps.told { // else a snapshot that was installed behind it was told of first
-			a.g.appliedTerm, a.g.snaps.told = a.term, a.index
+		if a.index > a.g.snaps.applied { // else a snapshot that was installed behind it was told of first
+			a.g.appliedTerm, a.g.snaps.applied = a.term, a.index
 		}
-		w.e.latch(a.g)
+		w.e.checkReady(a.g)
 	}
 	for i := range w.mail.messages {
 		w.stepMessage(&w.mail.messages[i])
@@ -239,7 +239,7 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 		}
 		return
 	}
-	g.lostLead = 0
+	g.deposedTicks = 0
 	g.pending.add(pendingEntry{index: index, term: term, props: props})
 }
 

@@ -9,35 +9,52 @@ import (
 	"flotilla/raft/wire"
 )
 
-// worker owns the cores of its groups. Only it calls them, so they need no lock. Other goroutines put mail into its inbox, and
-// turn takes it out. They may use only e, number, inbox, ticked and drained.
+// worker is the goroutine that runs the cores of a fixed share of the node's groups.
+//
+// A goroutine and a timer per group would not scale to thousands of groups, and each would send and sync by itself. A worker
+// instead collects the work of all its groups in its inbox and deals with it in one pass, a turn (turn.go). A turn makes one Send
+// per peer and lane, and one batch for the log writer.
+//
+// Invariants:
+//
+//   - Only the worker calls its cores, so they need no lock. Everybody else puts mail into the inbox.
+//   - A turn never waits for the network, the disk or a machine. Their results come back as mail.
+//   - A group is in ticking exactly if its sleep.ticking is set, and in active exactly if its active is set. A turn visits only
+//     the active groups and a tick only the ticking ones, so a sleeping group costs no time.
+//   - Every log batch is counted in outstanding from submitLog until the log writer reports it as durable.
+//   - Once halted is set, the worker takes no more output from its cores, so the node votes and acknowledges no more.
 type worker struct {
-	e      *Engine
-	number int
-	inbox  *inbox
-	ticked atomic.Int64 // Engine.ticks at the last tick taken in; anyone may read it
+	// Any goroutine may use these. All other fields belong to the worker's own.
+	e       *Engine
+	number  int // its index in Engine.workers
+	inbox   *inbox
+	ticked  atomic.Int64  // Engine.ticks at the last tick taken in, which shows that the worker does not hang
+	drained chan struct{} // closed once when a draining worker has nothing left
 
-	groups  []*group
-	ticking []*group  // those that do not rest
-	active  []*group  // to be visited in this turn, each once
-	lapsed  []*tenure // those that have lapsed and not ended
-	mail    mail      // taken out of the inbox in this turn
+	// The groups, by how much attention they need.
+	groups  []*group  // all of them
+	ticking []*group  // those that get ticks: all but the sleeping ones
+	active  []*group  // those to be visited in this turn, each once
+	lapsed  []*tenure // leaderships that are over, and whose proposals may still be answered
 
-	rd      raft.Ready
-	out     outbox
-	batch   logBatch
-	toApply []applyJob
-	answers []readAnswer
+	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
+	mail        mail         // taken out of the inbox
+	rd          raft.Ready   // of the core that is being collected
+	out         outbox       // for handOut
+	batch       logBatch     // for persist
+	toApply     []applyJob   // for apply
+	answers     []readAnswer // for answerReads
+	peakTicking int          // the most groups that were ticking since freeBuffers last freed this memory
 
-	outstanding int // log batches on their way to the disk
-	stallTicks  int // ticks since one of them was handed over or one became durable
-	peakTicking int // the most groups that were ticking since the buffers were last freed
-	overload    overload
-	stalled     bool
+	// How far the disk is behind this worker.
+	outstanding int  // log batches on their way to the disk
+	stallTicks  int  // ticks for which some have been outstanding and none has become durable
+	stalled     bool // stallTicks has reached an election timeout, and the leaderships were offered to others
 	sawFull     bool // Engine.full as of the last tick
-	halted      bool
-	draining    bool
-	drained     chan struct{} // closed once when a draining worker has nothing left
+	halted      bool // the log has failed for good
+
+	overload overload // whether turns take so long that ticks are withheld
+	draining bool     // Close has asked it to hand its leaderships over and finish the requests
 }
 
 // readAnswer is the answer of a core to one read index round.
@@ -94,10 +111,10 @@ func (w *worker) contain(g *group) {
 
 // adopt makes g one of the worker's groups.
 func (w *worker) adopt(g *group) {
-	g.slot = len(w.groups)
+	g.position = len(w.groups)
 	w.groups = append(w.groups, g)
 	w.e.beacons.share(g, g.view.Load().members.Members())
-	w.visit(g, g.standEarly)
+	w.visit(g, g.campaignEarly)
 	w.e.deliverEarly(g)
 }
 
@@ -107,9 +124,9 @@ func (w *worker) disown(g *group) {
 	w.e.beacons.share(g, nil)
 	w.e.awake.Delete(g)
 	w.e.spaceless.Delete(g)
-	if n := len(w.groups) - 1; g.slot <= n && w.groups[g.slot] == g {
+	if n := len(w.groups) - 1; g.position <= n && w.groups[g.position] == g {
 		last := w.groups[n]
-		w.groups[g.slot], last.slot = last, g.slot
+		w.groups[g.position], last.position = last, g.position
 		w.groups[n] = nil
 		w.groups = w.groups[:n]
 	}

@@ -249,8 +249,8 @@ func TestTruncatedChangeIsForgotten(t *testing.T) {
 	b.wantRole(PreCandidate, 2, wire.NoNode)
 }
 
-// The membership rides along with the next update, once.
-func TestMembershipRidesAlong(t *testing.T) {
+// A changed membership is written with the next update, once.
+func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 	b := newBench(t, 1, 2, 3).rule()
 	if err := b.proposeChange(wire.ChangeAddLearner, 4); err != nil {
 		t.Fatal(err)
@@ -272,8 +272,8 @@ func TestMembershipRidesAlong(t *testing.T) {
 	}
 }
 
-// A node is taken out and added again within one term, with a replica made anew. What its old replica said, and what was on its way
-// ever since, tells nothing of what the new one holds.
+// A node is removed and added again within one term, with a new and empty replica. Answers of its old replica that arrive late
+// say nothing about what the new one holds.
 func TestLateAnswerOfAnEarlierLife(t *testing.T) {
 	b := newBench(t, 1, 2, 3).lead()
 	b.sync().ack(2, 1).ack(3, 1)
@@ -307,7 +307,8 @@ func TestLateAnswerOfAnEarlierLife(t *testing.T) {
 	}
 }
 
-// The follower answers by the life that it is addressed by.
+// A follower's answer repeats which of the node's replicas the leader has addressed, so the leader can tell an old one's answers
+// from a new one's.
 func TestAnswersCarryTheLife(t *testing.T) {
 	b := newBench(t, 1, 2, 3).follow(2, 1)
 	m := wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 7, Entries: []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryEmpty}}}

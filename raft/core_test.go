@@ -180,8 +180,8 @@ func TestBrokenLogEndsTheCore(t *testing.T) {
 	}
 }
 
-// The caller is trusted, and told when it is wrong.
-func TestAssertionsBite(t *testing.T) {
+// The core trusts its caller, and panics on an illegal call.
+func TestIllegalCallsPanic(t *testing.T) {
 	for name, call := range map[string]func(*bench){
 		"token never handed out": func(b *bench) { b.core.Persisted(99) },
 		"applied too far":        func(b *bench) { b.core.Applied(99) },

@@ -294,7 +294,7 @@ func TestLeaderGone(t *testing.T) {
 	}
 }
 
-// Whom somebody has walked up to the highest term does not stand for one beyond it: the log store would refuse that.
+// A node whose term a peer has driven up to the maximum does not campaign, because the log store would refuse a higher term.
 func TestNoTermBeyondTheLast(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, HardState: wire.HardState{Term: wire.MaxNumber}}
 	b := openBench(t, cfg, newMemoryLog()).tick(50)

@@ -289,8 +289,8 @@ func FuzzStep(f *testing.F) {
 	})
 }
 
-// Peers go on talking to a node that cannot answer because its disk takes nothing in, for hours if it is full: what waits for the disk is
-// bounded, and what is lost beyond that is said anew.
+// Peers go on sending to a node that cannot answer because its disk takes no writes, for hours if it is full. The answers that
+// wait for the disk are bounded, and those dropped beyond the bound are sent again later.
 func TestHeldMessagesAreBounded(t *testing.T) {
 	b := newBench(t, 1, 2, 3)
 	for n := range 10_000 {

@@ -66,7 +66,7 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// What is announced and held already, or is committed by that, is not fetched: the leader hears how far the log is equal.
+// A follower does not fetch an announced snapshot whose entries it already holds. It tells the leader how far their logs match.
 func TestSnapshotNotNeeded(t *testing.T) {
 	b := behind(t).step(announce(1, 1)).sync()
 	if m := b.one(wire.MsgAppendReply, 1); m.Index != 1 {
@@ -281,7 +281,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	}
 }
 
-// I20: a late word of sleep may come between the message in front of a snapshot and its data. A node that takes the data over is awake.
+// I20: a late MsgSleep may come between the announcement of a snapshot and its data. A node that installs a snapshot is awake.
 func TestInstallWakes(t *testing.T) {
 	b := behind(t).step(announce(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).take()
 	if !b.core.Asleep() {

@@ -164,8 +164,9 @@ func TestSleepWithoutAMinority(t *testing.T) {
 	b.tick(1).wantRole(Follower, 1, wire.NoNode)
 }
 
-// A node that was told by a heartbeat only what is committed is told again by an append, which would end its sleep.
-func TestNothingIsSaidAfterSleep(t *testing.T) {
+// A follower that learned the commit index only from a heartbeat is told it again by an append. That must not come after
+// MsgSleep, or it would end the sleep.
+func TestNothingIsSentAfterSleep(t *testing.T) {
 	b := idle(t)
 	b.propose("x")
 	b.sync().step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 2})

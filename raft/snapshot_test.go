@@ -222,8 +222,8 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	}()
 }
 
-// A change of the membership never goes with the log that held it before the disk has what it led to, however the core came to know
-// of that: here from its host, which had it from a snapshot.
+// The entry of a membership change is not compacted before the resulting membership is on disk. That also holds if the core got
+// the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
 	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).rule()
 	if _, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4)); err != nil {

@@ -71,7 +71,7 @@ func (w World) Explore(code Code) (states int, broken *Broken) {
 	return len(x.seen), x.found
 }
 
-// step takes s in as what follows from the present state.
+// step records s as a successor of the present state.
 func (x *walk) step(s state, format string, args ...any) {
 	s.sort()
 	if _, seen := x.seen[s]; !seen {
@@ -92,8 +92,8 @@ func (x *walk) holds(property string, ok bool, format string, args ...any) {
 	}
 }
 
-// log elects, and has the leader commit its bump, once or again, one that was held up since an earlier term, or
-// anything else (0).
+// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry: its own bump (perhaps a
+// second time), a bump that was delayed since an earlier term, or any other command (0).
 func (x *walk) log() {
 	if s := x.at; s.term < x.Terms {
 		s.term++
@@ -155,7 +155,8 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	x.step(s, format, args...)
 }
 
-// frames writes a frame of node n, and lets what is under way or a lie reach it.
+// frames explores the steps of the network at node n: it sends a frame, or receives the one under way or one with a forged
+// stamp.
 func (x *walk) frames(n int) {
 	s := x.at
 	s.old = s.nodes[n].fence
@@ -168,7 +169,7 @@ func (x *walk) frames(n int) {
 	}
 }
 
-// lies are the stamps that matter to a node with this applied epoch.
+// lies returns the forged stamps that are worth trying on a node with this applied epoch.
 func lies(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {

@@ -35,7 +35,7 @@ func TestEveryState(t *testing.T) {
 	}
 }
 
-// Each rule, broken, is found, and by the property it is for.
+// Each rule of the fence is broken once, and the exploration must find that, through the property that the rule exists for.
 func TestPlantedFaults(t *testing.T) {
 	holder := func(wrap func(*epoch.Holder) Fence) func(*Code) {
 		return func(c *Code) { c.Restart = func(saved epoch.Epoch) Fence { return wrap(epoch.NewHolder(saved)) } }
@@ -109,7 +109,7 @@ func (h heardIsNeeded) AdmitAuthority(s epoch.Stamp) error {
 	return &epoch.StaleError{Claimed: s.Applied, Current: h.Observed(), Authority: true}
 }
 
-// deaf hears all and learns nothing by it.
+// deaf is a faulty fence that checks each frame as usual, but learns no epoch from it.
 type deaf struct{ *epoch.Holder }
 
 func (h deaf) Admit(s epoch.Stamp) error { return epoch.NewHolder(h.Applied()).Admit(s) }

@@ -27,8 +27,8 @@ type Fence interface {
 type Code struct {
 	// Restart makes the fence of a node that starts with the saved epoch.
 	Restart func(saved epoch.Epoch) Fence
-	// Save applies one committed command and returns what a crash at its end, or, where torn, at its worst moment leaves
-	// on disk.
+	// Save applies one committed command and returns what is on disk afterwards. If torn is set, it returns what a crash at the
+	// worst moment would leave instead.
 	Save func(disk Disk, c catalog.Command, torn bool) Disk
 	// FenceFirst raises the fence before Save and not after it.
 	FenceFirst bool

@@ -99,7 +99,7 @@ func (s *Sim) glance(h *host) {
 	})
 }
 
-// someone draws a host; every other time one that leads a group.
+// someone draws a random host. Every other time, it is one that leads a group.
 func (s *Sim) someone() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))

@@ -76,8 +76,8 @@ func TestReplay(t *testing.T) {
 	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 { return Simulate(seed + 1).Hash }) // the first seed is a long one
 }
 
-// TestSabotageIsFound breaks the world below the engine, or the product beside it, one thing at a time; the checkers whose
-// matter it is must notice.
+// TestSabotageIsFound breaks one thing at a time, in the simulated world or in the product around the engine. The checkers that
+// are responsible for it must notice.
 func TestSabotageIsFound(t *testing.T) {
 	if testing.Short() {
 		t.Skip("one goroutine: nothing for the race pass, which is what -short is for") // go test ./... runs it

@@ -122,7 +122,8 @@ func TestSlowBbolt(t *testing.T) {
 	})
 }
 
-// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are taken, and nothing is lost.
+// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are taken, and
+// nothing is lost.
 func TestQuota(t *testing.T) {
 	for _, errno := range []error{syscall.EDQUOT, syscall.ENOSPC} {
 		for _, heals := range []bool{true, false} {
@@ -151,7 +152,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestFailedFeedHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier ones.
+// TestFailedFeedHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier
+// ones.
 func TestFailedFeedHaltsTheStore(t *testing.T) {
 	for name, hook := range map[string]func(*bolt.Tx) error{
 		"write fails":               func(tx *bolt.Tx) error { return errors.Join(syscall.EIO, tx.Rollback()) },

@@ -26,8 +26,8 @@ const (
 	childSeed  = 77
 )
 
-// TestKillChild is the process that TestKill kills: it finds the model at what was acknowledged, or one batch
-// later, and goes on from there, telling each commit.
+// TestKillChild is the process that TestKill kills. It checks that the store holds the last acknowledged batch or the one after
+// it, then goes on committing and reports each commit.
 func TestKillChild(t *testing.T) {
 	dir := os.Getenv(childDir)
 	if dir == "" {
@@ -61,8 +61,8 @@ func TestKillChild(t *testing.T) {
 	}
 }
 
-// TestKill kills a process that commits, again and again, at moments of chance: whatever was acknowledged is
-// there, and the files are sound.
+// TestKill kills a committing process again and again, at random moments. Every acknowledged commit is there afterwards, and the
+// files are sound.
 func TestKill(t *testing.T) {
 	rounds := 12
 	if testing.Short() {
@@ -181,9 +181,9 @@ func TestPowerCut(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestKillBeforePowerCut: a process is killed when it has written the meta page of its last commit and not synced it; or the sync failed, and the
-// system takes the page for written. The next one finds the commit in the system's cache and vouches for it from its start on, so
-// no later power cut may take it away: another vote would be given in that term.
+// TestKillBeforePowerCut: a process is killed after it has written the meta page of its last commit and before it has synced it.
+// Or the sync failed, and the system takes the page for written. The next process finds that commit in the page cache and acts
+// on it. So a later power cut must not take the commit away, or the node could vote twice in one term.
 func TestKillBeforePowerCut(t *testing.T) {
 	dir, after := t.TempDir(), t.TempDir()
 	files := logstore.NewForgetfulFiles()

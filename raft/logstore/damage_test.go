@@ -195,8 +195,8 @@ func TestFlipWhileOpen(t *testing.T) {
 	}
 }
 
-// TestTruncatedFiles cuts a file anywhere: a typed error or a quarantine, never a SIGBUS, never less than was
-// written without a word.
+// TestTruncatedFiles cuts a file at any length. The result is a typed error or a quarantine, never a SIGBUS, and never a shorter
+// log without a report.
 func TestTruncatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := specimen(t, dir)
@@ -366,8 +366,8 @@ func TestQuarantineStays(t *testing.T) {
 	}
 }
 
-// TestLostGroupIsKeptAside: what is left of a group that has lost an entry stays under other names, found by a start or by a scrub, however
-// many files go after that; it goes when the group is dropped.
+// TestLostGroupIsKeptAside: if a start or a scrub finds that a group has lost an entry, the files with the rest of its log stay
+// as hard links, however many files are removed later. The links go when the group is dropped.
 func TestLostGroupIsKeptAside(t *testing.T) {
 	for name, find := range map[string]func(*logstore.Store, logstore.Options) *logstore.Store{
 		"start": func(s *logstore.Store, o logstore.Options) *logstore.Store {
@@ -457,9 +457,9 @@ func spoil(t *testing.T, name string, text []byte) {
 	}
 }
 
-// TestLostEnd: the last commit vanishes, once with the count of its page, once with the meta page that knows of
-// it (bbolt itself then quietly takes the one before). Nobody serves the shorter log; and as the commit may have created a
-// group, which could otherwise be created anew and vote again, nothing is served at all.
+// TestLostEnd: the last commit vanishes, once through the element count of its page, and once with its meta page, in which case
+// bbolt silently uses the one before. The shorter log is not served. Nor is any other group, because the lost commit may have
+// created one, which could otherwise be created again and vote twice.
 func TestLostEnd(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
@@ -496,8 +496,8 @@ func TestLostEnd(t *testing.T) {
 	}
 }
 
-// TestDamagedKeyHidesNoGroup: a rotten key makes its blob unreadable and no other: a group that was created after it is
-// known as damaged, and not taken for one that never was, which would be made anew and vote again.
+// TestDamagedKeyHidesNoGroup: a rotten key makes only its own blob unreadable. A group that was created in a later blob is
+// reported as damaged. If it were taken for one that never existed, it would be created again and could vote twice.
 func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})

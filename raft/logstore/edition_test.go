@@ -24,9 +24,9 @@ func (f *fullFiles) rename(from, to string) error {
 	return f.osFiles.rename(from, to)
 }
 
-// TestPreparationFails: a file that cannot be prepared, which happens in the background, is an error for the commit that needs it
-// and no more; it is prepared again when there is room, and nothing of it stays open or on the disk, where there
-// would soon be no room for anything else.
+// TestPreparationFails: if the next file cannot be prepared in the background, only the commit that needs it fails. It is
+// prepared again when there is space. A failed attempt leaves no open file and nothing on the disk, which would otherwise fill
+// up.
 func TestPreparationFails(t *testing.T) {
 	before := leak.Open(t)
 	files, dir := &fullFiles{}, t.TempDir()

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// ForgetfulFiles is a directory that, at a power cut, forgets the names that were not synced, and the page of a file that was not (Unsynced).
+// ForgetfulFiles is a directory that, at a power cut, forgets the names that were not synced, and the page of a file that was
+// not (Unsynced).
 type ForgetfulFiles struct {
 	osFiles
 	mu sync.Mutex

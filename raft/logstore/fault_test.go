@@ -88,8 +88,8 @@ func sabotage(t *testing.T, path string) (repair func()) {
 	return nil
 }
 
-// TestFailedCommitHaltsTheStore: a commit that fails halts the store for good, even when the disk is well again;
-// memory stays what the disk was known to hold; reads go on.
+// After a failed commit, the store refuses all later ones, even when the disk works again. Reads go on, and show only what the
+// disk was known to hold.
 func TestFailedCommitHaltsTheStore(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
@@ -126,9 +126,9 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestNoSpace: with the disk nearly full entries are refused by name, reads and compactions go on, nothing is
-// halted, and it heals by itself.
-func TestNoSpace(t *testing.T) {
+// On a nearly full disk, entries are refused with wire.ErrNoSpace, while reads and compactions go on. The store does not halt,
+// and takes entries again when there is space.
+func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 	free := int64(1 << 40)
 	var events []logstore.Event
 	dir := t.TempDir()
@@ -171,8 +171,8 @@ func TestNoSpace(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestInUse: one directory, one store, in this process too; closing lets go.
-func TestInUse(t *testing.T) {
+// Only one store can have a directory open, even within one process. Close releases it.
+func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
 	if _, err := logstore.Open(logstore.Options{Dir: dir, LockTimeout: 50 * time.Millisecond}); !errors.Is(err, logstore.ErrInUse) {
@@ -185,9 +185,9 @@ func TestInUse(t *testing.T) {
 	opened(t, logstore.Options{Dir: dir, LockTimeout: time.Nanosecond}).Close()
 }
 
-// Verify reads where nothing can be written, as on a disk mounted to be read only: here the lock is a directory, which opens to be
-// read alone, even by root.
-func TestVerifyOpensToRead(t *testing.T) {
+// Verify must work on a disk that is mounted read-only. Here the lock file is replaced by a directory, which even root can open
+// only for reading.
+func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	dir := t.TempDir()
 	opened(t, logstore.Options{Dir: dir}).Close()
 	lock := filepath.Join(dir, "lock")
@@ -226,8 +226,8 @@ func TestReopen(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestModes: nobody else reads the log; what is not ours stays.
-func TestModes(t *testing.T) {
+// Only the owner can read the log, and files in the directory that are not the store's are left alone.
+func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deep", "log")
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))
@@ -331,8 +331,8 @@ func TestSpaceReturns(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestNeverUnsynced: bbolt is told to sync each commit to each file; where there is no strace, this is all that is known
-// of it.
+// TestNeverUnsynced: bbolt is configured to sync every transaction of every file. Without strace, TestSyncs cannot run, and this
+// is the only check of that.
 func TestNeverUnsynced(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 10})
 	do(t, s, made(1))
@@ -426,8 +426,8 @@ func TestStoreKeepsNoFrames(t *testing.T) {
 	}
 }
 
-// TestFailedWriteScansNothing: a write to bbolt fails while a page that it does not touch is unreadable. A scan for free pages would
-// meet that page in a goroutine of bbolt's, and end the process.
+// TestFailedWriteScansNothing: a write to bbolt fails while a page that it does not touch is unreadable. A scan for free pages
+// would meet that page in a goroutine of bbolt's, and end the process.
 func TestFailedWriteScansNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})

@@ -61,7 +61,8 @@ func TestOlderSealedFile(t *testing.T) {
 	}
 }
 
-// TestRemovalsOutOfOrder: unneeded files are removed in the background, so a crash may leave any of them. Gaps among them are no damage.
+// TestRemovalsOutOfOrder: unneeded files are removed in the background, so a crash may leave any of them. Gaps among them are no
+// damage.
 func TestRemovalsOutOfOrder(t *testing.T) {
 	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
 	left := map[string][]byte{}

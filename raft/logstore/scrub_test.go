@@ -71,8 +71,8 @@ func intact(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
 	return nil
 }
 
-// TestScrub flips bits in all files of a store that runs. What Scrub calls damaged is not served any more, everything else can be read;
-// and a later start finds just that: it opens, misses no group, and quarantines none that Scrub took for sound.
+// TestScrub flips bits in all files of a running store. The groups that Scrub reports as damaged are no longer served, and all
+// others can be read. A later start agrees: it opens, misses no group, and quarantines none that Scrub found sound.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	flips := 150
@@ -141,8 +141,8 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// TestScrubBesideWork scrubs while groups grow, shrink, go and come: nothing is found, and nothing waits for a pass; what is paced
-// ends with its context.
+// TestScrubBesideWork scrubs while groups grow, shrink, are dropped and are created. It finds no damage and delays no commit,
+// and a paced scrub ends with its context.
 func TestScrubBesideWork(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := lived(t, dir)
@@ -190,8 +190,8 @@ func TestScrubBesideWork(t *testing.T) {
 	}
 }
 
-// TestCloseWhileScrubFinds: Close waits for the files that a pass reads, and the pass, when it has found damage, for nothing that Close holds.
-func TestCloseWhileScrubFinds(t *testing.T) {
+// Close waits for the files that a scrub reads. So a scrub that has found damage must not wait for a lock that Close holds.
+func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := lived(t, dir)
 	last := bounds[1][1]
@@ -216,8 +216,8 @@ func TestCloseWhileScrubFinds(t *testing.T) {
 	}
 }
 
-// TestSpaceReturnsAfterRot: a file that cannot be drained because one group's entry in it has rotted keeps all later ones until a pass has
-// found the rot, and no longer: then what others have in it is carried along again.
+// TestSpaceReturnsAfterRot: a file cannot be drained while one group's entry in it has rotted, and so keeps all later files.
+// Once a scrub has quarantined that group, the entries of the others are copied forward and the files go.
 func TestSpaceReturnsAfterRot(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
@@ -277,9 +277,9 @@ func rot(t *testing.T, dir string, data []byte) {
 	}
 }
 
-// TestScrubRenews: damage in the file that is written, to a blob whose content is all in memory and that holds no entries, is worth no
-// group: another file is begun. Without it no start would know what the blob held, and refuse (TestLostEnd).
-func TestScrubRenews(t *testing.T) {
+// The active file has a damaged blob without entries, whose content is all in memory. No group is quarantined for that: the
+// scrub has a new file begun. Otherwise the next start could not tell what the blob held, and would fail (TestLostEnd).
+func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state: none may be taken for another term, vote
-// or log. Later editions are held against what replay came to; of the first this record is all there is.
+// TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state record. No flip may be read as another term, vote
+// or log. The records of later editions are compared with the replay, but those of the oldest have only their checksum.
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	rec := groupRecord{state: wire.GroupState{
 		Group: 7, HardState: wire.HardState{Term: 3, Vote: 1, Commit: 5}, Membership: wire.Membership{Voters: []wire.NodeID{1}},

@@ -52,7 +52,7 @@ func commit(t testing.TB, s *Store, batch ...wire.LogUpdate) {
 	}
 }
 
-func TestFirstLight(t *testing.T) {
+func TestCommittedEntriesSurviveAReopen(t *testing.T) {
 	dir := t.TempDir()
 	for life := range 5 {
 		s := open(t, Options{Dir: dir, RotateBytes: 1 << 16})

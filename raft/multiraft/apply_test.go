@@ -24,8 +24,8 @@ func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 	}
 }
 
-// A machine without space is given the same entries again until it has some: nothing is quarantined, lost or applied
-// twice, each caller gets its result, commands are refused by type meanwhile and reads of what there is go on.
+// A machine without space is given the same entries again until it has some. Nothing is quarantined, lost or applied twice, and
+// each caller gets its result. Meanwhile new commands are refused with a typed error, and reads of the applied state go on.
 func TestMachineWithoutSpaceHeals(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -67,7 +67,7 @@ func TestMachineWithoutSpaceHeals(t *testing.T) {
 	})
 }
 
-// What is committed while a follower's machine has no space is applied there in order, each command once, when there is.
+// Commands that commit while a follower's machine has no space are applied there once it has, in order and each once.
 func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -107,7 +107,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 }
 
 // A caller that waits for a machine without space is answered when the node stops, and the engine can stop.
-func TestStopWithoutSpace(t *testing.T) {
+func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)

@@ -95,7 +95,8 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 // noteWritten looks at entries on their way to the log. If they replace entries that the replica was to replay, replayTo falls:
 // those were never committed, so no client has seen them. It also notes for storeCommit whether there is a command among them.
 func (g *group) noteWritten(entries []wire.Entry) {
-	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData })
+	isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
+	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, isCommand)
 	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
 		g.replayTo.Store(uint64(entries[0].Index) - 1)
 	}

@@ -113,7 +113,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 	})
 }
 
-// A halted leader hands over with its last word: nobody waits for an election timeout.
+// A leader whose log has halted sends a last MsgTimeoutNow, so nobody waits for an election timeout.
 func TestHaltedLeaderHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -137,7 +137,8 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 	})
 }
 
-// No space: writes are refused by type, stale reads go on, and it heals without a restart when space returns.
+// Without space, writes are refused with a typed error and stale reads go on. When space returns, the node recovers without a
+// restart.
 func TestNoSpaceHeals(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -240,7 +241,7 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 	})
 }
 
-// A follower whose disk hangs keeps no more than its share of what leaders send.
+// A follower whose disk hangs keeps only a bounded amount of what leaders send it in memory.
 func TestHungDiskBoundsWhatWaits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		var groups []wire.GroupID
@@ -286,9 +287,9 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 	})
 }
 
-// A node whose disk has no space for entries goes on voting in other groups, election after election: what was made
-// durable before its turn is not written again behind what came later.
-func TestNoSpaceGoesOnVoting(t *testing.T) {
+// A node whose disk has no space for entries goes on voting in other groups, election after election. A vote that went ahead of
+// the waiting entries must not be written again later, when it would lower the term.
+func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
@@ -342,8 +343,8 @@ func TestNoSpaceGoesOnVoting(t *testing.T) {
 	})
 }
 
-// What a core had to say when the log halted is not said any more.
-func TestHaltedCoreIsNotAsked(t *testing.T) {
+// Messages that a core had ready when the log halted are never sent.
+func TestHaltedNodeSendsNothingThatWasPending(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	n := c.prepare(1)
 	defer n.engine.Kill()

@@ -66,7 +66,8 @@ type Engine struct {
 	isReady atomic.Bool
 	ready   chan struct{}
 
-	// The state of the log, written by the log writer. halt sets halted, stores failure and closes failedCh, once and in that order.
+	// The state of the log, written by the log writer. halt sets halted, stores failure and closes failedCh, once and in that
+	// order.
 	full     atomic.Bool // the last commit found no space; this passes
 	halted   atomic.Bool
 	failure  atomic.Pointer[error]

@@ -40,7 +40,8 @@ func TestProposeAtEachNode(t *testing.T) {
 	})
 }
 
-// The number of goroutines does not depend on the number of groups. They are counted at rest, because a burst of work adds appliers.
+// The number of goroutines does not depend on the number of groups. They are counted at rest, because a burst of work adds
+// appliers.
 func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 	count := func(groups int) (n int) {
 		var ids []wire.GroupID
@@ -63,7 +64,7 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 }
 
 // Ready once group 0 has applied an entry of the current leader's term here, for early and late observers alike.
-func TestReadinessLatch(t *testing.T) {
+func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
 		c.start(1)
@@ -108,7 +109,7 @@ func isClosed(ch <-chan struct{}) bool {
 }
 
 // Config.Validate names all faults at once.
-func TestValidate(t *testing.T) {
+func TestValidateReportsAllFaults(t *testing.T) {
 	_, err := New(Config{Workers: 9, Heartbeat: time.Second, ElectionTimeout: time.Second})
 	for _, want := range []string{"self", "log store", "transport", "workers", "election timeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

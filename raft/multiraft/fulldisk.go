@@ -113,7 +113,8 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	return false, nil
 }
 
-// remove takes updates out of the batch by their position. Their turns still count, so workers go on seeing that the disk is behind.
+// remove takes updates out of the batch by their position. Their turns still count, so workers go on seeing that the disk is
+// behind.
 func (l *logWriter) remove(gone func(i int) bool) {
 	b, from, to := &l.writing, 0, 0
 	for n := range b.turns {

@@ -58,8 +58,8 @@ func TestFullDisksLeaveRoomToDelete(t *testing.T) {
 	})
 }
 
-// Group 0 goes on at a follower, however much of other groups waits there for room.
-func TestGroupZeroPassesWhatWaitsForRoom(t *testing.T) {
+// Group 0 goes on at a follower, however many entries of other groups wait there for space.
+func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2, 3, 4, 5, 6, 7, 8)
 		c.config = func(cfg *Config) { cfg.NodeBytes = 20 << 20 }
@@ -121,7 +121,8 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 	})
 }
 
-// What goes ahead into the reserve leaves nothing behind in the queue, and yet the worker hears of all its turns in the end.
+// Updates that go ahead into the reserve leave nothing behind in the log writer's queue, and yet the worker hears of all its
+// batches in the end.
 func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0, 1)

@@ -161,8 +161,8 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 }
 
 // earlyMail keeps the latest message of a group's first election that came before the replica here was made. Nodes make the
-// replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To Raft this is
-// a delay in the network.
+// replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To Raft
+// this is a delay in the network.
 type earlyMail struct {
 	mu   sync.Mutex
 	kept map[wire.GroupID]earlyLetter

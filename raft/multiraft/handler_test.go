@@ -7,7 +7,7 @@ import (
 )
 
 // A message that names another sender than its connection's, or another receiver, reaches no core and is counted.
-func TestForeignMessages(t *testing.T) {
+func TestMisaddressedMessagesReachNoCore(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h := newHand(c)
 	n := c.nodes[1]
@@ -26,8 +26,8 @@ func TestForeignMessages(t *testing.T) {
 	}
 }
 
-// An inbox that is full of bulk still takes liveness in, and that has its bound too.
-func TestFullInboxTakesLiveness(t *testing.T) {
+// An inbox that is full of appends still takes control messages, up to a limit of their own.
+func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 	b := newInbox(64 << 10)
 	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}}}
 	beat := letter{m: wire.Message{Type: wire.MsgHeartbeat}}

@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node heals.
+// withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node
+// heals.
 func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung bool)) {
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {

@@ -64,8 +64,8 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	})
 }
 
-// A replica quarantined on one node alone is refused to its peers by type; the group and
-// the node's other groups go on.
+// If a replica is quarantined on one node only, its peers get a refusal that says so. The group and the node's other groups go
+// on.
 func TestQuarantineOnOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -90,8 +90,8 @@ func TestQuarantineOnOneNode(t *testing.T) {
 	})
 }
 
-// A broken invariant in one group's core, here in one call of its owner, takes out that replica alone.
-func TestPanickingCore(t *testing.T) {
+// A broken invariant in one group's core, provoked here by an illegal call, takes only that replica out of service.
+func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.startAll()
@@ -140,8 +140,8 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 	})
 }
 
-// Under load, leader changes and restarts each machine gets data entries only, in log order, each exactly
-// once per process life, with growing places; all machines agree; what was acknowledged is there once.
+// Under load, leader changes and restarts, each machine gets only commands, in log order, and each exactly once per process. All
+// machines agree, and every acknowledged command is there once.
 func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
@@ -251,7 +251,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 }
 
 // Restarted fifty times, a machine that only appends holds each command once.
-func TestFiftyRestarts(t *testing.T) {
+func TestRestartsRepeatNoCommand(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		for i := range 50 {
@@ -274,7 +274,7 @@ func TestFiftyRestarts(t *testing.T) {
 
 // A batch that holds only changes and empty entries moves the applied index; a change takes effect before
 // the machine sees what follows it.
-func TestChangesBeforeWhatFollows(t *testing.T) {
+func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newHand(c)
 	n := c.nodes[1]
@@ -314,8 +314,8 @@ func TestChangesBeforeWhatFollows(t *testing.T) {
 	}
 }
 
-// The applied index moves after the machine has returned, and waiters with it: reached, timed out, or
-// group gone.
+// The applied index rises only after the machine has returned. A wait ends when its index is reached, its context ends or the
+// group is gone.
 func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -358,7 +358,7 @@ func TestWatcher(t *testing.T) {
 }
 
 // A slow machine delays no other group, and holds no more than its share of memory.
-func TestSlowMachine(t *testing.T) {
+func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3, 4)
 		c.startAll()
@@ -400,9 +400,9 @@ func TestSlowMachine(t *testing.T) {
 	})
 }
 
-// A peer that refuses a group is told of once, not with every heartbeat it answers: a node without a thousand groups
-// would flood the logs of all others. It is told of again when it has served the group in between.
-func TestRefusalIsToldOnce(t *testing.T) {
+// A peer that refuses a group causes one event, not one per heartbeat, or a node that lacks a thousand groups would flood the
+// logs of all others. If the peer has served the group in between, the next refusal is reported again.
+func TestRefusalIsReportedOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()

@@ -50,8 +50,8 @@ func TestLearnersArePromoted(t *testing.T) {
 	})
 }
 
-// Two voters are exchanged in one step, by order of a node that does not lead: the loop leaves the joint configuration
-// by itself. The same order again is refused with its type across the network, as the membership has changed.
+// A node that does not lead asks to exchange two voters in one step, and the loop leaves the joint configuration by itself. The
+// same request again is refused, with its error code intact across the network, because the membership has changed.
 func TestVotersAreExchanged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
@@ -89,7 +89,7 @@ func TestVotersAreExchanged(t *testing.T) {
 	})
 }
 
-// A node that was removed while it was away is told so by type when it comes back asking for votes.
+// A node that was removed while it was away gets a refusal that says so when it comes back and asks for votes.
 func TestRemovedNodeIsTold(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1)
@@ -115,8 +115,8 @@ func TestRemovedNodeIsTold(t *testing.T) {
 	})
 }
 
-// A machine on disk may have applied changes of membership that the store was never told of. They count: for the
-// status, and for who is a stranger to a leader.
+// A machine on disk may have applied membership changes that the log store was never told of. They count in the status, and when
+// a leader decides whether a candidate is a member.
 func TestMembershipAheadOfTheStore(t *testing.T) {
 	c := newCluster(t, 1)
 	log := c.nodes[1].log

@@ -31,7 +31,8 @@ func (o *overload) turned(cfg *Config, d time.Duration) {
 	}
 }
 
-// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three heartbeats per election timeout.
+// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three heartbeats per election
+// timeout.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
 	if o.left == 0 || ticking < crowdedGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {

@@ -54,8 +54,8 @@ func TestBatchOf(t *testing.T) {
 	}
 }
 
-// What cannot be understood is an error, never skipped.
-func TestUnpackRefuses(t *testing.T) {
+// An entry that cannot be unpacked is an error, and is never skipped.
+func TestUnpackRefusesMalformedEntries(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"empty":             {},
 		"no version":        wire.AppendArray(nil, 0),

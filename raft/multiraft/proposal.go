@@ -23,8 +23,8 @@ type proposal struct {
 }
 
 // Propose has group id's machine apply data and returns the result. data is copied. If another node leads the group, the request
-// is forwarded to it. During a planned hand-over it waits for the new leader. If no leader is known otherwise, it fails at once with
-// CodeNoLeader.
+// is forwarded to it. During a planned hand-over it waits for the new leader. If no leader is known otherwise, it fails at once
+// with CodeNoLeader.
 // Errors are *wire.Error, and the code says whether the command may have been applied. If ctx ends before the loop has taken the
 // command, it is dropped: CodeTimeout. If ctx ends later, the command goes on and may be applied: CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {

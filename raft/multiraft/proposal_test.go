@@ -39,7 +39,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 	})
 }
 
-// The caller leaves while the command is under way, or nobody can ever tell: unknown.
+// The outcome is unknown if the caller leaves while the command is under way, or if no leader ever tells what became of it.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -94,8 +94,8 @@ func TestOutcomeTimeoutBeforeTakenIn(t *testing.T) {
 	wantCode(t, err, wire.CodeTimeout)
 }
 
-// The pending book: what is committed settles what it supersedes.
-func TestPendingBook(t *testing.T) {
+// A committed entry answers its own proposals, and fails those that can no longer commit.
+func TestCommitSettlesTheProposalsThatItSupersedes(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	n := newHand(c).c.nodes[1]
 	g := n.engine.lookup(1)
@@ -192,8 +192,8 @@ func TestForwardOnce(t *testing.T) {
 	})
 }
 
-// A forwarded request that makes no sense is refused, and what does not fit too.
-func TestRefusedRequests(t *testing.T) {
+// A forwarded request is refused if it is malformed, and any request if it is too large.
+func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
@@ -222,8 +222,9 @@ func TestRefusedRequests(t *testing.T) {
 	})
 }
 
-// What waits is bounded in bytes, for one group and for the node; more is refused by type, and room comes back.
-func TestOverload(t *testing.T) {
+// The bytes of waiting requests are bounded per group and per node. Beyond that a request gets CodeOverloaded, until room is
+// free again.
+func TestWaitingRequestsAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
 		c.config = func(cfg *Config) { cfg.GroupBytes, cfg.NodeBytes = 10<<10, 25<<10 }
@@ -263,7 +264,7 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// Messages that come faster than turns are bounded too; bulk goes first.
+// Messages that come faster than the worker takes them are bounded too. Appends are dropped first.
 func TestInboxIsBounded(t *testing.T) {
 	b := newInbox(1000)
 	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Data: make([]byte, 600)}}}}

@@ -215,8 +215,8 @@ func (b *readBook) drop(err error) {
 // errDetour is the cause of a refusal that sends a read to the leader.
 var errDetour = errors.New("the leader has to answer")
 
-// detour returns a refusal that names the leader if reads have to go there, else nil. Reads of group 0 never do: their purpose is to
-// prove that the catalog on this node is up to date.
+// detour returns a refusal that names the leader if reads have to go there, else nil. Reads of group 0 never do: their purpose
+// is to prove that the catalog on this node is up to date.
 func (g *group) detour() *wire.Error {
 	leader := g.leaderElsewhere()
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
@@ -251,8 +251,9 @@ func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error)
 	}
 }
 
-// queryOrDetour answers a linearizable read here or by the detour. If the leader cannot be asked, the local replica is tried too: it
-// can still answer if the group has had no writes. If neither answers for two election timeouts, the error is CodeStorage.
+// queryOrDetour answers a linearizable read here or by the detour. If the leader cannot be asked, the local replica is tried
+// too: it can still answer if the group has had no writes. If neither answers for two election timeouts, the error is
+// CodeStorage.
 func (e *Engine) queryOrDetour(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	g, err := e.group(id)
 	if err != nil {

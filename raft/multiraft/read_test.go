@@ -48,8 +48,8 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 	})
 }
 
-// A read whose question or answer is lost, or whose leader goes away, is asked again and ends in an answer or
-// with its context; it holds up nobody.
+// If the request for a read index or its answer is lost, or the leader goes away, the read is retried until it is answered or
+// its context ends. It holds up no other read.
 func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -110,8 +110,8 @@ func TestNoReadFromADeposedLeader(t *testing.T) {
 	})
 }
 
-// A machine's refusal of a query is its caller's alone; reads have each their own context.
-func TestQueryErrors(t *testing.T) {
+// An error of the machine's Query reaches only the caller of that query, and each read ends with its own context.
+func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
@@ -154,7 +154,7 @@ func TestParkedReadsAreSwept(t *testing.T) {
 }
 
 // An answer to a round that is over serves no read.
-func TestLateReadAnswer(t *testing.T) {
+func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newHand(c)
 	g := c.nodes[1].engine.lookup(1)

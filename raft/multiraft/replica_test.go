@@ -27,9 +27,9 @@ func (m *closable) Close() error {
 	return nil
 }
 
-// A replica is ended under load: everybody who waits is answered, its machine is closed and its log let go of, its peers go on
-// and hear that the group is unknown here; the same group can be made again at once, and again.
-func TestReplicasEndAndAreMadeAgain(t *testing.T) {
+// A replica is removed under load. Every waiting caller is answered, the machine is closed and the log is dropped. Its peers go
+// on, and hear that the group is unknown here. The same group can be created again at once, repeatedly.
+func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.startAll()
@@ -130,8 +130,8 @@ func (c *cluster) others(id wire.NodeID) (ids []wire.NodeID) {
 	return ids
 }
 
-// What a crash in the middle of ending a replica leaves, its snapshots, goes when that is asked for again.
-func TestSnapshotsWithoutALogEnd(t *testing.T) {
+// A crash in the middle of a removal can leave the snapshots behind. Another RemoveGroup drops them.
+func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		c.startAll()
@@ -176,8 +176,8 @@ func TestLaidLogEnds(t *testing.T) {
 	})
 }
 
-// A replica out of service can be ended as well, and is no longer counted.
-func TestQuarantinedReplicaEnds(t *testing.T) {
+// A replica that is out of service can be removed too, and is then no longer counted.
+func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.startAll()
@@ -193,7 +193,7 @@ func TestQuarantinedReplicaEnds(t *testing.T) {
 	})
 }
 
-// A machine that panics when it is closed takes nobody along: its replica ends, the others go on.
+// If a machine panics in Close, its replica is still removed, and the other groups go on.
 func TestMachinePanicsInClose(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -213,8 +213,9 @@ func TestMachinePanicsInClose(t *testing.T) {
 	})
 }
 
-// On a full disk a replica ends when there is room; its caller can leave, and the next replica waits for the end of the last.
-func TestReplicaEndsOnFullDisk(t *testing.T) {
+// On a full disk, a removal finishes once there is space. Its caller may leave, and the group cannot be created again before
+// that.
+func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.startAll()
@@ -254,7 +255,7 @@ func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 	}
 }
 
-// The empty entry of a barrier is committed like any other, reaches no machine, and only the leader has it.
+// The empty entry of a barrier is committed like any other and reaches no machine. Only the leader accepts a barrier.
 func TestBarrier(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -276,8 +277,8 @@ func TestBarrier(t *testing.T) {
 	})
 }
 
-// Nobody says that there is no replica here while one is being made, though the caller who wanted it has left.
-func TestCreationGoesOn(t *testing.T) {
+// While a replica is being created, no call reports that there is none, even if the caller of CreateGroup has left.
+func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.startAll()

@@ -76,7 +76,8 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 	})
 }
 
-// The report of such damage meets the earlier replica, which is out of service already.
+// Damage that is found while the new replica is being restored is reported to the earlier one, which is out of service already.
+// It must still keep the new one from serving.
 func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)

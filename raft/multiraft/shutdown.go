@@ -85,7 +85,8 @@ func (w *worker) checkDrained() {
 	close(w.drained)
 }
 
-// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is missed.
+// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is
+// missed.
 func (e *Engine) shutDown(ctx context.Context) error {
 	e.end(errStopped)
 	left := make([]mail, len(e.workers))

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Every call that comes before, during or after Close ends, with a type that tells the truth; nothing is missed.
+// Every call that comes before, during or after Close returns, with an error code that is true to its outcome.
 func TestCloseMissesNobody(t *testing.T) {
 	for _, courtesy := range []string{"close", "kill"} {
 		t.Run(courtesy, func(t *testing.T) {
@@ -90,8 +90,8 @@ func checkEnd(t *testing.T, err error, codes ...wire.Code) {
 	t.Errorf("call ended with %v", err)
 }
 
-// Close hands leaderships over before it goes, and lets what is under way end: with a steady load nobody sees an unknown
-// outcome, and the others have a leader at once.
+// Close hands the leaderships over and lets requests finish. Under a steady load nobody sees an unknown outcome, and the other
+// nodes have a leader at once.
 func TestCloseHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
@@ -132,8 +132,8 @@ func TestCloseHandsOver(t *testing.T) {
 	})
 }
 
-// A caller that looked before the doors closed and comes through them after is refused, not forgotten.
-func TestDoorsStayClosed(t *testing.T) {
+// A caller that found the engine open, and reaches a queue only after Close has closed it, is refused and not left waiting.
+func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
@@ -158,7 +158,7 @@ func TestDoorsStayClosed(t *testing.T) {
 	})
 }
 
-// Close before Start, without a quorum, and with a context that has ended.
+// Close returns when it is called before Start, without a quorum, or with a context that has ended.
 func TestCloseInOddStates(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -214,8 +214,9 @@ func TestCloseWithHungDisk(t *testing.T) {
 	})
 }
 
-// Two hundred restarts in one process leave no goroutine behind. Real time, as the process is asked.
-func TestTwoHundredRestarts(t *testing.T) {
+// Two hundred restarts in one process leave no goroutine behind. The test runs in real time, because it counts the goroutines of
+// the whole process.
+func TestRestartsLeaveNoGoroutine(t *testing.T) {
 	c := newCluster(t, 1, 0, 1, 2)
 	c.config = func(cfg *Config) { cfg.Heartbeat, cfg.ElectionTimeout = time.Millisecond, 3*time.Millisecond }
 	before := leak.Running()
@@ -248,8 +249,9 @@ func (c *cluster) leaderOf(g wire.GroupID, among ...wire.NodeID) *node {
 	return nil
 }
 
-// A leader's goodbye: the groups it led elect without waiting for their timeouts, the others do not move.
-func TestGoodbye(t *testing.T) {
+// After a node says goodbye, the groups that it led hold elections without waiting for their timeouts. Other groups keep their
+// leaders.
+func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.net.delay = time.Millisecond

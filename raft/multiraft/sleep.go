@@ -129,7 +129,8 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 // hasNoWork reports whether no request waits for the worker and the machine has applied all that it was given. That is a
 // condition for sleep, and says nothing about whether the core sleeps.
 func (g *group) hasNoWork() bool {
-	return len(g.incoming)+g.pending.len()+len(g.transfer)+len(g.reads.waiting)+len(g.reads.rounds) == 0 && g.snaps.applied >= g.handed
+	requests := len(g.incoming) + g.pending.len() + len(g.transfer) + len(g.reads.waiting) + len(g.reads.rounds)
+	return requests == 0 && g.snaps.applied >= g.handed
 }
 
 // finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core sleeps and the loop has no
@@ -175,7 +176,8 @@ func (g *group) setAsleep(asleep bool) {
 	g.changed()
 }
 
-// freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are empty.
+// freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are
+// empty.
 func (w *worker) freeBuffers() {
 	if w.peakTicking = max(w.peakTicking, len(w.ticking)); w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return

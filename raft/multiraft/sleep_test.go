@@ -240,7 +240,7 @@ func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 	}
 }
 
-func TestOverloadSlowsTheTimeOfACrowd(t *testing.T) {
+func TestOverloadedWorkerWithManyGroupsSkipsTicks(t *testing.T) {
 	for groups, rounds := range map[int]int{3: 12, crowdedGroups: 4} {
 		d := newDormitory(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
 		d.on(1).workers[0].overload.turned(&d.on(1).cfg, time.Second)
@@ -425,7 +425,7 @@ func TestSleepingLeaderPromotes(t *testing.T) {
 	d.within(2, "node 3 votes", func() bool { return len(d.on(3).Status()[0].Voters) == 3 })
 }
 
-func TestBirthsShareCommits(t *testing.T) {
+func TestNewGroupsShareCommits(t *testing.T) {
 	d := newDormitory(t, 0, nil)
 	for id := wire.NodeID(1); id <= 3; id++ { // the first campaign finds no other replica
 		for g := range wire.GroupID(*manyGroups) {

@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A machine that takes longer to take a state over than a leader waits for news of it gets the log from there, and no second state,
-// whether or not the leader may send anything more meanwhile.
-func TestInstallThatTakesLong(t *testing.T) {
+// A follower's Restore takes longer than the leader waits for news of a transfer. The follower then continues from the log and
+// gets no second snapshot, whether or not the leader has a free slot for one meanwhile.
+func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 	for name, taken := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
 		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, taken, true) }) })
 		t.Run(name+", and the transfer fails at its end", func(t *testing.T) {
@@ -53,8 +53,8 @@ func installSlowly(t *testing.T, taken int64, away bool) {
 	c.same(1)
 }
 
-// A caller who waits for a snapshot is answered by one that came from elsewhere and holds as much.
-func TestMakeSnapshotThatComesFromElsewhere(t *testing.T) {
+// A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is recent enough.
+func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
@@ -107,7 +107,7 @@ func (f oddFrozen) WriteTo(w io.Writer) (int64, error) { return f.write(w) }
 
 func (f oddFrozen) Close() error { return f.close() }
 
-// A state that panics when it is let go of, or that is none, is the end of its replica and of nothing else.
+// If Frozen.Close panics or Freeze returns no state, that replica is quarantined and nothing else is affected.
 func TestFrozenThatPanics(t *testing.T) {
 	for name, frozen := range map[string]Frozen{
 		"close": oddFrozen{write: func(io.Writer) (int64, error) { return 0, nil }, close: func() error { panic("odd") }},
@@ -145,7 +145,7 @@ func (w slowWriter) Write(p []byte) (int, error) {
 	return w.w.Write(p)
 }
 
-// A state that is written in one piece does not hold up the end of the node.
+// A machine that writes a large state in one call does not delay Kill.
 func TestKillWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
@@ -169,8 +169,8 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 	})
 }
 
-// A large state that is being taken over does not hold up the end of the node, nor that of its replica.
-func TestEndWhileALargeStateIsTakenOver(t *testing.T) {
+// Restoring a large state delays neither the stop of the node nor the removal of the replica.
+func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 	for name, end := range map[string]func(n *node) error{
 		"node":    func(n *node) error { return n.engine.Close(within(time.Minute)) },
 		"replica": func(n *node) error { return n.engine.RemoveGroup(within(time.Minute), 1) },
@@ -222,8 +222,8 @@ func (m *slowReader) Restore(_ wire.Index, state io.Reader) (err error) {
 	return err
 }
 
-// A core that fails as its log is to move does not pass for one that has it.
-func TestInstallOfACoreThatFails(t *testing.T) {
+// If the core fails when its log is to move to the snapshot, the install does not report success.
+func TestInstallFailsIfTheCorePanics(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	var err error
@@ -235,8 +235,8 @@ func TestInstallOfACoreThatFails(t *testing.T) {
 	}
 }
 
-// A core that fails as a transfer is to begin leaves the node its place for one.
-func TestPlaceOfATransferThatIsNotBegun(t *testing.T) {
+// If the core fails as a transfer is to begin, the node gets the transfer's slot back.
+func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	if !n.engine.beginSend(true) {
@@ -254,7 +254,7 @@ func TestPlaceOfATransferThatIsNotBegun(t *testing.T) {
 	}
 }
 
-// The log that only a damaged snapshot stands for is not let go of: a snapshot that was set aside meanwhile counts no more.
+// A snapshot that was set aside as damaged no longer allows a compaction, because only the log has those entries now.
 func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 8000)
@@ -294,8 +294,8 @@ func (m *memSnaps) setAside(g wire.GroupID) {
 	m.mu.held[g] = slices.Delete(m.mu.held[g], 0, 1)
 }
 
-// A machine that panics is out of service also when it does so because what it reads ends early.
-func TestPanicUponADamagedState(t *testing.T) {
+// A machine that panics in Restore is quarantined, even if the cause is a damaged snapshot that ends early.
+func TestPanicOnADamagedSnapshotQuarantines(t *testing.T) {
 	snaps := newMemSnaps()
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
 	e := &Engine{cfg: Config{Snapshots: snaps}, life: t.Context()}
@@ -315,8 +315,8 @@ func (panicky) Restore(_ wire.Index, r io.Reader) error {
 	return nil
 }
 
-// The end of a transfer that was given up is no word about the one that has taken its place.
-func TestEndOfATransferThatWasGivenUp(t *testing.T) {
+// The end of a cancelled transfer says nothing about the transfer that has replaced it.
+func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
@@ -363,8 +363,9 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	})
 }
 
-// What a machine had applied before it took a snapshot over may be told of later than that, and takes nothing back.
-func TestAppliedMarkBehindAnInstall(t *testing.T) {
+// The worker may hear of entries that the machine applied before an install only after that install. The applied index and term
+// must not fall then.
+func TestLateAppliedMarkDoesNotUndoAnInstall(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	g.snaps.applied, g.appliedTerm = 5, 2
@@ -375,7 +376,7 @@ func TestAppliedMarkBehindAnInstall(t *testing.T) {
 	}
 }
 
-// Replicas are made and ended while a large state of another group is written, and nothing of an ended one comes back.
+// Replicas are created and removed while a large state of another group is written, and no snapshot of a removed one reappears.
 func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1, 2), 1<<20)

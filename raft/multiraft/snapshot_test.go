@@ -10,7 +10,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Each replica makes its snapshots at the same indexes, and lets go of the log they stand for but for its tail.
+// All replicas make their snapshots at the same indexes, and drop the log up to there except for its tail.
 func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -45,8 +45,8 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	})
 }
 
-// A follower behind the log's start is sent one snapshot, its watchers jump when the data is in, and it goes
-// on with the log from there, under load.
+// Under load, a follower that is behind the start of the leader's log is sent one snapshot. Its applied index jumps once the
+// data is restored, and it continues from the log.
 func TestSnapshotToALaggingFollower(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -82,7 +82,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 	})
 }
 
-// A learner that was made when the log had lost its beginning gets a snapshot and is promoted.
+// A learner that was added after the log was compacted gets a snapshot and is promoted.
 func TestSnapshotToANewLearner(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -152,7 +152,7 @@ func (c *cluster) killOnArrival(behind *node) {
 	<-died
 }
 
-// A start without space for the snapshot that is to be installed goes on with what there was before; it is offered again.
+// If a start has no space to finish an install, the replica starts from its earlier state, and the snapshot is offered again.
 func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
@@ -176,8 +176,8 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	})
 }
 
-// The newest snapshot is damaged: the one before it serves as long as the log reaches back to it; without any the
-// replica is out of service and nothing is made up.
+// If the newest snapshot is damaged, the one before it serves as long as the log reaches back to it. Without a usable one, the
+// replica is out of service and does not start from a wrong state.
 func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -212,8 +212,9 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	})
 }
 
-// A machine of its own disk knows how far it is by its commands. The log stays from the last one on that came before a snapshot: a start had to
-// have it take over the whole state that it has, else, and was out of service where there was no space for that.
+// A machine on disk knows only the index of its last command, so the log is kept from the last command before a snapshot.
+// Otherwise each start would have to restore a state that the machine has already, and would fail on a disk without space for
+// that.
 func TestLogStaysFromTheLastCommand(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
@@ -245,8 +246,8 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 	})
 }
 
-// A damaged snapshot that the disk does not let be set aside is offered again and again: the start does not try it for ever.
-func TestDamagedSnapshotThatStays(t *testing.T) {
+// If the store cannot set a damaged snapshot aside, it returns the same one again and again. The start must not try it for ever.
+func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
@@ -263,7 +264,8 @@ func TestDamagedSnapshotThatStays(t *testing.T) {
 	})
 }
 
-// A machine that cannot take over a right state is out of service; one without space keeps what it has and is offered it again.
+// A machine that fails to restore a sound snapshot is quarantined. One that lacks the space keeps its state and is offered the
+// snapshot again.
 func TestMachineThatDoesNotRestore(t *testing.T) {
 	for name, broken := range map[string]error{"broken": errors.New("cannot"), "no space": wire.ErrNoSpace} {
 		t.Run(name, func(t *testing.T) {
@@ -312,7 +314,8 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	})
 }
 
-// While the group cannot commit without the follower that takes no snapshot, its log does not grow by what is tried.
+// A new snapshot of an idle group needs an empty entry. While the group cannot commit without the follower that refuses the
+// snapshots, the retries must not make its log grow.
 func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -330,8 +333,9 @@ func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	})
 }
 
-// Transfers end with the leadership, with the group and with the engine; nothing is left.
-func TestTransfersEnd(t *testing.T) {
+// Snapshot transfers are cancelled when the leadership is lost, the group is removed or the engine stops, and leave nothing
+// behind.
+func TestSnapshotTransfersAreCancelled(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
@@ -356,7 +360,7 @@ func TestTransfersEnd(t *testing.T) {
 	})
 }
 
-// A caller gets the snapshot he asks for, with all that was applied before; without anything new there is no second one.
+// MakeSnapshot returns a snapshot with all that was applied before the call. If nothing is new, it makes no second one.
 func TestMakeSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
@@ -382,7 +386,7 @@ func TestMakeSnapshot(t *testing.T) {
 	})
 }
 
-// The marks tell what lies behind an index, never more than there is.
+// logMarks never overestimates how many bytes of log follow an index.
 func TestLogMarks(t *testing.T) {
 	var m logMarks
 	m.start(0, 0, 0)
@@ -415,7 +419,8 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 	})
 }
 
-// Snapshots that came due while a slow one was made are made up for once the group rests: its log does not stay as it was.
+// Snapshots that came due while a slow one was being made are made up for once the group is quiet, so that its log is compacted
+// after all.
 func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)

@@ -16,7 +16,8 @@ var errNotAwaited = errors.New("the snapshot is not awaited any more")
 // errSilent cancels a transfer that made no progress for too long; a new one replaces it.
 var errSilent = errors.New("nothing was heard of it for too long: another transfer goes on")
 
-// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until then.
+// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until
+// then.
 // Owner: the worker.
 type snapshotSend struct {
 	to     wire.NodeID
@@ -107,8 +108,9 @@ func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
 	}
 }
 
-// stillInstalling reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress. Otherwise
-// the leader would compact its log during a long install, and a follower under load would need one snapshot after another.
+// stillInstalling reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress.
+// Otherwise the leader would compact its log during a long install, and a follower under load would need one snapshot after
+// another.
 func (g *group) stillInstalling(err error) bool {
 	said, ok := errors.AsType[*wire.Error](err)
 	return ok && said.Code == wire.CodeOverloaded && said.Group == g.id

@@ -153,8 +153,8 @@ func (g *group) whyStuck() error {
 // Feed names the groups whose status has changed, so that its reader need not list them all. It is safe for concurrent use.
 //
 // A group is named when its replica is added or removed, and when Role, Leader, Term, Members, Snapshot, Refusing, Err or Asleep
-// of its GroupStatus changes. That happens before the event is emitted. If it is awake, it is also named within a tick of a change of its
-// Condition. For the other fields, see Engine.Awake.
+// of its GroupStatus changes. That happens before the event is emitted. If it is awake, it is also named within a tick of a
+// change of its Condition. For the other fields, see Engine.Awake.
 type Feed struct {
 	e       *Engine
 	changed chan struct{}

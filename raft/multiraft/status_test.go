@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A leader whose followers are heard and take nothing in says that its group is stuck, until they do; groups that
-// have nothing to do, and those that others lead, are not.
-func TestStuckGroupsAreKnown(t *testing.T) {
+// A leader whose followers answer but accept no entries reports its group as stuck, until they do. Idle groups, and groups led
+// by other nodes, are not reported.
+func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.startAll()
@@ -60,8 +60,8 @@ func TestStuckGroupsAreKnown(t *testing.T) {
 	})
 }
 
-// A linearizable read waits out an election; without any leader it is refused by type long before its deadline, and at
-// once when there has been none for a while.
+// A linearizable read waits for an election to end. If no leader appears, it fails with CodeNoLeader long before its deadline,
+// and at once if there has been none for a while.
 func TestReadsWithoutALeader(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

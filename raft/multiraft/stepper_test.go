@@ -184,8 +184,8 @@ func TestStepperLeave(t *testing.T) {
 	}
 }
 
-// TestStepperEnds: a drained engine has handed over, and a killed one has answered everybody.
-func TestStepperEnds(t *testing.T) {
+// A drained engine has handed its leaderships over, and a killed one has answered every caller.
+func TestStepperDrainsAndIsKilled(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()
 	var codes []wire.Code

@@ -103,8 +103,8 @@ func (h *hand) propose(n *node, g wire.GroupID, data string) chan outcome {
 	return p.done
 }
 
-// Inside a turn messages leave before the batch goes to the disk, nothing that asserts durability leaves
-// before it is durable, and the machine comes after it.
+// Within a turn, messages leave before the batch goes to the disk. No vote or acknowledgement leaves before it is durable, and
+// the machine gets an entry only after that.
 func TestOrderInsideATurn(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
@@ -307,7 +307,7 @@ func TestBlackHolePeer(t *testing.T) {
 	})
 }
 
-// The latency of a command is disk and network, never a tick.
+// A command waits only for the disk and the network, never for a tick.
 func TestLatencyIsNoTick(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

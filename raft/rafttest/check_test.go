@@ -153,9 +153,9 @@ func elected(n wire.NodeID, term wire.Term) []Event {
 	return history(durable(1, vote(term, n)), durable(2, vote(term, n)), state(n, raft.Leader, term, 0))
 }
 
-// TestCheckersBite shows each checker a history that breaks its invariant, and one beside it that does not.
+// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
 // Only the last event of a bad history is wrong.
-func TestCheckersBite(t *testing.T) {
+func TestCheckersFindViolations(t *testing.T) {
 	all := history(start(1), start(2), start(3), start(4))
 	cases := []struct {
 		name      string

@@ -38,8 +38,8 @@ func bite[C any](t *testing.T, name string, good, bad []step[C], says string) {
 // bitten are the checkers that were shown a bad history.
 var bitten = map[string]bool{}
 
-// TestCheckersBite shows each checker a history that breaks its invariant, and one beside it that does not.
-func TestCheckersBite(t *testing.T) {
+// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
+func TestCheckersFindViolations(t *testing.T) {
 	elections(t)
 	logs(t)
 	machines(t)

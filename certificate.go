@@ -2,18 +2,66 @@ package flotilla
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
+	"net"
+	"net/url"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 )
 
+// openCertificate returns the node's certificate from wherever the Config says. founding says that this start makes a new cluster.
+func (h *Host) openCertificate(ctx context.Context, founding bool) (*pki.Source, error) {
+	c := &h.cfg
+	switch {
+	case c.TLS != nil:
+		return c.TLS, nil
+	case c.CADir != "":
+		if founding { // any other node could reach nobody with an authority of its own
+			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
+				return nil, err
+			}
+		}
+		return pki.SelfIssued(c.CADir, c.Cluster, c.NodeID, c.hosts()...)
+	case c.JoinToken != "" && len(c.Join) > 0:
+		if err := h.openSocket(ctx); err != nil {
+			return nil, err
+		}
+		if err := h.joiner().Certify(ctx, h.tlsDir(), c.JoinToken); err != nil {
+			return nil, err
+		}
+	}
+	return pki.OpenNode(h.tlsDir(), c.Cluster, c.NodeID)
+}
+
+// hosts returns the hosts in the node's addresses. Nodes do not verify them, but clients of HTTPS and of etcd do.
+func (c *Config) hosts() (hosts []string) {
+	addrs := []string{c.Advertise, c.InitialCluster[c.NodeID], c.Listen, c.HTTPAddr}
+	if etcd, err := url.Parse(c.EtcdAddr); err == nil {
+		addrs = append(addrs, etcd.Host)
+	}
+	for _, addr := range addrs {
+		host, _, _ := net.SplitHostPort(addr)
+		if host != "" && !net.ParseIP(host).IsUnspecified() && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// TLS returns the node's certificates. Call Reload on them when the files have changed.
+func (h *Host) TLS() *pki.Source { return h.tls }
+
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
 
-// authority loads the cluster's certificate authority. It fails unless the key lies beside this node's certificate.
-func (h *Host) authority() (*pki.Authority, error) { return pki.LoadCA(h.tlsDir()) }
+// authority loads the cluster's certificate authority. It fails unless the key is in CADir or beside this node's certificate.
+func (h *Host) authority() (*pki.Authority, error) {
+	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
+}
 
 // Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryLook. An unchanged warning is repeated
 // every expiryRepeat.
@@ -22,11 +70,25 @@ const (
 	expiryRepeat = 24 * time.Hour
 )
 
-// watchExpiry logs that the node's certificate or its authority is about to expire or has expired, until the node closes.
+// A node with a CADir issues itself a new certificate when less than renewBefore is left, long before warnings begin. If that fails,
+// or gains nothing because the authority itself ends, it tries again after renewRetry.
+const (
+	renewBefore = 2 * pki.WarnBefore
+	renewRetry  = time.Hour
+)
+
+// watchExpiry renews a certificate that the node has issued itself. It logs that the node's certificate or its authority is about to
+// expire or has expired, until the node closes.
 func (h *Host) watchExpiry() {
 	var said string
-	var saidAt time.Time
+	var saidAt, renewedAt time.Time
 	for {
+		if h.cfg.CADir != "" && time.Until(h.tls.Current().Expires()) < renewBefore && time.Since(renewedAt) >= renewRetry {
+			renewedAt = time.Now()
+			if err := h.tls.Reload(); err != nil {
+				h.log.Warn("the node cannot renew its certificate", "error", err)
+			}
+		}
 		now, expiry := time.Now(), h.tls.Current().Expiry()
 		level, wait := slog.LevelError, expiryLook
 		if !now.After(expiry.At) {

@@ -25,7 +25,7 @@ import (
 
 // Config configures a node. A zero field takes its default, or the value stored in the data directory.
 type Config struct {
-	// Dir is the data directory; made with mode 0700. Required. If Dir or TLSDir is relative, Open resolves it once:
+	// Dir is the data directory; made with mode 0700. Required. Open resolves all relative paths once:
 	// the working directory may change afterwards.
 	Dir string
 	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is an error.
@@ -67,6 +67,10 @@ type Config struct {
 	// TLS holds the node's certificate. If it is nil, TLSDir (default Dir/tls) is read.
 	TLS    *pki.Source
 	TLSDir string
+	// CADir replaces both: it is a directory with the cluster's authority and its key, from which the node issues and renews its
+	// own certificate. If it does not exist when a cluster is founded, it is made. Nodes on one machine can share it; for others,
+	// copy it before their first start. Whoever can read it can do anything in the cluster.
+	CADir string
 
 	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader is replaced.
 	// Defaults 100 ms and 1 s.
@@ -173,6 +177,7 @@ func (c Config) Validate() error {
 	faults.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	faults.If(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
 	faults.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
+	faults.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""), "with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken")
 	for name, k := range c.Kinds {
 		faults.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
 	}
@@ -230,7 +235,7 @@ func (c *Config) detach() error {
 			}
 		}
 	}
-	return abspath.Pin(&c.Dir, &c.TLSDir)
+	return abspath.Pin(&c.Dir, &c.TLSDir, &c.CADir)
 }
 
 // guardedHandler drops a line of the log if the embedder's handler panics on it.

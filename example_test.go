@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	"flotilla"
-	"flotilla/quictransport/pki"
 )
 
 // tally is a replicated counter: each command adds one. What it does not know it refuses in the result: an error would
@@ -35,26 +33,16 @@ func Example() {
 	dir, err := os.MkdirTemp("", "tally-")
 	must(err)
 	defer os.RemoveAll(dir)
-	ca, err := pki.CreateCA("flotilla")
-	must(err)
-	bundle, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, time.Hour)
-	must(err)
-	must(bundle.WriteDir(filepath.Join(dir, "tls")))
 
 	ctx := context.Background()
 	host, err := flotilla.Open(ctx, flotilla.Config{
-		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0",
+		NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0",
+		Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca"),
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &tally{} },
 	})
 	must(err)
-	select {
-	case <-host.Ready():
-	case <-host.Failed():
-		panic(host.Err())
-	}
-	_, err = host.Group(1).WaitLeader(ctx)
-	must(err)
-	result, err := host.Group(1).Propose(ctx, []byte("one more"))
+	must(host.WaitReady(ctx))
+	result, err := host.Group(1).ProposeWait(ctx, []byte("one more"))
 	must(err)
 	answer, err := host.Group(1).Query(ctx, nil)
 	must(err)

@@ -41,7 +41,7 @@ func (h *Host) GroupFor(key []byte) *Group {
 func (g *Group) ID() GroupID { return g.id }
 
 // Propose replicates data, has the group's machine apply it and returns the result. If another node leads, the command is
-// forwarded. A planned hand-over only delays it. If no leader is known otherwise, it fails at once with CodeNoLeader; WaitLeader
+// forwarded. A planned hand-over only delays it. If no leader is known otherwise, it fails at once with CodeNoLeader; ProposeWait
 // waits for one. Deadline and retries are up to the caller, but the wait ends soon after the leader was lost or replaced.
 //
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it again only if that is harmless or
@@ -58,6 +58,27 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 		result, err = g.proposeElsewhere(ctx, data)
 	}
 	return result, g.proposed(ctx, began, result, err)
+}
+
+// ProposeWait is Propose for a caller that would rather wait than be refused. While the command is refused for a reason that may
+// pass, such as an election or a full queue, it is proposed again, until ctx ends or the node stops. It is never repeated after it
+// may have been applied, so CodeUnknownOutcome remains the caller's to handle. If ctx ends, the error is the last refusal.
+func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
+	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+		result, err := g.Propose(ctx, data)
+		refused, _ := errors.AsType[*Error](err)
+		if refused == nil || refused.Ambiguous() || !refused.Retryable() || g.host.Err() != nil {
+			return result, err
+		}
+		if ended := g.sleep(ctx, delay, err); CodeOf(ended) == CodeStopped {
+			return result, ended
+		}
+		if ctx.Err() != nil {
+			last := *refused
+			last.Cause = errors.Join(refused.Cause, context.Cause(ctx))
+			return result, &last
+		}
+	}
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
@@ -245,39 +266,6 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 		p.result, p.err = result, g.proposed(ctx, began, result, err)
 	}()
 	return p
-}
-
-// WaitLeader blocks until the group has a leader, and returns it. It works with or without a replica on this node, and
-// right after Admin.CreateGroup. A leader can fail at any moment, so the next request may still get a retryable error.
-//
-// Errors are *Error: CodeNoLeader when ctx ends, with the last obstacle as a cause; CodeUnknownGroup; CodeStopped.
-func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
-	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
-		leader, err := g.leader(ctx)
-		if err == nil {
-			return leader, nil
-		}
-		if err = g.confirmUnknown(ctx, err); CodeOf(err) != CodeUnknownGroup {
-			err = g.sleep(ctx, delay, err)
-		}
-		if err != nil {
-			return wire.NoNode, err
-		}
-	}
-}
-
-// leader returns the leader that the replica here knows. Without one that serves, it asks the members.
-func (g *Group) leader(ctx context.Context) (NodeID, error) {
-	switch s, here := g.host.engine.GroupStatus(g.id); {
-	case g.host.closing.Load():
-		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
-	case !here || s.Err != nil:
-		return elsewhere(g, func(at NodeID) (NodeID, error) { return at, g.host.engine.LeadsAt(ctx, at, g.id) })
-	case s.Leader == wire.NoNode:
-		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
-	default:
-		return s.Leader, nil
-	}
 }
 
 // awaitReplica blocks while this node is to have a replica of the group and has not made it yet.

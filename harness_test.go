@@ -178,12 +178,10 @@ func (c *testCluster) openAll() {
 func (c *testCluster) await(id flotilla.NodeID) {
 	c.t.Helper()
 	h := c.hosts[id]
-	select {
-	case <-h.Ready():
-	case <-h.Failed():
-		c.t.Fatalf("node %d: %v", id, h.Err())
-	case <-time.After(20 * time.Second):
-		c.t.Fatalf("node %d is not ready: %+v", id, h.Status())
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	if err := h.WaitReady(ctx); err != nil {
+		c.t.Fatalf("node %d: %v: %+v", id, err, h.Status())
 	}
 }
 

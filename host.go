@@ -117,6 +117,29 @@ func (h *Host) Addr() string { return h.cfg.Listen }
 // Ready is closed when this node serves and the replicas that it has lost vote again. Health names the groups that it waits for.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
+// WaitReady blocks until Ready is closed. It returns an error if the node fails or is closed first, or if ctx ends. A node that has
+// failed since it was ready returns that failure too.
+func (h *Host) WaitReady(ctx context.Context) error {
+	select {
+	case <-h.ready:
+	case <-h.Failed():
+	case <-h.life.Done():
+	case <-ctx.Done():
+	}
+	switch {
+	case h.Err() != nil:
+		return h.Err()
+	case h.closing.Load():
+		return &Error{Code: CodeStopped}
+	}
+	select {
+	case <-h.ready:
+		return nil
+	default:
+		return fmt.Errorf("node %d is not ready, because %s: %w", h.NodeID(), h.whyUnready(), context.Cause(ctx))
+	}
+}
+
 // Serving reports whether the node takes requests: group 0 has applied an entry of the present leader's term here, the cluster
 // knows this data directory, and the node is neither closing nor failed. A node that rebuilds replicas serves before it is ready.
 func (h *Host) Serving() bool {
@@ -171,9 +194,6 @@ func (h *Host) settle() {
 	}
 }
 
-// TLS returns the node's certificates. Call Reload on them when the files have changed.
-func (h *Host) TLS() *pki.Source { return h.tls }
-
 // step is one stage of Open. If a later step fails or the node stops, the completed steps are undone in reverse order: gracefully
 // by close, abruptly by kill. A nil close has nothing to undo. A nil kill means close.
 type step struct {
@@ -216,7 +236,7 @@ func steps() []step {
 	}
 }
 
-// Open starts a node and returns while it is still finding its cluster: wait for Ready or Failed. Cancelling ctx aborts Open, but
+// Open starts a node and returns while it is still finding its cluster: call WaitReady. Cancelling ctx aborts Open, but
 // does not stop a running node. If Open fails, it undoes its work and closes cfg.Conn.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.detach(); err != nil {

@@ -56,19 +56,9 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 		return &ConfigError{Text: "no node id: the first start needs one"}
 	}
 	h.cfg = h.cfg.populated()
-	if h.tls = h.cfg.TLS; h.tls == nil {
-		var err error
-		if h.cfg.JoinToken != "" && len(h.cfg.Join) > 0 {
-			if err := h.openSocket(ctx); err != nil {
-				return err
-			}
-			if err := h.joiner().Certify(ctx, h.tlsDir(), h.cfg.JoinToken); err != nil {
-				return err
-			}
-		}
-		if h.tls, err = pki.OpenNode(h.tlsDir(), h.cfg.Cluster, h.cfg.NodeID); err != nil {
-			return err
-		}
+	var err error
+	if h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0); err != nil {
+		return err
 	}
 	if got, want := h.tls.Current().Name, pki.NodeName(h.cfg.Cluster, h.cfg.NodeID); got != want {
 		return fmt.Errorf("the certificate names %s, this node is %s", got, want)

@@ -129,6 +129,11 @@ var storeys = map[string]int{
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,
 	"integration/hostsim/cmd/sim": 9,
+	"integration/clustertest":     6,
+	"examples/counter":            6,
+	"examples/service":            8,
+	"examples/leader":             8,
+	"examples/backup":             8,
 	"integration":                 9,
 }
 

@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -98,4 +99,17 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	// A new replica replays old memberships, so its own word counts only from the index at which it was added.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
+}
+
+// whyUnready says in words what a node that is not ready waits for.
+func (h *Host) whyUnready() string {
+	switch health := h.Health(); {
+	case health.Disk != nil:
+		return health.Disk.Error()
+	case len(health.Awaited) > 0:
+		return fmt.Sprintf("the first start waits for nodes %v of the initial cluster, which need the same list and authority", health.Awaited)
+	case len(health.Rebuilding) > 0:
+		return fmt.Sprintf("its replicas of %d groups do not vote yet", len(health.Rebuilding))
+	}
+	return "it has not heard from a leader of group 0"
 }

@@ -5,10 +5,12 @@
 // sends and however slowly it reads. No data is served until Host.Serving allows it. Every refusal is typed, and Close waits for
 // all goroutines.
 //
-//	s := server.New(host, server.Config{Metrics: registry})
-//	// Config.ClientConn of the host: s.ServeClientConn
-//	// an http.Server's Handler: s.Handler()
-//	err := s.Close(ctx)
+// Open starts a node together with its Server. The node's state machines may be your own:
+//
+//	node, err := server.Open(ctx, flotilla.Config{...}, server.Config{LocalNames: true})
+//	go http.ListenAndServe("127.0.0.1:8080", node.Handler())
+//	err = node.Backup(ctx, "night.snap")
+//	err = node.Close(ctx)
 //
 // # Adding an administrative command
 //

@@ -142,10 +142,16 @@ func httpAddress(listener, peer string) string {
 
 // ask implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
 func (n node) ask(ctx context.Context, addrs []string) ([]client.Report, error) {
-	host, _, _ := net.SplitHostPort(n.host.Addr())
-	socket, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	cfg, err := asClient(n.host, addrs)
 	if err != nil {
 		return nil, err
 	}
-	return client.Reports(ctx, client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode), Conn: socket})
+	return client.Reports(ctx, cfg)
+}
+
+// asClient returns the configuration with which a node dials others as a client. It has a new socket, which the client closes.
+func asClient(node *flotilla.Host, addrs []string) (client.Config, error) {
+	host, _, _ := net.SplitHostPort(node.Addr())
+	socket, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	return client.Config{Endpoints: addrs, TLS: node.TLS().DialNode(protocol.ALPN, wire.NoNode), Conn: socket}, err
 }

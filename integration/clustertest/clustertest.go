@@ -1,0 +1,229 @@
+// Package clustertest runs a cluster of your state machines inside one test, so that the test can stop, kill and restart nodes and
+// cut the network between them. The nodes are real, with their logs in the test's temporary directory. Only the network is simulated.
+//
+// So it also works under testing/synctest, where waiting for an election takes no time:
+//
+//	synctest.Test(t, func(t *testing.T) {
+//		c := clustertest.Start(t, 3, flotilla.Config{NewMachine: newCounter})
+//		c.Partition(c.Leader(1)) // the others elect a new one
+//		_, err := c.Node(c.Leader(1)).Group(1).ProposeWait(t.Context(), []byte("add"))
+//		c.Heal()
+//	})
+package clustertest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/quictransport/quictest"
+)
+
+const (
+	// patience bounds every wait, generously enough for a starved machine.
+	patience = 2 * time.Minute
+	// delay is how long a datagram takes from one node to another.
+	delay = time.Millisecond
+)
+
+// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
+type Cluster struct {
+	t        testing.TB
+	template flotilla.Config
+	dir      string
+	network  *quictest.Network
+	founders map[flotilla.NodeID]string
+	// size counts all nodes, also those that are stopped. Their ids are 1 to size.
+	size    flotilla.NodeID
+	running map[flotilla.NodeID]*flotilla.Host
+	// cut has both directions of each link that Partition has cut.
+	cut map[link]bool
+}
+
+type link struct{ from, to flotilla.NodeID }
+
+// Start founds a cluster of n nodes, with the ids 1 to n, and waits until all are ready. It ends with the test.
+//
+// Each node gets a copy of cfg, which needs only NewMachine. Start sets the fields that name the node, its directory, its
+// addresses and its certificate. If cfg has a Logger, each line gets the node's id.
+func Start(t testing.TB, n int, cfg flotilla.Config) *Cluster {
+	t.Helper()
+	if n < 1 {
+		t.Fatalf("a cluster of %d nodes", n)
+	}
+	c := &Cluster{
+		t: t, template: cfg, dir: t.TempDir(), network: quictest.NewNetwork(delay), size: flotilla.NodeID(n),
+		founders: map[flotilla.NodeID]string{}, running: map[flotilla.NodeID]*flotilla.Host{}, cut: map[link]bool{},
+	}
+	t.Cleanup(func() {
+		defer c.network.Close()
+		for id, node := range c.running {
+			if err := node.Kill(); err != nil {
+				t.Errorf("end node %d: %v", id, err)
+			}
+		}
+	})
+	for id := range c.size {
+		c.founders[id+1] = addr(id + 1)
+	}
+	for id := range c.size {
+		c.open(id + 1)
+	}
+	for id := range c.size {
+		c.WaitReady(id + 1)
+	}
+	return c
+}
+
+// addr is where node id listens on the simulated network.
+func addr(id flotilla.NodeID) string { return fmt.Sprintf("127.0.%d.%d:7400", id>>8, id&0xff) }
+
+func (c *Cluster) open(id flotilla.NodeID) {
+	c.t.Helper()
+	cfg := c.template
+	cfg.NodeID, cfg.Dir, cfg.CADir = id, c.Dir(id), filepath.Join(c.dir, "ca")
+	cfg.Listen, cfg.Conn = addr(id), c.network.Listen(c.t, addr(id))
+	if c.founders[id] != "" {
+		cfg.InitialCluster = c.founders
+	} else {
+		for other := range c.size {
+			cfg.Join = append(cfg.Join, addr(other+1))
+		}
+	}
+	if cfg.Logger != nil {
+		cfg.Logger = cfg.Logger.With("node", id)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	node, err := flotilla.Open(ctx, cfg)
+	c.check("start", id, err)
+	c.running[id] = node
+}
+
+func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatalf("%s node %d: %v", what, id, err)
+	}
+}
+
+// Node returns a running node. After a Restart it is another value.
+func (c *Cluster) Node(id flotilla.NodeID) *flotilla.Host {
+	c.t.Helper()
+	if c.running[id] == nil {
+		c.t.Fatalf("node %d does not run", id)
+	}
+	return c.running[id]
+}
+
+// Running returns the ids of the nodes that run, sorted.
+func (c *Cluster) Running() []flotilla.NodeID { return slices.Sorted(maps.Keys(c.running)) }
+
+// Dir returns a node's data directory.
+func (c *Cluster) Dir(id flotilla.NodeID) string {
+	return filepath.Join(c.dir, fmt.Sprint("node-", id))
+}
+
+// WaitReady waits until a node is ready.
+func (c *Cluster) WaitReady(id flotilla.NodeID) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	c.check("wait for", id, c.Node(id).WaitReady(ctx))
+}
+
+// Leader waits until a node leads the group with a majority behind it, and returns that node. So it never returns a leader that
+// was cut off and has yet to notice.
+func (c *Cluster) Leader(group flotilla.GroupID) flotilla.NodeID {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	for ; ctx.Err() == nil; _ = pause.For(ctx, 10*delay) {
+		for _, id := range c.Running() {
+			if c.leads(id, group) {
+				return id
+			}
+		}
+	}
+	c.t.Fatalf("group %d has no leader after %v", group, patience)
+	return 0
+}
+
+// leads reports whether node id leads the group, and a majority of the voters can reach it and follow it.
+func (c *Cluster) leads(id flotilla.NodeID, group flotilla.GroupID) bool {
+	own, _ := c.running[id].Replica(group)
+	following := 0
+	for _, voter := range own.Voters {
+		if node := c.running[voter]; node != nil && !c.cut[link{id, voter}] {
+			if theirs, _ := node.Replica(group); theirs.Leader == id && theirs.Term == own.Term {
+				following++
+			}
+		}
+	}
+	return own.Leader == id && 2*following > len(own.Voters)
+}
+
+// Stop closes a node gracefully: it hands its leaderships over first.
+func (c *Cluster) Stop(id flotilla.NodeID) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	node := c.Node(id)
+	delete(c.running, id)
+	c.check("stop", id, node.Close(ctx))
+}
+
+// Kill stops a node as kill -9 would. The others notice after an election timeout.
+func (c *Cluster) Kill(id flotilla.NodeID) {
+	c.t.Helper()
+	node := c.Node(id)
+	delete(c.running, id)
+	c.check("kill", id, node.Kill())
+}
+
+// Restart starts a node from its directory, with new state machines. If the node runs, it is stopped first. Restart does not wait
+// until the node is ready, because that needs a majority: call WaitReady for that.
+func (c *Cluster) Restart(id flotilla.NodeID) {
+	c.t.Helper()
+	if id < 1 || id > c.size {
+		c.t.Fatalf("the cluster has no node %d", id)
+	}
+	if c.running[id] != nil {
+		c.Stop(id)
+	}
+	c.open(id)
+}
+
+// Join adds a node to the cluster, waits until it is ready, and returns its id. Replicas then move to it by themselves.
+func (c *Cluster) Join() flotilla.NodeID {
+	c.t.Helper()
+	c.size++
+	c.open(c.size)
+	c.WaitReady(c.size)
+	return c.size
+}
+
+// Partition cuts the network between the given nodes and all others, until Heal. The given nodes still reach each other.
+func (c *Cluster) Partition(side ...flotilla.NodeID) {
+	for other := flotilla.NodeID(1); other <= c.size; other++ {
+		if slices.Contains(side, other) {
+			continue
+		}
+		for _, id := range side {
+			c.network.Cut(addr(id), addr(other))
+			c.cut[link{id, other}], c.cut[link{other, id}] = true, true
+		}
+	}
+}
+
+// Heal ends all partitions.
+func (c *Cluster) Heal() {
+	c.network.Heal()
+	clear(c.cut)
+}

@@ -1,0 +1,84 @@
+package flotilla
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+// WaitLeader blocks until the group has a leader, and returns it. It works with or without a replica on this node, and
+// right after Admin.CreateGroup. A leader can fail at any moment, so the next request may still get a retryable error.
+//
+// Errors are *Error: CodeNoLeader when ctx ends, with the last obstacle as a cause; CodeUnknownGroup; CodeStopped.
+func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
+	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+		leader, err := g.leader(ctx)
+		if err == nil {
+			return leader, nil
+		}
+		if err = g.confirmUnknown(ctx, err); CodeOf(err) != CodeUnknownGroup {
+			err = g.sleep(ctx, delay, err)
+		}
+		if err != nil {
+			return wire.NoNode, err
+		}
+	}
+}
+
+// leader returns the leader that the replica here knows. Without one that serves, it asks the members.
+func (g *Group) leader(ctx context.Context) (NodeID, error) {
+	switch s, here := g.host.engine.GroupStatus(g.id); {
+	case g.host.closing.Load():
+		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
+	case !here || s.Err != nil:
+		return elsewhere(g, func(at NodeID) (NodeID, error) { return at, g.host.engine.LeadsAt(ctx, at, g.id) })
+	case s.Leader == wire.NoNode:
+		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
+	default:
+		return s.Leader, nil
+	}
+}
+
+// WhileLeader calls work each time that this node becomes the group's leader, and cancels work's context within a heartbeat after
+// the node learns that it no longer is. work is called once for each term, so it usually loops until its context ends. The calls
+// do not overlap, and run in the caller's goroutine. WhileLeader returns when ctx ends or the node stops. It keeps no group awake.
+//
+// This is not a lock. A leader that is cut off learns of it only after an election timeout or two, and a paused process later
+// still, so two nodes can be at work at once. If that would do harm, have work propose a command, and let the machine decide.
+func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.host.life, cancel)()
+	for served := Term(0); ctx.Err() == nil; _ = pause.For(ctx, g.host.cfg.Heartbeat) {
+		if term := g.ledTerm(); term > served {
+			served = term
+			g.workDuring(ctx, term, work)
+		}
+	}
+}
+
+// ledTerm returns the term in which this node leads the group, or 0 if it does not.
+func (g *Group) ledTerm() Term {
+	s, here := g.host.engine.GroupStatus(g.id)
+	if !here || s.Err != nil || s.Leader != g.host.identity.NodeID || g.host.Err() != nil {
+		return 0
+	}
+	return s.Term
+}
+
+// workDuring calls work with a context that ends when this node no longer leads in term.
+func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Context)) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		defer cancel()
+		for g.ledTerm() == term && pause.For(ctx, g.host.cfg.Heartbeat) == nil {
+		}
+	})
+	work(ctx)
+}

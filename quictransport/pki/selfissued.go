@@ -1,0 +1,74 @@
+package pki
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"flotilla/internal/abspath"
+	"flotilla/internal/atomicfile"
+	"flotilla/raft/wire"
+)
+
+// EnsureCA makes a new authority in dir, unless dir exists. If several processes call it at once, all end up with the same one.
+func EnsureCA(dir, cluster string) error {
+	dir = filepath.Clean(dir)
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return nil // LoadCA says what is wrong with it, if anything
+	}
+	ca, err := CreateCA(cluster)
+	if err != nil {
+		return err
+	}
+	parent := filepath.Dir(dir)
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return fmt.Errorf("make authority: %w", err)
+	}
+	// The directory gets its name when it is complete. Of several such renames only the first succeeds.
+	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
+	if err != nil {
+		return fmt.Errorf("make authority: %w", err)
+	}
+	defer os.RemoveAll(staged)
+	if err := ca.WriteDir(staged); err != nil {
+		return err
+	}
+	if err := os.Rename(staged, dir); err != nil {
+		if _, missing := os.Lstat(dir); missing != nil {
+			return fmt.Errorf("make authority: %w", err)
+		}
+	}
+	return atomicfile.SyncDir(parent)
+}
+
+// SelfIssued returns the credentials of a node that has the authority's key in caDir, and so needs no certificate from anybody.
+// They exist only in memory. Each Reload reads caDir again and issues new ones. All authorities in its ca.crt are trusted, so
+// they can be rotated. hosts are those of IssueNode.
+func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source, error) {
+	if err := abspath.Pin(&caDir); err != nil {
+		return nil, err
+	}
+	s := &Source{reload: func() (*Credentials, error) {
+		ca, err := LoadCA(caDir)
+		if err != nil {
+			return nil, err
+		}
+		trusted, err := readCertificates(filepath.Join(caDir, CAFile))
+		if err != nil {
+			return nil, err
+		}
+		b, err := ca.IssueNode(cluster, id, hosts, NodeValidity)
+		if err != nil {
+			return nil, err
+		}
+		return newCredentials(b.Name, b.chain(), b.key, trusted, origin{})
+	}}
+	first, err := s.reload()
+	if err != nil {
+		return nil, err
+	}
+	s.current.Store(first)
+	return s, nil
+}

@@ -1,0 +1,51 @@
+package pki_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"flotilla/quictransport/pki"
+)
+
+func TestRacingNodesEndUpWithOneAuthority(t *testing.T) {
+	parent := t.TempDir()
+	dir := filepath.Join(parent, "ca")
+	var seen [8]*pki.Authority
+	var nodes sync.WaitGroup
+	for i := range seen {
+		nodes.Go(func() {
+			err := pki.EnsureCA(dir, "test")
+			if err == nil {
+				seen[i], err = pki.LoadCA(dir)
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if nodes.Wait(); t.Failed() {
+		return
+	}
+	for i, ca := range seen {
+		if !ca.Certificate.Equal(seen[0].Certificate) {
+			t.Errorf("node %d has another authority", i)
+		}
+	}
+	if left, _ := os.ReadDir(parent); len(left) != 1 {
+		t.Errorf("left behind: %v", left)
+	}
+}
+
+// An empty directory may be a volume whose files have not arrived. A new authority there would split the cluster.
+func TestNoAuthorityIsMadeInADirectoryThatExists(t *testing.T) {
+	dir := t.TempDir()
+	if err := pki.EnsureCA(dir, "test"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := pki.SelfIssued(dir, "test", 1); !errors.Is(err, &pki.Error{Fault: pki.FaultMissing}) {
+		t.Errorf("got %v, want that the authority is missing", err)
+	}
+}

@@ -1,0 +1,108 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/quic-go/quic-go"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	hostmetrics "flotilla/server/metrics"
+	"flotilla/snapshotstream/archive"
+)
+
+// Service is a node with a Server in front of it, whatever its state machines are. The commands `flotilla status`, `member`, `group`
+// and `snapshot` work against it, and it has a status page, health checks, metrics and backups.
+type Service struct {
+	*flotilla.Host
+	// Server serves the node's clients.
+	Server *Server
+}
+
+// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The node's metrics go to cfg.Registerer,
+// or into a registry of their own if cfg has neither that nor Metrics.
+func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, error) {
+	// The node takes connections before there is a Server for them.
+	var serving atomic.Pointer[Server]
+	node.RestrictedClients = true
+	node.ClientConn = func(conn *quic.Conn) {
+		if s := serving.Load(); s != nil {
+			s.ServeClientConn(conn)
+			return
+		}
+		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
+	}
+	host, err := flotilla.Open(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Registerer == nil && cfg.Metrics == nil {
+		registry := prometheus.NewRegistry()
+		cfg.Registerer, cfg.Metrics = registry, registry
+	}
+	if cfg.Registerer != nil {
+		if err := cfg.Registerer.Register(hostmetrics.New(host)); err != nil {
+			return nil, errors.Join(fmt.Errorf("register the node's metrics: %w", err), host.Close(ctx))
+		}
+	}
+	cfg.Version.Version = cmp.Or(cfg.Version.Version, node.Version)
+	cfg.LeaderWait = cmp.Or(cfg.LeaderWait, 3*node.ElectionTimeout)
+	s := &Service{Host: host, Server: New(host, cfg)}
+	serving.Store(s.Server)
+	return s, nil
+}
+
+// Handler returns the node's HTTP side: the status page, /v1/status, /livez, /readyz and /metrics. Mount it at "/", beside your own routes.
+func (s *Service) Handler() http.Handler { return s.Server.Handler() }
+
+// Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot restore`. It has every write that
+// was acknowledged before the call. A file at path is replaced once the new one is complete. Each group is fetched from its leader,
+// so all nodes must be Services, and all machines must be Snapshotters.
+func (s *Service) Backup(ctx context.Context, path string) error {
+	view := s.View()
+	var addrs []string
+	for _, n := range view.Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			addrs = append(addrs, n.Addr)
+		}
+	}
+	cfg, err := asClient(s.Host, addrs)
+	if err != nil {
+		return err
+	}
+	c, err := client.Dial(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	f, err := archive.Create(path, archive.Manifest{
+		ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Epoch: view.Epoch,
+		Saved: time.Now().UTC().Truncate(time.Second), Program: s.Server.cfg.Version.Version,
+	}, archive.Replace)
+	if err != nil {
+		return err
+	}
+	if _, err := c.Save(ctx, f, nil); err != nil {
+		return errors.Join(err, f.Abort())
+	}
+	return nil
+}
+
+// Close stops the node as Host.Close does. The Server closes after it, so that the requests that the node finishes are answered.
+func (s *Service) Close(ctx context.Context) error {
+	return errors.Join(s.Host.Close(ctx), s.Server.Close(ctx))
+}
+
+// Kill stops the node as Host.Kill does, and then the Server.
+func (s *Service) Kill() error {
+	return errors.Join(s.Host.Kill(), s.Server.Close(context.Background()))
+}

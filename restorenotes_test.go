@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -55,5 +56,18 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 	}
 	if got := start(7); len(got) != 0 {
 		t.Errorf("a damaged file gives %v", got)
+	}
+}
+
+func TestGoldenRestoreNotes(t *testing.T) {
+	for name, notes := range map[string]map[GroupID]multiraft.RestoreNote{
+		"restores-empty": nil,
+		"restores":       {300: {Index: 1 << 40, Term: 2, Partial: true}, 1: {}},
+	} {
+		b := encodeRestoreNotes(notes, 1<<63)
+		testenv.Golden(t, name, b)
+		if got, err := decodeRestoreNotes(b, 1<<63); err != nil || !maps.Equal(got, notes) {
+			t.Errorf("%s is read as %v, %v", name, got, err)
+		}
 	}
 }

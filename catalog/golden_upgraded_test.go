@@ -1,0 +1,13 @@
+package catalog
+
+import "testing"
+
+// The commands and fields here come after the upgrade gate, so 0.1 and 0.2 never meet them.
+func TestGoldenAfterTheGate(t *testing.T) {
+	checkGoldenChanges(t, "commands-upgraded", Upgrade{}, Upgrade{nodes(1, 300)}, Trust{1, []Authority{"x", "yz"}}, Trust{},
+		Distrust{1, [][32]byte{{1}}}, Distrust{}, SetOpen{1, true})
+	s := goldenView()
+	s.Format, s.Upgraded, s.Topology.Nodes[0].Upgraded = formatUpgraded, true, true
+	s.Groups[0].Access, s.Groups[1].Access = Access{true, []Authority{"x"}}, Access{Open: true}
+	checkGoldenState(t, "state-upgraded", s)
+}

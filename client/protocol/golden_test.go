@@ -1,0 +1,128 @@
+package protocol
+
+import (
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"flotilla/internal/testenv"
+	"flotilla/raft/wire"
+)
+
+// statusOfVersion returns a status in which every field that version v knows is set, each to another value.
+func statusOfVersion(v Version) *Status {
+	s := &Status{
+		Cluster: "alpha", ClusterID: strings.Repeat("a", 32), Epoch: math.MaxUint64, Node: 200,
+		Nodes: []NodeStatus{{ID: wire.MaxNodeID, Address: strings.Repeat("h", 300), State: "up", Version: "v", Replicas: 40_000, Leads: 2}, {}},
+		Groups: []GroupStatus{{
+			ID: 70_000, Leader: 1, Term: 2, Commit: 1 << 40, Applied: 3, Voters: []wire.NodeID{5, 4}, Learners: []wire.NodeID{6},
+			Kind: "queue", WantedVoters: []wire.NodeID{7}, WantedLearners: []wire.NodeID{8}, Preferred: 9, Moving: true,
+		}, {Voters: []wire.NodeID{}}},
+	}
+	if v >= VersionTransfers {
+		s.Transfers = []TransferStatus{{1, 2, "out", 1 << 40, 7, 5, 9, 1500}, {}}
+	}
+	if v >= VersionSurvey {
+		s.Verdict, s.Summary, s.Findings = Degraded, Summary{5, 4, 20_000, 2, 1}, []Finding{{LevelFault, "disk", "full", "make room", 2}}
+		s.Traffic, s.AllTransfers = []Second{{1, 300, 70_000}, {}}, []NodeTransfer{{7, s.Transfers[0]}}
+		n, g := &s.Nodes[0], &s.Groups[0]
+		n.HTTP, n.Reached, n.Report = "a:1", true, &NodeReport{time.Unix(1<<32, 0), 9, -1}
+		g.State, g.VotersDue, g.Short, g.Replicas = GroupShort, 3, 1, []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}
+	}
+	if v >= VersionKeyspaces {
+		s.KeyspaceTotals = KeyspaceTotals{1, 2, 0.3, 4, 5}
+		s.Keyspaces = []KeyspaceStatus{{Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, Keys: 3, WritesPerSecond: 0.7}}
+	}
+	return s
+}
+
+func TestGoldenStatus(t *testing.T) {
+	for name, s := range map[string]*Status{
+		"status-1": statusOfVersion(1), "status-2": statusOfVersion(2), "status-3": statusOfVersion(3), "status-4": statusOfVersion(4),
+		"status-empty": {}, "status-no-transfers": {Transfers: []TransferStatus{}}, "survey-empty": {Verdict: Healthy},
+	} {
+		b := AppendReply(nil, &Reply{Kind: ReplyStatus, ID: 1, Status: s})
+		testenv.Golden(t, name, b)
+		var got Reply
+		err := DecodeReply(b, &got)
+		s.Normalize()
+		if diff := cmp.Diff(s, got.Status); err != nil || diff != "" {
+			t.Errorf("%s: %v\n%s", name, err, diff)
+		}
+	}
+}
+
+// Texts and lists that a reader would refuse are cut short.
+func TestGoldenOverlongStatus(t *testing.T) {
+	long := strings.Repeat("x", MaxTextBytes+1)
+	s := &Status{
+		Cluster: long, Verdict: Healthy, Findings: make([]Finding, MaxFindings+1), Traffic: make([]Second, maxSeconds+1),
+		Nodes: []NodeStatus{{Address: long}},
+	}
+	s.Findings[0].Text = long
+	b := AppendReply(nil, &Reply{Kind: ReplyStatus, Status: s})
+	testenv.Golden(t, "status-overlong", b)
+	if err := DecodeReply(b, new(Reply)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestGoldenAdministration(t *testing.T) {
+	for name, q := range map[string]Request{
+		"admin":          {Kind: KindAdmin, ID: 1, Admin: Admin{200, wire.MaxNodeID, 70_000, "queue", []wire.NodeID{2, 1}}},
+		"admin-empty":    {Kind: KindAdmin},
+		"keyspace":       {Kind: KindKeyspace, ID: 1, Keyspace: Keyspace{KeyspaceQuota, "a", 1 << 40}},
+		"keyspace-minus": {Kind: KindKeyspace, ID: 1, Keyspace: Keyspace{KeyspaceQuota, "a", -1}},
+	} {
+		b := AppendRequest(nil, &q)
+		testenv.Golden(t, name, b)
+		var got Request
+		err := DecodeRequest(b, &got)
+		if diff := cmp.Diff(q, got, cmpopts.IgnoreFields(Request{}, "Encoded")); err != nil || diff != "" {
+			t.Errorf("%s: %v\n%s", name, err, diff)
+		}
+	}
+}
+
+func TestGoldenGreetings(t *testing.T) {
+	testenv.Golden(t, "hello", AppendHello(nil, Hello{1, 900}))
+	testenv.Golden(t, "welcome-2", AppendWelcome(nil, Welcome{2, 300, "alpha", "not sent"}))
+	for name, w := range map[string]Welcome{"welcome-3": {3, 300, "alpha", "0a"}, "welcome-no-id": {3, 300, "alpha", ""}, "welcome-none": {}} {
+		b := AppendWelcome(nil, w)
+		testenv.Golden(t, name, b)
+		if got, err := DecodeWelcome(b); err != nil || got != w {
+			t.Errorf("%s is read as %+v, %v", name, got, err)
+		}
+	}
+}
+
+// BenchmarkLargeStatus is a survey of 10,000 keyspaces with three replicas each.
+func BenchmarkLargeStatus(b *testing.B) {
+	s, voters := statusOfVersion(VersionSurvey), []wire.NodeID{1, 2, 3}
+	for id := range wire.GroupID(10_000) {
+		s.Groups = append(s.Groups, GroupStatus{
+			ID: id, Leader: 1, Term: 3, Commit: 70_000, Applied: 70_000, Voters: voters, Kind: "keyspace", WantedVoters: voters, State: GroupOK,
+			Replicas: []ReplicaStatus{{1, ReplicaOK, 70_000, 0, ""}, {2, ReplicaOK, 70_000, 0, ""}, {3, ReplicaOK, 70_000, 0, ""}},
+		})
+	}
+	reply := &Reply{Kind: ReplyStatus, Status: s}
+	frame := AppendReply(nil, reply)
+	b.Run("append", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			AppendReply(nil, reply)
+		}
+	})
+	b.Run("decode", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			if err := DecodeReply(frame, new(Reply)); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}

@@ -3,6 +3,7 @@ package flotilla
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"sync"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/record"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -74,14 +76,25 @@ func (r *restoreNotes) store(id GroupID, note multiraft.RestoreNote) error {
 	return nil
 }
 
+// restoresRecord is what restoresFile has after its format.
+type restoresRecord struct {
+	Generation wire.Generation
+	Notes      []groupRestoreNote // by rising groups
+}
+
+type groupRestoreNote struct {
+	Group GroupID
+	multiraft.RestoreNote
+}
+
+var restoresCodec record.Codec
+
 func encodeRestoreNotes(notes map[GroupID]multiraft.RestoreNote, generation wire.Generation) []byte {
-	b := wire.AppendUint(wire.AppendUint(wire.AppendArray(make([]byte, crc32.Size), 3), restoresFormat), uint64(generation))
-	b = wire.AppendArray(b, len(notes))
+	file := restoresRecord{Generation: generation}
 	for _, g := range slices.Sorted(maps.Keys(notes)) {
-		n := notes[g]
-		b = wire.AppendUint(wire.AppendUint(wire.AppendUint(wire.AppendArray(b, 4), uint64(g)), uint64(n.Index)), uint64(n.Term))
-		b = wire.AppendBool(b, n.Partial)
+		file.Notes = append(file.Notes, groupRestoreNote{g, notes[g]})
 	}
+	b := restoresCodec.Append(make([]byte, crc32.Size), &file, restoresFormat)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
 	return b
 }
@@ -91,21 +104,16 @@ func decodeRestoreNotes(b []byte, generation wire.Generation) (map[GroupID]multi
 	if len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]) {
 		return nil, errors.New("the checksum differs")
 	}
-	r := wire.NewReader(b[crc32.Size:])
-	if r.Array(3); r.Uint() != restoresFormat {
-		return nil, errors.New("a later version has written them")
+	var file restoresRecord
+	if err := restoresCodec.Unmarshal(b[crc32.Size:], &file, restoresFormat); err != nil {
+		return nil, fmt.Errorf("a later version has written them: %w", err)
 	}
-	if wire.Generation(r.Uint()) != generation {
+	if file.Generation != generation {
 		return nil, nil
 	}
 	notes := map[GroupID]multiraft.RestoreNote{}
-	for range r.ArrayLen(len(b)) {
-		r.Array(4)
-		g := GroupID(r.Uint())
-		notes[g] = multiraft.RestoreNote{Index: Index(r.Uint()), Term: Term(r.Uint()), Partial: r.Bool()}
-	}
-	if err := r.Done(); err != nil {
-		return nil, err
+	for _, n := range file.Notes {
+		notes[n.Group] = n.RestoreNote
 	}
 	return notes, nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/catalog/internal/layout"
 	"flotilla/raft/wire"
 )
 
@@ -15,7 +14,7 @@ type Access struct {
 	// Open lets callers without a certificate in while the keyspace has Auth off.
 	Open bool
 	// Authorities are those whose client certificates the keyspace accepts, sorted and distinct.
-	Authorities []Authority
+	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
 // Authority is the certificate of an authority, in DER. The catalog never parses it, because replicas that were built with different
@@ -46,13 +45,13 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 // limit: MaxAuthorities or MaxTrustBytes.
 type Trust struct {
 	ID          wire.GroupID
-	Authorities []Authority
+	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
 // Distrust takes the authorities with these fingerprints from a keyspace. Without a fingerprint it takes all.
 type Distrust struct {
 	ID           wire.GroupID
-	Fingerprints [][32]byte
+	Fingerprints [][32]byte `max:"authorities"`
 }
 
 // SetOpen sets Access.Open of a keyspace.
@@ -140,16 +139,4 @@ func validAccess(s *View) error {
 		}
 	}
 	return nil
-}
-
-func accessField(a *Access) layout.Field {
-	return layout.Array(layout.Bool(&a.Open), layout.List(&a.Authorities, MaxAuthorities, authorityField)).
-		Optional("access", func() bool { return !a.IsZero() })
-}
-
-func authorityField(a *Authority) layout.Field {
-	return layout.Field{
-		Append: func(dst []byte) []byte { return wire.AppendBytes(dst, []byte(*a)) },
-		Read:   func(r *wire.Reader) { *a = Authority(r.Bytes()) },
-	}.Checked("certificate of an authority", func() bool { return *a != "" && len(*a) <= MaxAuthorityBytes })
 }

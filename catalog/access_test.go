@@ -75,7 +75,7 @@ func TestStoredAccess(t *testing.T) {
 			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 		}
 	}
-	record := groupField(&Group{Name: "a", Access: Access{true, []Authority{"x"}}}).Append(nil)
+	record := codec.Marshal(&Group{Name: "a", Access: Access{true, []Authority{"x"}}})
 	if !bytes.HasSuffix(record, []byte("\xa1a\xc2\x92\xc3\x91\xc4\x01x")) {
 		t.Errorf("a group is written as %q", record)
 	}

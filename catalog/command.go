@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/catalog/internal/layout"
-	"flotilla/internal/assert"
 	"flotilla/raft/wire"
 )
 
@@ -49,7 +47,7 @@ const (
 )
 
 // readers has the function that decodes each kind.
-var readers = map[uint64]func(*wire.Reader, uint64) (Change, int){
+var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindEpochBump: read[EpochBump], kindAssignShards: read[AssignShards],
 	kindListNode: read[ListNode], kindRegisterNode: read[RegisterNode], kindSetNodeState: read[SetNodeState],
 	kindAdmitNode: read[AdmitNode], kindReplaceNode: read[ReplaceNode], kindMoveNode: read[MoveNode],
@@ -106,89 +104,34 @@ func ParseChange(b []byte) (Change, error) {
 	if version != commandVersion || readers[kind] == nil {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
-	change, want := readers[kind](r, kind)
+	change := readers[kind](r, fields-2)
+	if len(b) > wire.MaxEntryData {
+		r.Fail("command", wire.ErrLimit)
+	}
+	if hasName(change) != (kind == kindCreateKeyspace || kind == kindImportKeyspace) {
+		r.Fail("name of a keyspace", wire.ErrInvalid)
+	}
 	if err := r.Done(); err != nil {
 		return nil, err
-	}
-	if fields != 2+want {
-		return nil, fmt.Errorf("%w: kind %d with %d fields", errUnknownCommand, kind, fields)
 	}
 	return change, nil
 }
 
 // appendChange appends the command that c points to.
 func appendChange(dst []byte, kind uint64, c Change) []byte {
-	header := []layout.Field{layout.Uint(new(uint64(commandVersion))), layout.Uint(&kind)}
-	return layout.Array(append(header, fieldsOf(c)...)...).Append(dst)
+	return codec.Append(dst, c, commandVersion, kind)
 }
 
-// read reads the fields of a command and returns how many they are.
-func read[C Change](r *wire.Reader, kind uint64) (Change, int) {
+// read reads a command that has so many fields. Its texts may be of any length: apply refuses a long one.
+func read[C Change](r *wire.Reader, fields int) Change {
 	var c C
-	fields := fieldsOf(&c)
-	if kind == kindCreateGroup || kind == kindBeginImport {
-		fields = fields[:len(fields)-1] // only the kinds for keyspaces have the name
-	}
-	for _, f := range fields {
-		f.Read(r)
-	}
-	return c, len(fields)
+	codec.ReadFields(r, &c, fields)
+	return c
 }
 
-// fieldsOf returns the encoding of the command that c points to.
-func fieldsOf(c any) []layout.Field {
-	type fields = []layout.Field
-	text := func(p *string) layout.Field { return layout.Text(p, wire.MaxEntryData) } // apply refuses a long one
-	switch c := c.(type) {
-	case *EpochBump:
-		return fields{layout.Number(&c.Term)}
-	case *ListNode:
-		return fields{layout.Number(&c.ID), text(&c.Addr)}
-	case *RegisterNode:
-		return fields{layout.Number(&c.ID), layout.Uint(&c.Generation), text(&c.Addr), text(&c.HTTP), text(&c.Version)}
-	case *SetNodeState:
-		return fields{layout.Number(&c.ID), layout.UpTo(&c.State, 0xff), layout.Uint(&c.IfVersion)}
-	case *AdmitNode:
-		return fields{layout.Number(&c.ID), layout.Uint(&c.Generation), layout.Uint(&c.Old), text(&c.Addr), text(&c.HTTP), text(&c.Version)}
-	case *ReplaceNode:
-		return fieldsOf(&c.AdmitNode)
-	case *MoveNode:
-		return fields{layout.Number(&c.ID), text(&c.Addr)}
-	case *CreateGroup:
-		return fields{layout.Number(&c.ID), text(&c.Kind), layout.Nodes(&c.Voters), layout.Nodes(&c.Learners), layout.Number(&c.Leader), nameField(&c.Name)}
-	case *DeleteGroup:
-		return fields{layout.Number(&c.ID)}
-	case *PlaceGroup:
-		return fields{layout.Number(&c.ID), layout.Nodes(&c.Voters), layout.Nodes(&c.Learners), layout.Number(&c.Leader), layout.Uint(&c.IfVersion)}
-	case *ReportMembers:
-		return fields{layout.Number(&c.ID), layout.Members(&c.Members)}
-	case *ReplicaEnded:
-		return fields{layout.Number(&c.ID), layout.Number(&c.Node), layout.Uint(&c.Generation), layout.Number(&c.Index)}
-	case *ReplicaBroken:
-		return fields{layout.Number(&c.ID), layout.Number(&c.Node), layout.Uint(&c.Generation), layout.Number(&c.Since)}
-	case *AssignShards:
-		return fields{layout.List(&c.Claims, maxClaims, claimField), layout.Uint(&c.IfVersion)}
-	case *PutToken:
-		return fields{hashField(&c.Hash), layout.Number(&c.Expires), layout.Number(&c.Now)}
-	case *SpendToken:
-		return fields{hashField(&c.Hash), layout.Number(&c.Now), layout.Number(&c.Node)}
-	case *BeginImport:
-		return fields{text(&c.Kind), layout.Number(&c.Node), layout.Uint(&c.Token), nameField(&c.Name)}
-	case *Upgrade:
-		return fields{layout.Nodes(&c.Seen)}
-	case *Trust:
-		return fields{layout.Number(&c.ID), layout.List(&c.Authorities, MaxAuthorities, authorityField)}
-	case *Distrust:
-		return fields{layout.Number(&c.ID), layout.List(&c.Fingerprints, MaxAuthorities, hashField)}
-	case *SetOpen:
-		return fields{layout.Number(&c.ID), layout.Bool(&c.Open)}
-	case *EndImport:
-		return fields{layout.Number(&c.ID), layout.Uint(&c.Token), layout.Bool(&c.Made)}
-	}
-	assert.That(false, "catalog: %T has no encoding", c)
-	return nil
-}
-
-func claimField(c *Claim) layout.Field {
-	return layout.Array(layout.UpTo(&c.From, wire.Shards), layout.UpTo(&c.To, wire.Shards), layout.Number(&c.Group))
+// hasName reports whether c names a keyspace. It has a kind of its own then, because 0.1 cannot read the name.
+func hasName(c Change) bool {
+	create, _ := c.(CreateGroup)
+	begin, _ := c.(BeginImport)
+	return create.Name != "" || begin.Name != ""
 }

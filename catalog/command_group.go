@@ -14,7 +14,7 @@ type CreateGroup struct {
 	Voters, Learners []wire.NodeID
 	Leader           wire.NodeID
 	// Name makes the group a keyspace. Versions without keyspaces cannot read such a command.
-	Name string
+	Name string `max:"name" record:",optional"`
 }
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are routed to the group. Result.Value
@@ -185,14 +185,14 @@ func (s *View) placeable(g *Group) (Result, bool) {
 
 // Claim gives the shards [From, To) to Group.
 type Claim struct {
-	From, To wire.Shard
+	From, To wire.Shard `max:"shards"`
 	Group    wire.GroupID
 }
 
 // AssignShards moves shards to data groups other than keyspaces. IfVersion, when not 0, is the routing version it was
 // decided on. Result.Value is the routing's version.
 type AssignShards struct {
-	Claims    []Claim
+	Claims    []Claim `max:"claims"`
 	IfVersion uint64
 }
 

@@ -147,7 +147,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 	older.Applied, older.Epoch, older.EpochTerm = 0, 0, 0
 	for name, change := range map[string]func(*bbolt.Bucket){
 		"older progress": func(b *bbolt.Bucket) {
-			must(t, b.Put([]byte(keyProgress), frame(keyProgress, older.record(keyProgress).Append(nil))))
+			must(t, b.Put([]byte(keyProgress), frame(keyProgress, older.appendRecord(nil, keyProgress))))
 		},
 		"lost identity":    func(b *bbolt.Bucket) { must(t, b.Delete([]byte(keyIdentity))) },
 		"lost seal":        func(b *bbolt.Bucket) { must(t, b.Delete([]byte(keySeal))) },

@@ -13,9 +13,7 @@ import (
 type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
-	Kind string
-	// Name is that of a keyspace, and empty for other groups.
-	Name string
+	Kind string `max:"kind"`
 	// Voters and Learners are wanted, Leader is the voter that is wanted to lead, NoNode for any.
 	Voters, Learners []wire.NodeID
 	Leader           wire.NodeID
@@ -24,20 +22,22 @@ type Group struct {
 	// Members are those in effect as the group's leader reported last; Origin before the first report.
 	Members wire.Membership
 	// Since has, for each member added after Origin, the index of the first reported membership that included it. Sorted by node.
-	Since []Since
+	Since []Since `max:"members"`
 	// Lost are members whose disk is gone, sorted: they are taken out before they are placed again.
 	Lost []wire.NodeID
 	// Left are nodes that were removed or reported damage (ReplicaBroken) and may still hold their old replica, sorted by node.
 	// Index is that of the reported membership. A node is not added again before it has deleted that replica (ReplicaEnded).
 	// Otherwise it could hear of its removal late, delete a replica that has voted since its return, and vote again with a new
 	// one. Left is empty for group 0, whose replicas are never deleted.
-	Left []Since
+	Left []Since `max:"nodes"`
 	// Deleted is a tombstone: the id never comes back. All other fields are zero then.
 	Deleted bool
+	// Name is that of a keyspace, and empty for other groups. It stands here because the fields are stored in this order.
+	Name string `max:"name" record:",optional"`
 	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
-	Spreading bool
+	Spreading bool `record:",optional"`
 	// Access is who else may come into a keyspace.
-	Access Access
+	Access Access `record:",optional"`
 }
 
 // Since says that Node became a member not after Index.

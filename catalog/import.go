@@ -12,12 +12,12 @@ import (
 // nor routed to. An abandoned import leaves a tombstone.
 type Import struct {
 	ID   wire.GroupID
-	Kind string
+	Kind string `max:"kind"`
 	Node wire.NodeID
 	// Token identifies the attempt. After a restart the node no longer knows it, and ends the import.
 	Token uint64
 	// Name is reserved for the keyspace that is imported. It is empty for other groups.
-	Name string
+	Name string `max:"name" record:",optional"`
 }
 
 // BeginImport reserves a group's id for an import by an active node. Said twice, with the same Token, it is Unchanged. Result.Value is the id.
@@ -26,7 +26,7 @@ type BeginImport struct {
 	Node  wire.NodeID
 	Token uint64
 	// Name is as in CreateGroup.
-	Name string
+	Name string `max:"name" record:",optional"`
 }
 
 // EndImport ends an import. Made says that the replica is durable and has the whole state. The group then exists, with the

@@ -1,6 +1,11 @@
 package catalog
 
-import "time"
+import (
+	"time"
+
+	"flotilla/internal/record"
+	"flotilla/raft/wire"
+)
 
 // Limits of the catalog. A well-formed command that exceeds one gets a refusal as its result. An encoding that exceeds one fails
 // to parse.
@@ -51,3 +56,9 @@ const (
 	// defaultLockTimeout is how long Open waits for another process to let go of the file.
 	defaultLockTimeout = 2 * time.Second
 )
+
+// codec encodes the commands and the state. Their structs are the format: fields keep their order, and tags name these limits.
+var codec = record.Codec{Limits: record.Limits{
+	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxSpent, "nodes": maxNodes,
+	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
+}}

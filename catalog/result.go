@@ -25,7 +25,7 @@ const (
 	RefusedVersion Outcome = 6
 	// RefusedTerm: the command belongs to another term than the entry that carries it.
 	RefusedTerm Outcome = 7
-	// RefusedInvalid: the command asks for what must not be.
+	// RefusedInvalid: the command is malformed, exceeds a limit or would break an invariant of the catalog.
 	RefusedInvalid Outcome = 8
 	// RefusedQuorum: too few voters of the group would be left.
 	RefusedQuorum Outcome = 9
@@ -59,15 +59,13 @@ type Result struct {
 }
 
 // Append appends r as [outcome, value].
-func (r Result) Append(dst []byte) []byte {
-	return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 2), uint64(r.Outcome)), r.Value)
-}
+func (r Result) Append(dst []byte) []byte { return codec.Append(dst, &r) }
 
 // ParseResult reads what Append appends.
 func ParseResult(b []byte) (Result, error) {
 	r := wire.NewReader(b)
-	r.Array(2)
-	res := Result{Outcome: Outcome(r.UintMax(0xff)), Value: r.Uint()}
+	var res Result
+	codec.Read(r, &res)
 	if r.Err() == nil && (res.Outcome == 0 || res.Outcome > maxOutcome) {
 		r.Fail("outcome", wire.ErrInvalid)
 	}

@@ -15,7 +15,7 @@ func (s *View) AppendShared(dst []byte) []byte {
 	}
 	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), s.formatOr(format))
 	for _, key := range s.sharedRecords() {
-		dst = s.record(key).Append(dst)
+		dst = s.appendRecord(dst, key)
 	}
 	return dst
 }
@@ -37,7 +37,7 @@ func ReadShared(b []byte) (View, error) {
 		r.Fail("shared state", wire.ErrInvalid)
 	}
 	for _, key := range s.sharedRecords() {
-		s.record(key).Read(r)
+		s.readRecord(r, key)
 	}
 	s.Names = namesOf(s.Groups)
 	if err := r.Done(); err != nil {

@@ -25,7 +25,7 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	}
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
 	for _, key := range keys {
-		b = wire.AppendBytes(wire.AppendString(b, key), shared.record(key).Append(nil))
+		b = wire.AppendBytes(wire.AppendString(b, key), shared.appendRecord(nil, key))
 	}
 	if len(b) > MaxState {
 		return 0, fmt.Errorf("the state of group 0 has %d bytes, a snapshot of it %d at most", len(b), MaxState)

@@ -276,7 +276,7 @@ func TestRestoreRefuses(t *testing.T) {
 		refused(name, bytes.NewReader(stateOf(t, &s)))
 	}
 	own := wire.AppendUint(wire.AppendArray(nil, 3), sharedFormat)
-	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), good.record(keyIdentity).Append(nil))
+	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), good.appendRecord(nil, keyIdentity))
 	refused("another node's identity", bytes.NewReader(own))
 	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...)
 	refused("a declared length", bytes.NewReader(bomb))

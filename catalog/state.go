@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/catalog/internal/layout"
+	"flotilla/epoch"
 	"flotilla/internal/assert"
+	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
 
@@ -30,7 +31,7 @@ func (s *View) allRecords() []string {
 }
 
 // stateRecords returns the records of s with all groups in one, as parseState reads them.
-func stateRecords(s *View) records { return recordsWith(s, s.record(keyGroups).Append(nil)) }
+func stateRecords(s *View) records { return recordsWith(s, s.appendRecord(nil, keyGroups)) }
 
 // recordsWith returns the records of s with groups as the body of keyGroups.
 func recordsWith(s *View, groups []byte) records {
@@ -39,7 +40,7 @@ func recordsWith(s *View, groups []byte) records {
 		if key == keyGroups {
 			r[key] = groups
 		} else {
-			r[key] = s.record(key).Append(nil)
+			r[key] = s.appendRecord(nil, key)
 		}
 	}
 	return r
@@ -69,7 +70,9 @@ func understand(r records) (*View, error) {
 		return nil, &CorruptionError{Reason: fmt.Sprintf("it holds %d records, want %d", len(r), len(keys))}
 	}
 	for _, key := range keys {
-		if err := s.record(key).Parse(r[key]); err != nil {
+		in := wire.NewReader(r[key])
+		s.readRecord(in, key)
+		if err := in.Done(); err != nil {
 			return nil, &CorruptionError{Key: key, Reason: "it cannot be understood", Cause: err}
 		}
 	}
@@ -77,83 +80,66 @@ func understand(r records) (*View, error) {
 	return s, nil
 }
 
-// record returns the encoding of the part of s that is stored under key.
-func (s *View) record(key string) layout.Field {
-	switch id := &s.Identity; key {
+// The records that are no field of a View point to the fields that they hold.
+type (
+	nodeRecord struct {
+		Incarnation *wire.Incarnation `max:"number"`
+	}
+	progressRecord struct {
+		Epoch     *epoch.Epoch `max:"number"`
+		EpochTerm *wire.Term
+		Applied   *wire.Index
+	}
+	keyspacesRecord struct {
+		Spent *wire.GroupID `max:"spent"`
+	}
+)
+
+// part returns, for the codec, the part of s that is stored under key.
+func (s *View) part(key string) any {
+	switch key {
 	case keyIdentity:
-		return layout.Array(layout.Fixed("cluster id", id.ClusterID[:]), layout.Text(&id.ClusterName, maxText), layout.Number(&id.NodeID), layout.Uint(&id.Generation))
+		return &s.Identity
 	case keyNode:
-		return layout.Array(layout.Number(&s.Incarnation))
+		return &nodeRecord{&s.Incarnation}
 	case keySettings:
-		return layout.Array(layout.Uint(&s.Settings.Groups), layout.Uint(&s.Settings.Replication))
+		return &s.Settings
 	case keyTopology:
-		return layout.Array(layout.Number(&s.Topology.Version), layout.List(&s.Topology.Nodes, maxNodes, nodeField))
+		return &s.Topology
 	case keyGroups:
-		return layout.List(&s.Groups, maxGroups, groupField)
+		return record.AtMost(maxGroups, &s.Groups)
 	case keyRouting:
-		return layout.Array(layout.Number(&s.Routing.Version), layout.Field{Append: s.Routing.appendShards, Read: s.Routing.readShards})
+		return &s.Routing
 	case keyProgress:
-		return layout.Array(layout.Number(&s.Epoch), layout.Number(&s.EpochTerm), layout.Number(&s.Applied))
+		return &progressRecord{&s.Epoch, &s.EpochTerm, &s.Applied}
 	case keyTokens:
-		return layout.List(&s.Tokens, maxTokens, tokenField)
+		return record.AtMost(maxTokens, &s.Tokens)
 	case keyImports:
-		return layout.List(&s.Imports, maxImports, importField)
+		return record.AtMost(maxImports, &s.Imports)
 	case keyKeyspaces:
-		return layout.Array(layout.UpTo(&s.Spent, maxSpent))
+		return &keyspacesRecord{&s.Spent}
 	}
 	assert.That(key == keyFormat, "catalog: record %q has no encoding", key)
-	return layout.Uint(&s.Format)
+	return &s.Format
 }
 
-func nodeField(n *Node) layout.Field {
-	return layout.Array(layout.Uint(&n.ID), layout.Text(&n.Addr, maxText), layout.Text(&n.HTTP, maxText),
-		layout.Uint(&n.Generation), layout.UpTo(&n.State, 0xff), versionField(n))
-}
-
-// versionField holds Version and Upgraded in one text, which all versions read.
-func versionField(n *Node) layout.Field {
-	return layout.Field{
-		Append: func(dst []byte) []byte { return wire.AppendString(dst, n.Registered()) },
-		Read:   func(r *wire.Reader) { n.register(r.String(maxVersion)) },
+// appendRecord appends the record of key. A node's Version and Upgraded are stored in one text, which all versions read.
+func (s *View) appendRecord(dst []byte, key string) []byte {
+	if key != keyTopology {
+		return codec.Append(dst, s.part(key))
 	}
-}
-
-func groupField(g *Group) layout.Field {
-	since := func(s *Since) layout.Field { return layout.Array(layout.Number(&s.Node), layout.Number(&s.Index)) }
-	return layout.Array(
-		layout.Number(&g.ID), layout.Text(&g.Kind, maxKind), layout.Nodes(&g.Voters), layout.Nodes(&g.Learners), layout.Number(&g.Leader),
-		layout.Members(&g.Origin), layout.Members(&g.Members),
-		layout.List(&g.Since, wire.MaxMembers, since), layout.Nodes(&g.Lost), layout.List(&g.Left, maxNodes, since), layout.Bool(&g.Deleted),
-		nameField(&g.Name), layout.Bool(&g.Spreading).Optional("spreading", func() bool { return g.Spreading }), accessField(&g.Access),
-	)
-}
-
-func importField(i *Import) layout.Field {
-	return layout.Array(layout.Number(&i.ID), layout.Text(&i.Kind, maxKind), layout.Number(&i.Node), layout.Uint(&i.Token), nameField(&i.Name))
-}
-
-// nameField is the name of a keyspace. Without a name, the encoding is one that all versions read.
-func nameField(name *string) layout.Field {
-	return layout.Text(name, maxName).Optional("name", func() bool { return *name != "" })
-}
-
-func tokenField(t *Token) layout.Field {
-	return layout.Array(hashField(&t.Hash), layout.Number(&t.Expires))
-}
-
-func hashField(hash *[32]byte) layout.Field { return layout.Fixed("hash of a token", hash[:]) }
-
-func (r *Routing) appendShards(b []byte) []byte {
-	b = wire.AppendArray(b, wire.Shards)
-	for _, g := range r.Shards {
-		b = wire.AppendUint(b, uint64(g))
+	nodes := slices.Clone(s.Topology.Nodes)
+	for i := range nodes {
+		nodes[i].Version = nodes[i].Registered()
 	}
-	return b
+	return codec.Append(dst, &Topology{Version: s.Topology.Version, Nodes: nodes})
 }
 
-func (r *Routing) readShards(in *wire.Reader) {
-	in.Array(wire.Shards)
-	for i := range r.Shards {
-		r.Shards[i] = wire.GroupID(in.Uint())
+// readRecord reads what appendRecord appends. That part of s must be zero.
+func (s *View) readRecord(r *wire.Reader, key string) {
+	if codec.Read(r, s.part(key)); key == keyTopology {
+		for i, n := range s.Topology.Nodes {
+			s.Topology.Nodes[i].register(n.Version)
+		}
 	}
 }

@@ -45,11 +45,11 @@ func (s stored) updateTo(was, now *View) update {
 	for g := range now.ChangedSince(was) {
 		key := groupKey(g.ID)
 		if old, found := was.FindGroup(g.ID); found {
-			u.sum -= uint64(checksum(key, groupField(&old).Append(nil)))
+			u.sum -= uint64(checksum(key, codec.Marshal(&old)))
 		} else {
 			count++
 		}
-		u.groups[key] = groupField(g).Append(nil)
+		u.groups[key] = codec.Marshal(g)
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 	if count != len(now.Groups) { // a restored state lacks a group

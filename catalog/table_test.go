@@ -40,7 +40,7 @@ func TestOnlyChangedGroupsAreWritten(t *testing.T) {
 // A field that equal overlooked would never reach the disk.
 func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	members, since := wire.Membership{Index: 1}, []Since{{1, 1}}
-	full := reflect.ValueOf(Group{1, "k", "name", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true, true, Access{Open: true}})
+	full := reflect.ValueOf(Group{1, "k", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true, "name", true, Access{Open: true}})
 	for i := range full.NumField() {
 		var g Group
 		if reflect.ValueOf(&g).Elem().Field(i).Set(full.Field(i)); g.equal(&Group{}) {
@@ -79,7 +79,7 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 	file, s := fileOf(t)
 	put := func(g Group) func(*bbolt.Tx) error {
 		return func(tx *bbolt.Tx) error {
-			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), groupField(&g).Append(nil)))
+			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), codec.Marshal(&g)))
 		}
 	}
 	other := s.Groups[1]

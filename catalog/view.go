@@ -12,7 +12,7 @@ import (
 // Identity identifies the node, its cluster and its data directory. It is written once.
 type Identity struct {
 	ClusterID   wire.ClusterID
-	ClusterName string
+	ClusterName string `max:"text"`
 	NodeID      wire.NodeID
 	// Generation is the data directory's own identity, not 0.
 	Generation wire.Generation
@@ -56,20 +56,20 @@ func (s NodeState) String() string {
 type Node struct {
 	ID wire.NodeID
 	// Addr is what peers and native clients dial, HTTP the base of its HTTP API; host:port, HTTP may be empty.
-	Addr, HTTP string
+	Addr, HTTP string `max:"text"`
 	// Generation is that of the first data directory that registered; 0 before.
 	Generation wire.Generation
 	State      NodeState
 	// Version is the program version that the node last registered; may be empty.
-	Version string
+	Version string `max:"version"`
 	// Upgraded says that this program is later than version 0.2.
-	Upgraded bool
+	Upgraded bool `record:"-"`
 }
 
 // Topology is the list of nodes, sorted by id. Version rises by one with each change.
 type Topology struct {
-	Version uint64
-	Nodes   []Node
+	Version uint64 `max:"number"`
+	Nodes   []Node `max:"nodes"`
 }
 
 // Find returns the node with id.
@@ -87,7 +87,7 @@ func (t *Topology) search(id wire.NodeID) (int, bool) {
 
 // Routing maps each shard to a group. Version rises by one with each change.
 type Routing struct {
-	Version uint64
+	Version uint64 `max:"number"`
 	Shards  [wire.Shards]wire.GroupID
 }
 
@@ -167,11 +167,11 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 func (s *View) Digest() uint32 {
 	var b []byte
 	for _, key := range []string{keySettings, keyTopology, keyGroups, keyRouting, keyTokens, keyImports} {
-		b = s.record(key).Append(b)
+		b = s.appendRecord(b, key)
 	}
 	b = wire.AppendUint(wire.AppendUint(b, uint64(s.Epoch)), uint64(s.EpochTerm))
 	if s.UsesKeyspaces {
-		b = s.record(keyKeyspaces).Append(b)
+		b = s.appendRecord(b, keyKeyspaces)
 	}
 	if s.Upgraded {
 		b = wire.AppendUint(b, formatUpgraded)

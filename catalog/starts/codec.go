@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
 
@@ -19,17 +20,27 @@ var ErrDamaged = errors.New("the record of starts is damaged")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// stored is a Record as its file has it, after the format.
+type stored struct {
+	Reverted string
+	Own      []wire.Start `max:"own"`
+	Peers    []peerStart  // by rising ids
+}
+
+type peerStart struct {
+	Node  wire.NodeID
+	Start wire.Start
+}
+
+var codec = record.Codec{Limits: record.Limits{"own": maxOwn}}
+
 // Encode returns r as it is stored.
 func (r *Record) Encode() []byte {
-	b := wire.AppendUint(wire.AppendArray(make([]byte, crc32.Size), 4), format)
-	b = wire.AppendArray(wire.AppendString(b, r.reverted), len(r.own))
-	for _, s := range r.own {
-		b = wire.AppendStart(b, s)
-	}
-	b = wire.AppendArray(b, len(r.peers))
+	s := stored{Reverted: r.reverted, Own: r.own}
 	for _, id := range slices.Sorted(maps.Keys(r.peers)) {
-		b = wire.AppendStart(wire.AppendUint(wire.AppendArray(b, 2), uint64(id)), r.peers[id])
+		s.Peers = append(s.Peers, peerStart{id, r.peers[id]})
 	}
+	b := codec.Append(make([]byte, crc32.Size), &s, format)
 	binary.BigEndian.PutUint32(b, crc32.Checksum(b[crc32.Size:], castagnoli))
 	return b
 }
@@ -40,20 +51,18 @@ func Decode(b []byte) (Record, error) {
 		return Record{}, fmt.Errorf("%w: checksum differs", ErrDamaged)
 	}
 	in := wire.NewReader(b[crc32.Size:])
-	in.ArrayLen(len(b))
+	fields := in.ArrayLen(len(b))
 	if found := in.Uint(); found != format && in.Err() == nil {
 		return Record{}, fmt.Errorf("the record of starts has format %d, this version reads %d", found, format)
 	}
-	r := Record{reverted: in.String(len(b))}
-	for range in.ArrayLen(maxOwn) {
-		r.own = append(r.own, wire.ReadStart(in))
-	}
-	for range in.ArrayLen(len(b)) {
-		in.Array(2)
-		r.Note(wire.NodeID(in.Uint()), wire.ReadStart(in))
-	}
+	var s stored
+	codec.ReadFields(in, &s, fields-1)
 	if err := in.Done(); err != nil {
 		return Record{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	r := Record{reverted: s.Reverted, own: s.Own}
+	for _, peer := range s.Peers {
+		r.Note(peer.Node, peer.Start)
 	}
 	return r, nil
 }

@@ -21,7 +21,7 @@ func TestGoldenJoining(t *testing.T) {
 		"certify":       (&certify{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
 		"certify-empty": (&certify{Secret: []byte{}}).append(nil),
 		"admitted":      welcome.append(nil),
-		"certified":     (&certified{Certificate: []byte("c")}).field().Append(nil),
+		"certified":     codec.Marshal(&certified{Certificate: []byte("c")}, joinVersion),
 	} {
 		testenv.Golden(t, name, b)
 	}

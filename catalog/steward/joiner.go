@@ -97,7 +97,7 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certified, 
 		if err != nil {
 			return err
 		}
-		return c.field().Parse(reply)
+		return codec.Unmarshal(reply, &c, joinVersion)
 	})
 	if err != nil {
 		return c, fmt.Errorf("ask for a certificate of node %d: %w", j.Node, err)

@@ -24,7 +24,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	if view.Bars(q.Version) {
 		return nil, errNeedsUpgrade
 	}
-	done := wire.AppendString(wire.AppendUint(wire.AppendArray(nil, 2), joinVersion), n.Addr)
+	done := codec.Marshal(&replaced{n.Addr}, joinVersion)
 	if n.Generation == q.Generation {
 		return done, nil
 	}
@@ -107,18 +107,15 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 // withAddressOf returns view with the node's registered address from the reply to a replace, if the reply has one. A view from
 // before a move would have the node join under its old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
-	r := wire.NewReader(reply)
-	r.Array(2)
-	r.Uint()
-	addr := r.String(maxText)
-	if dialable(addr) != nil {
+	var answer replaced
+	if codec.Unmarshal(reply, &answer, joinVersion) != nil || dialable(answer.Addr) != nil {
 		return view
 	}
 	moved := *view
 	moved.Topology.Nodes = slices.Clone(view.Topology.Nodes)
 	for i := range moved.Topology.Nodes {
 		if n := &moved.Topology.Nodes[i]; n.ID == view.Identity.NodeID {
-			n.Addr = addr
+			n.Addr = answer.Addr
 		}
 	}
 	return &moved

@@ -1,10 +1,8 @@
 package steward
 
 import (
-	"slices"
-
 	"flotilla/catalog"
-	"flotilla/catalog/internal/layout"
+	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
 
@@ -20,13 +18,15 @@ const (
 	kindAdmitWithKeyspaces = 4
 )
 
+var codec = record.Codec{Limits: record.Limits{"text": maxText}}
+
 // admit asks that a node with a certificate be taken into the cluster.
 type admit struct {
 	Node          wire.NodeID
 	Generation    wire.Generation
-	Addr, Version string
+	Addr, Version string `max:"text"`
 	// Keyspaces says that the node hosts keyspaces.
-	Keyspaces bool
+	Keyspaces bool `record:"-"`
 }
 
 // replace asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
@@ -42,83 +42,58 @@ type certify struct {
 // admitted is the answer to admit: everything that the node begins with.
 type admitted struct {
 	ClusterID wire.ClusterID
-	Cluster   string
-	Base      Base
-	View      catalog.View
+	Cluster   string `max:"text"`
+	Base
+	// Shared is the encoding of View, while the answer is written or read.
+	Shared []byte
+	View   catalog.View `record:"-"`
 }
 
 // certified is the answer to certify, both PEM.
 type certified struct{ Certificate, Authority []byte }
 
+// replaced is the answer to replace: the address under which the node is registered.
+type replaced struct {
+	Addr string `max:"text"`
+}
+
 func (q *admit) append(dst []byte) []byte {
 	if q.Keyspaces {
-		return q.appendAs(dst, kindAdmitWithKeyspaces)
+		return codec.Append(dst, q, joinVersion, kindAdmitWithKeyspaces)
 	}
-	return q.appendAs(dst, kindAdmit)
+	return codec.Append(dst, q, joinVersion, kindAdmit)
 }
 
-func (q *replace) append(dst []byte) []byte { return (*admit)(q).appendAs(dst, kindReplace) }
+func (q *replace) append(dst []byte) []byte { return codec.Append(dst, q, joinVersion, kindReplace) }
 
-func (q *admit) appendAs(dst []byte, kind uint64) []byte {
-	dst = wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 6), joinVersion), kind)
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Node)), uint64(q.Generation))
-	return wire.AppendString(wire.AppendString(dst, q.Addr), q.Version)
-}
+func (q *certify) append(dst []byte) []byte { return codec.Append(dst, q, joinVersion, kindCertify) }
 
-func (q *certify) append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, 5), joinVersion), kindCertify)
-	dst = wire.AppendUint(dst, uint64(q.Node))
-	return wire.AppendBytes(wire.AppendBytes(dst, q.Secret), q.CSR)
-}
-
-// readRequest reads an *admit, *replace or *certify. What it returns aliases b.
-func readRequest(b []byte) (any, error) {
+// readRequest reads an *admit, *replace or *certify.
+func readRequest(b []byte) (q any, err error) {
 	r := wire.NewReader(b)
 	fields, version, kind := r.ArrayLen(maxText), r.Uint(), r.Uint()
-	node := func() wire.NodeID { return wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))) }
-	switch {
-	case version == joinVersion && (kind == kindAdmit || kind == kindAdmitWithKeyspaces || kind == kindReplace) && fields == 6:
-		q := &admit{Node: node(), Generation: wire.Generation(r.Uint()), Addr: r.String(maxText), Version: r.String(maxText)}
-		q.Keyspaces = kind == kindAdmitWithKeyspaces
-		if kind == kindReplace {
-			return (*replace)(q), r.Done()
-		}
-		return q, r.Done()
-	case version == joinVersion && kind == kindCertify && fields == 5:
-		q := &certify{Node: node(), Secret: r.Bytes(), CSR: r.Bytes()}
-		return q, r.Done()
+	q = map[uint64]any{
+		kindAdmit: &admit{}, kindAdmitWithKeyspaces: &admit{Keyspaces: true}, kindReplace: &replace{}, kindCertify: &certify{},
+	}[kind]
+	if q == nil || version != joinVersion {
+		r.Fail("join request", wire.ErrInvalid)
+		return nil, r.Err()
 	}
-	r.Fail("join request", wire.ErrInvalid)
-	return nil, r.Done()
+	codec.ReadFields(r, q, fields-2)
+	return q, r.Done()
 }
 
-// replyField is the encoding of a reply: joinVersion, then fields.
-func replyField(fields ...layout.Field) layout.Field {
-	version := uint64(joinVersion)
-	first := layout.Number(&version).Checked("version of the reply", func() bool { return version == joinVersion })
-	return layout.Array(slices.Insert(fields, 0, first)...)
-}
-
-// field is the encoding of a, with shared in place of its View.
-func (a *admitted) field(shared *[]byte) layout.Field {
-	return replyField(layout.Fixed("cluster id", a.ClusterID[:]), layout.Text(&a.Cluster, maxText),
-		layout.Number(&a.Base.Index), layout.Number(&a.Base.Term), layout.Members(&a.Base.Members), layout.Bytes(shared))
-}
-
-func (a *admitted) append(dst []byte) []byte {
-	return a.field(new(a.View.AppendShared(nil))).Append(dst)
+func (a admitted) append(dst []byte) []byte {
+	a.Shared = a.View.AppendShared(nil)
+	return codec.Append(dst, &a, joinVersion)
 }
 
 func readAdmitted(b []byte) (*admitted, error) {
 	var a admitted
-	var shared []byte
-	err := a.field(&shared).Parse(b)
+	err := codec.Unmarshal(b, &a, joinVersion)
 	if err == nil {
-		a.View, err = catalog.ReadShared(shared)
+		a.View, err = catalog.ReadShared(a.Shared)
 	}
+	a.Shared = nil
 	return &a, err
-}
-
-func (c *certified) field() layout.Field {
-	return replyField(layout.Bytes(&c.Certificate), layout.Bytes(&c.Authority))
 }

@@ -79,7 +79,7 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 	}
 	c := certified{Certificate: []byte("a"), Authority: []byte("b")}
 	back := &certified{}
-	err = back.field().Parse(c.field().Append(nil))
+	err = codec.Unmarshal(codec.Marshal(&c, joinVersion), back, joinVersion)
 	if diff := cmp.Diff(&c, back); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
@@ -129,16 +129,19 @@ func TestStoredAdmitRequests(t *testing.T) {
 }
 
 func TestStoredReplies(t *testing.T) {
-	a := admitted{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}}
-	if got := a.field(new([]byte("s"))).Append(nil); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
+	a := admitted{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}, Shared: []byte("s")}
+	if got := codec.Marshal(&a, joinVersion); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
 		t.Errorf("admitted is written as %q", got)
 	}
+	if got := codec.Marshal(&replaced{"n:7"}, joinVersion); string(got) != "\x92\x01\xa3n:7" {
+		t.Errorf("replaced is written as %q", got)
+	}
 	c := certified{Certificate: []byte("c"), Authority: []byte("a")}
-	got := c.field().Append(nil)
+	got := codec.Marshal(&c, joinVersion)
 	if string(got) != "\x93\x01\xc4\x01c\xc4\x01a" {
 		t.Errorf("certified is written as %q", got)
 	}
-	if got[1]++; c.field().Parse(got) == nil {
+	if got[1]++; codec.Unmarshal(got, new(certified), joinVersion) == nil {
 		t.Error("a reply of another version was read")
 	}
 }

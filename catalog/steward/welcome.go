@@ -214,5 +214,5 @@ func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 		return nil, errNoToken
 	}
 	c := certified{Certificate: cert, Authority: ca.PEM()}
-	return c.field().Append(nil), nil
+	return codec.Marshal(&c, joinVersion), nil
 }

@@ -97,7 +97,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 		return err
 	}
 	var got certified
-	err = got.field().Parse(reply)
+	err = codec.Unmarshal(reply, &got, joinVersion)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +242,7 @@ func TestRefusalsOfMembers(t *testing.T) {
 				says := row.says[addr]
 				err := says[min(asked[addr], len(says)-1)]
 				asked[addr]++
-				return yes.field().Append(nil), err
+				return codec.Marshal(&yes, joinVersion), err
 			}}
 			_, err := j.certify(t.Context(), []byte("secret"), nil)
 			if !errors.Is(err, row.want) || slices.Max([]int{asked["a"], asked["b"]}) != row.rounds {

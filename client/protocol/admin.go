@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"cmp"
-	"math"
 
 	"flotilla/raft/wire"
 )
@@ -74,19 +73,6 @@ type Admin struct {
 	Op     AdminOp
 	Node   wire.NodeID
 	Group  wire.GroupID
-	Text   string
-	Voters []wire.NodeID
-}
-
-func appendAdmin(dst []byte, a *Admin) []byte {
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(a.Op)), uint64(a.Node))
-	dst = wire.AppendString(wire.AppendUint(dst, uint64(a.Group)), cut(a.Text))
-	return wire.AppendNodes(dst, a.Voters)
-}
-
-func readAdmin(r *wire.Reader) Admin {
-	return Admin{
-		Op: AdminOp(r.UintMax(math.MaxUint8)), Node: wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))),
-		Group: wire.GroupID(r.UintMax(wire.MaxNumber)), Text: r.String(MaxTextBytes), Voters: readNodes(r),
-	}
+	Text   string        `cut:"text"`
+	Voters []wire.NodeID `max:"replicas"`
 }

@@ -47,7 +47,8 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
-// appendFigures appends the totals and up to limit keyspaces of s.
+// appendFigures appends the totals and up to limit keyspaces of s. No struct has this layout: a field in the middle of the totals
+// comes and goes, and decides on the length of every row.
 func appendFigures(dst []byte, s *Status, limit int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11

@@ -1,11 +1,5 @@
 package protocol
 
-import (
-	"math"
-
-	"flotilla/raft/wire"
-)
-
 // KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
 type KeyspaceOp uint8
 
@@ -44,16 +38,7 @@ func (op KeyspaceOp) hasValue() bool { return op == KeyspaceTrust || op == Keysp
 // Keyspace holds the operation and arguments of a KindKeyspace request.
 type Keyspace struct {
 	Op   KeyspaceOp
-	Name string
+	Name string `cut:"text"`
 	// Quota is in bytes, for KeyspaceQuota and KeyspaceImport. An import takes 0 for the default.
-	Quota int64
-}
-
-func appendKeyspaceRequest(dst []byte, k *Keyspace) []byte {
-	dst = wire.AppendString(wire.AppendUint(dst, uint64(k.Op)), cut(k.Name))
-	return wire.AppendUint(dst, uint64(k.Quota))
-}
-
-func readKeyspaceRequest(r *wire.Reader) Keyspace {
-	return Keyspace{Op: KeyspaceOp(r.UintMax(math.MaxUint8)), Name: r.String(MaxTextBytes), Quota: int64(r.Uint())}
+	Quota int64 `max:"any"`
 }

@@ -1,6 +1,10 @@
 package protocol
 
-import "time"
+import (
+	"time"
+
+	"flotilla/internal/record"
+)
 
 // Limits of the native client protocol, with the reason of each.
 const (
@@ -32,3 +36,9 @@ const (
 	// spareBytes bounds the buffers a Writer keeps for the next batch.
 	spareBytes = 1 << 20
 )
+
+// codec encodes the structs of this package that are records. Their tags name these limits.
+var codec = record.Codec{Limits: record.Limits{
+	"text": MaxTextBytes, "nodes": MaxNodes, "groups": MaxGroups, "hosted": 2 * MaxGroups, "replicas": MaxReplicas,
+	"transfers": MaxTransfers, "findings": MaxFindings, "seconds": maxSeconds,
+}}

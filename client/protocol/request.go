@@ -88,9 +88,9 @@ func AppendRequest(dst []byte, q *Request) []byte {
 		dst = wire.AppendBytes(wire.AppendBytes(dst, q.Key), q.After)
 		dst = wire.AppendUint(dst, uint64(max(q.Limit, 0)))
 	case KindAdmin:
-		dst = appendAdmin(dst, &q.Admin)
+		dst = codec.AppendFields(dst, new(q.Admin))
 	case KindKeyspace:
-		if dst = appendKeyspaceRequest(dst, &q.Keyspace); q.Keyspace.Op.hasValue() {
+		if dst = codec.AppendFields(dst, new(q.Keyspace)); q.Keyspace.Op.hasValue() {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
 	case KindPiece:
@@ -147,9 +147,9 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Key, q.After = r.Bytes(), r.Bytes()
 		q.Limit = int(min(r.Uint(), MaxPageItems))
 	case KindAdmin:
-		q.Admin = readAdmin(&r)
+		q.Admin = readFields[Admin](&r, 5)
 	case KindKeyspace:
-		if q.Keyspace = readKeyspaceRequest(&r); q.Keyspace.Op.hasValue() {
+		if q.Keyspace = readFields[Keyspace](&r, 3); q.Keyspace.Op.hasValue() {
 			q.Value = r.Bytes()
 		}
 		if n != q.length() {
@@ -164,4 +164,11 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Session = SessionID(r.Uint())
 	}
 	return r.Done()
+}
+
+// readFields reads the n fields of a T. The codec gets a copy, here and in AppendRequest, because a pointer into the Request would
+// move every Request to the heap.
+func readFields[T any](r *wire.Reader, n int) (v T) {
+	codec.ReadFields(r, &v, n)
+	return v
 }

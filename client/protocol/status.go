@@ -1,53 +1,56 @@
 package protocol
 
-import "flotilla/raft/wire"
+import (
+	"flotilla/internal/record"
+	"flotilla/raft/wire"
+)
 
 // Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json"; slices are never null there.
 //
 // A survey merges the reports of all nodes in reach. A plain status is what one node knows, and lacks the fields tagged omitzero.
 // In both, Epoch, Node and Transfers are those of the node that answered.
 type Status struct {
-	Cluster   string `json:"cluster"`
-	ClusterID string `json:"cluster_id"`
+	Cluster   string `json:"cluster" cut:"text"`
+	ClusterID string `json:"cluster_id" cut:"text"`
 	Epoch     uint64 `json:"epoch"`
 	// Node is the node that answered.
 	Node wire.NodeID `json:"node"`
 	// Verdict follows from the Findings, which are sorted worst first. It is "" in a plain status.
-	Verdict  string        `json:"verdict,omitzero"`
-	Findings []Finding     `json:"findings,omitzero"`
-	Summary  Summary       `json:"summary,omitzero"`
-	Nodes    []NodeStatus  `json:"nodes"`
-	Groups   []GroupStatus `json:"groups"`
+	Verdict  string        `json:"verdict,omitzero" record:"-"`
+	Findings []Finding     `json:"findings,omitzero" record:"-"`
+	Summary  Summary       `json:"summary,omitzero" record:"-"`
+	Nodes    []NodeStatus  `json:"nodes" max:"nodes"`
+	Groups   []GroupStatus `json:"groups" max:"groups"`
 	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not fit a frame.
 	// Both fields are encoded only if the totals count a keyspace, which needs VersionKeyspaces.
-	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero"`
-	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero"`
+	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero" record:"-"`
+	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero" record:"-"`
 	// Traffic has the last two minutes, oldest second first. A survey has it only at /v1/status?traffic.
-	Traffic []Second `json:"traffic,omitzero"`
+	Traffic []Second `json:"traffic,omitzero" record:"-"`
 	// AllTransfers are the transfers between any nodes, each once.
-	AllTransfers []NodeTransfer `json:"all_transfers,omitzero"`
+	AllTransfers []NodeTransfer `json:"all_transfers,omitzero" record:"-"`
 	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not encoded, as clients below
 	// VersionTransfers require.
-	Transfers []TransferStatus `json:"transfers"`
+	Transfers []TransferStatus `json:"transfers" record:"-"`
 }
 
 // NodeStatus describes one node.
 type NodeStatus struct {
 	ID      wire.NodeID `json:"id"`
-	Address string      `json:"address"`
-	State   string      `json:"state"`
-	Version string      `json:"version"`
+	Address string      `json:"address" cut:"text"`
+	State   string      `json:"state" cut:"text"`
+	Version string      `json:"version" cut:"text"`
 	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as the answering node knows.
-	Replicas int `json:"replicas"`
-	Leads    int `json:"leads"`
+	Replicas int `json:"replicas" max:"hosted"`
+	Leads    int `json:"leads" max:"hosted"`
 	// IDText is ID in decimal, for readers of JSON that round numbers above 2^53.
-	IDText string `json:"id_text,omitzero"`
+	IDText string `json:"id_text,omitzero" record:"-"`
 	// HTTP is where others find its HTTP listener, "" if they cannot.
-	HTTP string `json:"http,omitzero"`
+	HTTP string `json:"http,omitzero" record:"-"`
 	// Reached says that some node is connected to it, whatever its State.
-	Reached bool `json:"reached,omitzero"`
+	Reached bool `json:"reached,omitzero" record:"-"`
 	// Report is nil if the node gave none, or is too old to give one.
-	Report *NodeReport `json:"report,omitzero"`
+	Report *NodeReport `json:"report,omitzero" record:"-"`
 }
 
 // GroupStatus describes one group; Leader is 0 when none is known. If the answering node is a member, Commit and Applied are those
@@ -58,25 +61,25 @@ type GroupStatus struct {
 	Term     wire.Term     `json:"term"`
 	Commit   wire.Index    `json:"commit"`
 	Applied  wire.Index    `json:"applied"`
-	Voters   []wire.NodeID `json:"voters"`
-	Learners []wire.NodeID `json:"learners"`
+	Voters   []wire.NodeID `json:"voters" max:"replicas"`
+	Learners []wire.NodeID `json:"learners" max:"replicas"`
 	// Kind names the state machine, "" for the default one.
-	Kind string `json:"kind"`
+	Kind string `json:"kind" cut:"text"`
 	// WantedVoters and WantedLearners are where placement wants replicas, Preferred the voter that is to lead, 0 for any.
-	WantedVoters   []wire.NodeID `json:"wanted_voters"`
-	WantedLearners []wire.NodeID `json:"wanted_learners"`
+	WantedVoters   []wire.NodeID `json:"wanted_voters" max:"replicas"`
+	WantedLearners []wire.NodeID `json:"wanted_learners" max:"replicas"`
 	Preferred      wire.NodeID   `json:"preferred"`
 	// Moving says that replicas are on their way to where they are wanted.
 	Moving bool `json:"moving"`
 	// LeaderText is Leader in decimal, like NodeStatus.IDText.
-	LeaderText string `json:"leader_text,omitzero"`
+	LeaderText string `json:"leader_text,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
-	State string `json:"state,omitzero"`
+	State string `json:"state,omitzero" record:"-"`
 	// VotersDue is how many working voters the group should have, and Short how many of them it lacks.
-	VotersDue int `json:"voters_due,omitzero"`
-	Short     int `json:"short,omitzero"`
+	VotersDue int `json:"voters_due,omitzero" record:"-"`
+	Short     int `json:"short,omitzero" record:"-"`
 	// Replicas has the voters, then the learners. The native protocol leaves them out if the status would not fit a frame.
-	Replicas []ReplicaStatus `json:"replicas,omitzero"`
+	Replicas []ReplicaStatus `json:"replicas,omitzero" record:"-"`
 }
 
 // TransferStatus describes a snapshot transfer in progress.
@@ -84,7 +87,7 @@ type TransferStatus struct {
 	Group wire.GroupID `json:"group"`
 	Peer  wire.NodeID  `json:"peer"`
 	// Direction is "out" on the way to Peer, "in" on the way from it.
-	Direction string     `json:"direction"`
+	Direction string     `json:"direction" cut:"text"`
 	Index     wire.Index `json:"index"`
 	// BytesDone is how much is durable at the receiver. BytesBefore is how much was when the transfer began, ElapsedMS milliseconds
 	// ago. BytesTotal is 0 while unknown.
@@ -130,6 +133,8 @@ func orEmpty[T any](list []T) []T {
 	return list
 }
 
+// appendStatus appends the fields of version 1, which are those without the tag record:"-", and then what later versions have
+// added: transfers, survey and figures.
 func appendStatus(dst []byte, s *Status) []byte {
 	start, size := len(dst), 6
 	switch {
@@ -140,27 +145,9 @@ func appendStatus(dst []byte, s *Status) []byte {
 	case s.Transfers != nil:
 		size = 7
 	}
-	dst = wire.AppendString(wire.AppendArray(dst, size), cut(s.Cluster))
-	dst = wire.AppendString(dst, cut(s.ClusterID))
-	dst = wire.AppendUint(dst, s.Epoch)
-	dst = wire.AppendUint(dst, uint64(s.Node))
-	dst = appendList(dst, s.Nodes, len(s.Nodes), 6, func(dst []byte, n *NodeStatus) []byte {
-		dst = wire.AppendUint(dst, uint64(n.ID))
-		dst = wire.AppendString(dst, cut(n.Address))
-		dst = wire.AppendString(wire.AppendString(dst, cut(n.State)), cut(n.Version))
-		return appendCounts(dst, int64(n.Replicas), int64(n.Leads))
-	})
-	dst = appendList(dst, s.Groups, len(s.Groups), 12, func(dst []byte, g *GroupStatus) []byte {
-		dst = wire.AppendUint(dst, uint64(g.ID))
-		dst = wire.AppendUint(dst, uint64(g.Leader))
-		dst = wire.AppendUint(dst, uint64(g.Term))
-		dst = wire.AppendUint(wire.AppendUint(dst, uint64(g.Commit)), uint64(g.Applied))
-		dst = wire.AppendString(wire.AppendNodes(wire.AppendNodes(dst, g.Voters), g.Learners), cut(g.Kind))
-		dst = wire.AppendUint(wire.AppendNodes(wire.AppendNodes(dst, g.WantedVoters), g.WantedLearners), uint64(g.Preferred))
-		return wire.AppendBool(dst, g.Moving)
-	})
+	dst = codec.AppendFields(wire.AppendArray(dst, size), s)
 	if size > 6 {
-		dst = appendList(dst, s.Transfers, MaxTransfers, 8, appendTransfer)
+		dst = codec.Append(dst, new(s.Transfers[:min(len(s.Transfers), MaxTransfers)]))
 	}
 	if size < 8 {
 		return dst
@@ -181,34 +168,15 @@ func appendStatus(dst []byte, s *Status) []byte {
 	}
 }
 
-func appendTransfer(dst []byte, x *TransferStatus) []byte {
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(x.Group)), uint64(x.Peer))
-	dst = wire.AppendUint(wire.AppendString(dst, cut(x.Direction)), uint64(x.Index))
-	dst = wire.AppendUint(wire.AppendUint(dst, x.BytesDone), x.BytesBefore)
-	return wire.AppendUint(wire.AppendUint(dst, x.BytesTotal), x.ElapsedMS)
-}
-
 func readStatus(r *wire.Reader) *Status {
 	size := r.ArrayLen(9)
 	if size < 6 {
 		r.Fail("status", wire.ErrInvalid)
 	}
-	s := &Status{Cluster: r.String(MaxTextBytes), ClusterID: r.String(MaxTextBytes), Epoch: r.Uint(), Node: wire.NodeID(r.Uint())}
-	s.Nodes = readList(r, MaxNodes, 6, func() NodeStatus {
-		n := NodeStatus{ID: wire.NodeID(r.Uint()), Address: r.String(MaxTextBytes)}
-		n.State, n.Version = r.String(MaxTextBytes), r.String(MaxTextBytes)
-		n.Replicas, n.Leads = int(r.UintMax(2*MaxGroups)), int(r.UintMax(2*MaxGroups))
-		return n
-	})
-	s.Groups = readList(r, MaxGroups, 12, func() GroupStatus {
-		g := GroupStatus{ID: wire.GroupID(r.Uint()), Leader: wire.NodeID(r.Uint()), Term: wire.Term(r.Uint())}
-		g.Commit, g.Applied = wire.Index(r.Uint()), wire.Index(r.Uint())
-		g.Voters, g.Learners, g.Kind = readNodes(r), readNodes(r), r.String(MaxTextBytes)
-		g.WantedVoters, g.WantedLearners, g.Preferred, g.Moving = readNodes(r), readNodes(r), wire.NodeID(r.Uint()), r.Bool()
-		return g
-	})
+	s := &Status{}
+	codec.ReadFields(r, s, 6)
 	if size > 6 {
-		s.Transfers = readList(r, MaxTransfers, 8, func() TransferStatus { return readTransfer(r) })
+		codec.Read(r, record.AtMost(MaxTransfers, &s.Transfers))
 	}
 	if size > 7 {
 		readSurvey(r, s)
@@ -218,21 +186,6 @@ func readStatus(r *wire.Reader) *Status {
 	}
 	s.Normalize()
 	return s
-}
-
-func readTransfer(r *wire.Reader) TransferStatus {
-	x := TransferStatus{Group: wire.GroupID(r.Uint()), Peer: wire.NodeID(r.Uint()), Direction: r.String(MaxTextBytes)}
-	x.Index, x.BytesDone, x.BytesBefore = wire.Index(r.Uint()), r.Uint(), r.Uint()
-	x.BytesTotal, x.ElapsedMS = r.Uint(), r.Uint()
-	return x
-}
-
-func readNodes(r *wire.Reader) []wire.NodeID {
-	var ids []wire.NodeID
-	for range r.ArrayLen(MaxReplicas) {
-		ids = append(ids, wire.NodeID(r.Uint()))
-	}
-	return ids
 }
 
 // cut truncates s to the length that a reader accepts.

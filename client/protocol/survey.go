@@ -64,21 +64,21 @@ var (
 
 // Finding is one thing that an operator should know. Code is for programs; Text and the optional Next step are for people.
 type Finding struct {
-	Level string `json:"level"`
-	Code  string `json:"code"`
-	Text  string `json:"text"`
-	Next  string `json:"next"`
+	Level string `json:"level" cut:"text"`
+	Code  string `json:"code" cut:"text"`
+	Text  string `json:"text" cut:"text"`
+	Next  string `json:"next" cut:"text"`
 	// Node is set if a node found this on itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
 }
 
 // Summary counts nodes and groups. Removed nodes do not count.
 type Summary struct {
-	Nodes       int `json:"nodes"`
-	NodesUp     int `json:"nodes_up"`
-	Groups      int `json:"groups"`
-	GroupsLed   int `json:"groups_led"`
-	GroupsShort int `json:"groups_short"`
+	Nodes       int `json:"nodes" max:"groups"`
+	NodesUp     int `json:"nodes_up" max:"groups"`
+	Groups      int `json:"groups" max:"groups"`
+	GroupsLed   int `json:"groups_led" max:"groups"`
+	GroupsShort int `json:"groups_short" max:"groups"`
 }
 
 // Second sums up the writes of clients that succeeded in one second. Durations are in microseconds.
@@ -114,22 +114,23 @@ type NodeTransfer struct {
 	TransferStatus
 }
 
-// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the order of the status.
+// surveyRecord points to the fields of a Status with which a survey begins.
+type surveyRecord struct {
+	Verdict      *string `cut:"text"`
+	Summary      *Summary
+	Findings     *[]Finding      `cut:"findings"`
+	Traffic      *[]Second       `cut:"seconds"`
+	AllTransfers *[]NodeTransfer `cut:"transfers"`
+}
+
+func surveyOf(s *Status) *surveyRecord {
+	return &surveyRecord{&s.Verdict, &s.Summary, &s.Findings, &s.Traffic, &s.AllTransfers}
+}
+
+// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the order of the status. Their rows are
+// written by hand, because they hold states and times as numbers and continue structs that the status has begun.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
-	dst = wire.AppendArray(wire.AppendString(wire.AppendArray(dst, 7), cut(s.Verdict)), 5)
-	for _, n := range s.Summary.counts() {
-		dst = wire.AppendUint(dst, uint64(*n))
-	}
-	dst = appendList(dst, s.Findings, MaxFindings, 5, func(dst []byte, f *Finding) []byte {
-		dst = wire.AppendString(wire.AppendString(dst, cut(f.Level)), cut(f.Code))
-		return wire.AppendUint(wire.AppendString(wire.AppendString(dst, cut(f.Text)), cut(f.Next)), uint64(f.Node))
-	})
-	dst = appendList(dst, s.Traffic, maxSeconds, 3, func(dst []byte, x *Second) []byte {
-		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, x.Writes), x.SumUS), x.SlowestUS)
-	})
-	dst = appendList(dst, s.AllTransfers, MaxTransfers, 9, func(dst []byte, x *NodeTransfer) []byte {
-		return appendTransfer(wire.AppendUint(dst, uint64(x.Node)), &x.TransferStatus)
-	})
+	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
 	dst = appendList(dst, s.Nodes, MaxNodes, 3, func(dst []byte, n *NodeStatus) []byte {
 		dst = wire.AppendBool(wire.AppendString(dst, cut(n.HTTP)), n.Reached)
 		if n.Report == nil {
@@ -154,16 +155,9 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 func readSurvey(r *wire.Reader, s *Status) {
 	text := func() string { return r.String(MaxTextBytes) }
 	r.Array(7)
-	if s.Verdict = text(); s.Verdict == "" {
+	if codec.ReadFields(r, surveyOf(s), 5); s.Verdict == "" {
 		r.Fail("verdict", wire.ErrInvalid)
 	}
-	r.Array(5)
-	for _, n := range s.Summary.counts() {
-		*n = int(r.UintMax(MaxGroups))
-	}
-	s.Findings = readList(r, MaxFindings, 5, func() Finding { return Finding{text(), text(), text(), text(), wire.NodeID(r.Uint())} })
-	s.Traffic = readList(r, maxSeconds, 3, func() Second { return Second{r.Uint(), r.Uint(), r.Uint()} })
-	s.AllTransfers = readList(r, MaxTransfers, 9, func() NodeTransfer { return NodeTransfer{wire.NodeID(r.Uint()), readTransfer(r)} })
 	r.Array(len(s.Nodes))
 	for i := range s.Nodes {
 		r.Array(3)
@@ -191,10 +185,6 @@ func readNodeReport(r *wire.Reader) *NodeReport {
 		r.Fail("node report", wire.ErrInvalid)
 	}
 	return nil
-}
-
-func (s *Summary) counts() []*int {
-	return []*int{&s.Nodes, &s.NodesUp, &s.Groups, &s.GroupsLed, &s.GroupsShort}
 }
 
 func appendState(dst []byte, states []string, state string) []byte {

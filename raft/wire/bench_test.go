@@ -57,27 +57,38 @@ func BenchmarkReadMessages(b *testing.B) {
 	}
 }
 
-// BenchmarkLibraryMessages is the same with msgpack/v5's own primitives, for comparison.
+// BenchmarkLibraryMessages is the two benchmarks above with msgpack/v5 encoding the same structs. It checks no limits, so it is a
+// lower bound for what internal/record would cost. ADR 0001 has the figures.
 func BenchmarkLibraryMessages(b *testing.B) {
-	msgs := benchHeartbeats()
-	b.Run("encode/1000heartbeats", func(b *testing.B) {
-		b.ReportAllocs()
+	for name, msgs := range map[string][]Message{"64appends": benchAppends(), "1000heartbeats": benchHeartbeats()} {
 		var buf bytes.Buffer
 		e := msgpack.NewEncoder(&buf)
-		for b.Loop() {
+		e.UseArrayEncodedStructs(true)
+		e.UseCompactInts(true)
+		encode := func(b *testing.B) {
 			buf.Reset()
-			if err := libraryMessages(e, msgs); err != nil {
+			if err := e.Encode(msgs); err != nil {
 				b.Fatal(err)
 			}
 		}
-	})
-	b.Run("decode/1000heartbeats", func(b *testing.B) {
-		b.ReportAllocs()
-		buf := AppendMessages(nil, msgs)
-		for b.Loop() {
-			readWithLibrary(b, buf)
-		}
-	})
+		encode(b)
+		b.Run("append/"+name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				encode(b)
+			}
+		})
+		b.Run("read/"+name, func(b *testing.B) {
+			b.ReportAllocs()
+			dst := make([]Message, len(msgs))
+			for b.Loop() {
+				clear(dst) // the log keeps the entries, so the library must not reuse them
+				if err := msgpack.Unmarshal(buf.Bytes(), &dst); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }
 
 // A batch without entries is read into the caller's slice without allocating; one with entries costs one

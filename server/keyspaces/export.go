@@ -45,17 +45,16 @@ func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (re
 // Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
 // with others, it waits. Send must follow.
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
-	host, request := n.Host(), wire.AppendUint(nil, uint64(id))
+	host, request := n.Host(), callCodec.Marshal(&id)
 	for since := time.Now(); ; {
 		reply, err := host.Call(ctx, host.NodeID(), makeService, request)
 		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeUnknownGroup {
 			reply, err = host.Group(id).Call(ctx, makeService, request)
 		}
 		if err == nil {
-			r := wire.NewReader(reply)
-			r.Array(4)
-			s := &Snapshot{host: host, holder: flotilla.NodeID(r.Uint()), ticket: r.Uint(), Size: int64(r.Uint()), Revision: int64(r.Uint())}
-			return s, r.Done()
+			var made madeExport
+			err := callCodec.Unmarshal(reply, &made)
+			return &Snapshot{Size: made.Size, Revision: made.Revision, host: host, holder: made.Holder, ticket: made.Ticket}, err
 		}
 		e, ok := errors.AsType[*wire.Error](err)
 		placed, _ := host.View().FindGroup(id) // its replicas may be on the move
@@ -96,7 +95,7 @@ func (s *Snapshot) Send(ctx context.Context, send func(piece []byte) error) erro
 
 // read fetches the piece at an offset. It outlasts a change of the epoch or of the connection.
 func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
-	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), s.ticket), uint64(at))
+	request := callCodec.Marshal(&pieceRequest{s.ticket, at})
 	for since := time.Now(); ; {
 		piece, err := s.host.Call(ctx, s.holder, readService, request)
 		e, failed := errors.AsType[*wire.Error](err)

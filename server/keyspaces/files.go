@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
+	"flotilla/internal/record"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -17,9 +18,9 @@ import (
 )
 
 const (
-	// makeService answers a group's id with [node, ticket, size, revision].
+	// makeService answers a group's id with a madeExport.
 	makeService = "keyspace.export"
-	// readService answers [ticket, offset] with a piece. A read at the end frees the file.
+	// readService answers a pieceRequest with a piece. A read at the end frees the file.
 	readService = "keyspace.export.read"
 
 	pieceBytes = 512 << 10
@@ -32,6 +33,22 @@ const (
 	// catchUpPatience is how long an export waits for this node's replica.
 	catchUpPatience = 10 * time.Second
 )
+
+// madeExport says which node holds an export, and under which ticket.
+type madeExport struct {
+	Holder         flotilla.NodeID
+	Ticket         uint64
+	Size, Revision int64
+}
+
+// pieceRequest asks for the bytes of an export from an offset on.
+type pieceRequest struct {
+	Ticket uint64
+	Offset int64
+}
+
+// callCodec encodes the requests and replies of calls between nodes.
+var callCodec record.Codec
 
 // files has the temporary files of a node's imports and exports.
 type files struct {
@@ -126,15 +143,14 @@ func (e *export) close() {
 }
 
 func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	r := wire.NewReader(request)
-	r.Array(2)
-	ticket, at := r.Uint(), int64(r.UintMax(wire.MaxNumber))
-	db := f.use(ticket)
-	if r.Done() != nil || db == nil {
+	var q pieceRequest
+	err := callCodec.Unmarshal(request, &q)
+	db, at := f.use(q.Ticket), q.Offset
+	if err != nil || db == nil {
 		return nil, errGivenUp
 	}
 	if at >= db.Size() {
-		f.free(ticket)
+		f.free(q.Ticket)
 		return nil, nil
 	}
 	piece := make([]byte, min(pieceBytes, db.Size()-at))
@@ -145,9 +161,8 @@ func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) 
 }
 
 func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	r := wire.NewReader(request)
-	id := flotilla.GroupID(r.UintMax(wire.MaxNumber))
-	if err := r.Done(); err != nil {
+	var id flotilla.GroupID
+	if err := callCodec.Unmarshal(request, &id); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	ticket, err := n.files.reserve(id)
@@ -159,8 +174,7 @@ func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte)
 		n.files.free(ticket)
 		return nil, err
 	}
-	reply := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 4), uint64(n.Host().NodeID())), ticket)
-	return wire.AppendUint(wire.AppendUint(reply, uint64(db.Size())), uint64(db.Revision)), n.files.hold(ticket, db)
+	return callCodec.Marshal(&madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}), n.files.hold(ticket, db)
 }
 
 // caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller

@@ -9,13 +9,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// timeToLiveService answers [group, lease] with the nanoseconds that the lease has left, or with nothing if its time has not begun.
+// timeToLiveService answers a leaseRequest with the nanoseconds that the lease has left, or with nothing if its time has not begun.
 const timeToLiveService = "keyspace.ttl"
+
+// leaseRequest names a lease. Clients may choose its id, also a negative one.
+type leaseRequest struct {
+	Group flotilla.GroupID
+	Lease int64 `max:"any"`
+}
 
 // TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
 // It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
 func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, ttl time.Duration) (time.Duration, error) {
-	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(g)), uint64(lease))
+	request := callCodec.Marshal(&leaseRequest{g, lease})
 	reply, err := n.leases.serveTimeToLive(ctx, 0, request)
 	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
 		reply, err = n.host.Group(g).Call(ctx, timeToLiveService, request)
@@ -23,21 +29,19 @@ func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, 
 	if err != nil || len(reply) == 0 {
 		return ttl, err
 	}
-	r := wire.NewReader(reply)
-	left := min(r.Uint(), uint64(ttl))
-	if err := r.Done(); err != nil {
+	var left uint64
+	if err := callCodec.Unmarshal(reply, &left); err != nil {
 		return 0, &flotilla.Error{Code: flotilla.CodeInternal, Group: g, Cause: err}
 	}
-	return time.Duration(left), nil
+	return time.Duration(min(left, uint64(ttl))), nil
 }
 
 func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	r := wire.NewReader(request)
-	r.Array(2)
-	g, lease := flotilla.GroupID(r.UintMax(wire.MaxNumber)), int64(r.Uint())
-	if err := r.Done(); err != nil {
+	var q leaseRequest
+	if err := callCodec.Unmarshal(request, &q); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
 	}
+	g, lease := q.Group, q.Lease
 	if leader := l.noteLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/record"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -66,14 +67,23 @@ func (m *Manifest) Validate() error {
 	return nil
 }
 
+// manifestRecord is a Manifest as the lead has it.
+type manifestRecord struct {
+	ClusterID wire.ClusterID
+	Cluster   string      `max:"name"`
+	Epoch     epoch.Epoch `max:"number"`
+	Saved     int64       // in seconds since 1970
+	Program   string      `max:"program"`
+}
+
+var codec = record.Codec{Limits: record.Limits{"name": maxName, "program": maxProgram}}
+
 func appendLead(dst []byte, m *Manifest) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, leadMagic)
 	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint32(dst, 0)
-	dst = wire.AppendBytes(wire.AppendArray(dst, 5), m.ClusterID[:])
-	dst = wire.AppendUint(wire.AppendString(dst, m.Cluster), uint64(m.Epoch))
-	dst = wire.AppendString(wire.AppendUint(dst, uint64(m.Saved.Unix())), m.Program)
+	dst = codec.Append(dst, &manifestRecord{m.ClusterID, m.Cluster, m.Epoch, m.Saved.Unix(), m.Program})
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+4))
 	return snapshotstream.AppendChecksum(dst, start)
@@ -113,17 +123,11 @@ func readLead(r io.Reader) (Manifest, error) {
 }
 
 func parseManifest(b []byte) (Manifest, error) {
-	r := wire.NewReader(b)
-	r.Array(5)
-	var m Manifest
-	if copy(m.ClusterID[:], r.Bytes()) != len(m.ClusterID) {
-		r.Fail("cluster id", wire.ErrInvalid)
-	}
-	m.Cluster, m.Epoch = r.String(maxName), epoch.Epoch(r.UintMax(wire.MaxNumber))
-	m.Saved, m.Program = time.Unix(int64(r.UintMax(wire.MaxNumber)), 0).UTC(), r.String(maxProgram)
-	if err := r.Done(); err != nil {
+	var r manifestRecord
+	if err := codec.Unmarshal(b, &r); err != nil {
 		return Manifest{}, err
 	}
+	m := Manifest{r.ClusterID, r.Cluster, r.Epoch, time.Unix(r.Saved, 0).UTC(), r.Program}
 	return m, m.Validate()
 }
 

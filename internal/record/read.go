@@ -1,0 +1,94 @@
+package record
+
+import "flotilla/raft/wire"
+
+// check is the walk over bytes from outside. It reads one value of shape s from r and appends it to dst as the library needs it:
+// with nil for each optional field that is missing, and for each empty list. It also reports whether the value is zero.
+//
+// If r has not failed afterwards, every element that a count declares is there, has the right kind and all its required fields,
+// and is within its limits. So a short input cannot make the library allocate a long list of large structs.
+func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
+	switch s.kind {
+	case kindBool:
+		v := r.Bool()
+		return wire.AppendBool(dst, v), !v
+	case kindNumber:
+		v := r.UintMax(s.limit)
+		return wire.AppendUint(dst, v), v == 0
+	case kindText:
+		v := r.String(int(s.limit))
+		return wire.AppendString(dst, v), v == ""
+	case kindBytes, kindFixedBytes, kindBinaryText:
+		v := r.Bytes()
+		if n := uint64(len(v)); n > s.limit || s.kind == kindFixedBytes && n < s.limit || s.kind == kindBinaryText && n == 0 {
+			r.Fail(s.name, wire.ErrInvalid)
+		}
+		return wire.AppendBytes(dst, v), len(v) == 0
+	case kindList:
+		return s.checkElements(dst, r, r.ArrayLen(int(s.limit)))
+	case kindFixedList:
+		r.Array(int(s.limit))
+		return s.checkElements(dst, r, int(s.limit))
+	case kindNodeSet:
+		v := wire.ReadNodes(r)
+		return appendNodeSet(dst, v), v == nil
+	case kindMembership:
+		m := wire.ReadMembership(r)
+		dst = wire.AppendUint(wire.AppendArray(dst, len(s.fields)), uint64(m.Index))
+		zero = m.Index == 0
+		for _, set := range [][]wire.NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
+			dst, zero = appendNodeSet(dst, set), zero && set == nil
+		}
+		return dst, zero
+	}
+	return s.checkFields(dst, r, s.countFields(r, 0))
+}
+
+func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
+	if n == 0 {
+		return wire.AppendNil(dst), true
+	}
+	dst = wire.AppendArray(dst, n)
+	for ; n > 0 && r.Err() == nil; n-- {
+		dst, _ = s.element.check(dst, r)
+	}
+	return dst, false
+}
+
+// countFields reads the header of a struct's array and returns how many elements follow the first head ones.
+func (s *shape) countFields(r *wire.Reader, head int) int {
+	if s.required < len(s.fields) {
+		return r.ArrayLen(head+len(s.fields)) - head
+	}
+	r.Array(head + s.required)
+	return s.required
+}
+
+// checkFields is check for a struct of which r has n fields. An optional field that should have been left out is refused, so that
+// a value has one encoding, and checksums of it agree.
+func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
+	if n < s.required || n > len(s.fields) {
+		r.Fail(s.name, wire.ErrInvalid)
+		return dst, true
+	}
+	dst, zero = wire.AppendArray(dst, len(s.fields)), true
+	var lastZero bool
+	for _, f := range s.fields[:n] {
+		dst, lastZero = f.check(dst, r)
+		zero = zero && lastZero
+	}
+	if n > s.required && lastZero {
+		r.Fail("last field of "+s.name, wire.ErrInvalid)
+	}
+	for range s.fields[n:] {
+		dst = wire.AppendNil(dst)
+	}
+	return dst, zero
+}
+
+func appendNodeSet(dst []byte, ids []wire.NodeID) []byte {
+	if ids == nil {
+		return wire.AppendNil(dst)
+	}
+	return wire.AppendNodes(dst, ids)
+}

@@ -1,0 +1,138 @@
+package record
+
+import (
+	"math"
+	"reflect"
+
+	"flotilla/raft/wire"
+)
+
+// tagKey is the key of the struct tag that the library reads too.
+const tagKey = "record"
+
+// kind says how a value is encoded.
+type kind uint8
+
+const (
+	kindBool kind = iota
+	kindNumber
+	kindText
+	kindBinaryText // a string that is written as binary
+	kindBytes
+	kindFixedBytes
+	kindList
+	kindFixedList
+	kindNodeSet
+	kindStruct
+	kindMembership
+)
+
+// shape describes the encoding of a Go type in one place of a record. Shapes are finite trees, since a record does not contain its
+// own type. That bounds the depth of what is read.
+type shape struct {
+	kind kind
+	name string // of the type, for errors
+	// limit is the largest number or length, or the exact length of a fixed kind.
+	limit uint64
+	cut   bool
+
+	element  *shape   // of a list
+	fields   []*shape // of a struct
+	required int      // how many of the fields come before the first optional one
+}
+
+// shapeOf returns the shape of v, and the pointer to hand to the library.
+func (c *Codec) shapeOf(v any) (*shape, any) {
+	if bounded, ok := v.(boundedList); ok {
+		s, list := c.shapeOf(bounded.list)
+		limited := *s
+		limited.limit = bounded.limit
+		return &limited, list
+	}
+	t := reflect.TypeOf(v)
+	s, known := c.shapes.Load(t)
+	if !known {
+		s, _ = c.shapes.LoadOrStore(t, c.describe(t, ""))
+	}
+	return s.(*shape), v
+}
+
+// describe returns the shape of a field with type t and a tag.
+func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	s := c.describeType(t)
+	s.name = t.String()
+	if name := tag.Get("max") + tag.Get("cut"); name != "" {
+		s.limit, s.cut = c.limit(name), tag.Get("cut") != ""
+	} else if t == reflect.TypeFor[[]wire.NodeID]() {
+		s.kind = kindNodeSet
+	}
+	if name := tag.Get("binary"); name != "" {
+		s.element.kind, s.element.limit = kindBinaryText, c.limit(name)
+	}
+	return s
+}
+
+func (c *Codec) describeType(t reflect.Type) *shape {
+	switch t {
+	case reflect.TypeFor[wire.NodeID](), reflect.TypeFor[wire.GroupID](), reflect.TypeFor[wire.Term](), reflect.TypeFor[wire.Index]():
+		return &shape{kind: kindNumber, limit: wire.MaxNumber}
+	case reflect.TypeFor[wire.Membership]():
+		return c.addFields(&shape{kind: kindMembership}, t)
+	}
+	switch t.Kind() {
+	case reflect.Bool:
+		return &shape{kind: kindBool}
+	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+		return &shape{kind: kindNumber, limit: math.MaxUint64 >> (64 - t.Bits())}
+	case reflect.Int, reflect.Int64:
+		return &shape{kind: kindNumber, limit: math.MaxInt64 >> (64 - t.Bits())}
+	case reflect.String:
+		return &shape{kind: kindText, limit: math.MaxInt32}
+	case reflect.Slice:
+		if t.Elem().Kind() == reflect.Uint8 {
+			return &shape{kind: kindBytes, limit: math.MaxInt32}
+		}
+		return &shape{kind: kindList, limit: math.MaxInt32, element: c.describe(t.Elem(), "")}
+	case reflect.Array:
+		if t.Elem().Kind() == reflect.Uint8 {
+			return &shape{kind: kindFixedBytes, limit: uint64(t.Len())}
+		}
+		return &shape{kind: kindFixedList, limit: uint64(t.Len()), element: c.describe(t.Elem(), "")}
+	case reflect.Struct:
+		return c.addFields(&shape{kind: kindStruct}, t)
+	}
+	panic("record: " + t.String() + " has no encoding")
+}
+
+// addFields adds the fields of the struct t to s, by the rules of the library.
+func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
+	for f := range t.Fields() {
+		switch option := f.Tag.Get(tagKey); {
+		case option == "-" || !f.IsExported() && !f.Anonymous:
+		case f.Anonymous && f.Type.Kind() == reflect.Struct:
+			c.addFields(s, f.Type)
+		case option == ",optional":
+			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
+		case option == "" && s.required == len(s.fields):
+			s.fields, s.required = append(s.fields, c.describe(f.Type, f.Tag)), s.required+1
+		default:
+			panic("record: " + t.String() + "." + f.Name + " follows an optional field, or has an unknown option")
+		}
+	}
+	return s
+}
+
+func (c *Codec) limit(name string) uint64 {
+	switch limit, known := c.Limits[name]; {
+	case known:
+		return limit
+	case name == "number":
+		return wire.MaxNumber
+	case name == "any":
+		return math.MaxUint64
+	}
+	panic("record: no limit is called " + name)
+}

@@ -1,0 +1,114 @@
+package record
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"flotilla/raft/wire"
+)
+
+// encoded holds what the library has written for one record. Its methods consume that and append it as all versions read it. The
+// library writes nil for a nil list, signed numbers, every optional field, and texts and lists of any length, which readers refuse.
+type encoded struct {
+	bytes   bytes.Buffer
+	decoder msgpack.Decoder // reads bytes, and never ahead
+}
+
+var encodings = sync.Pool{New: func() any { return new(encoded) }}
+
+// encode has the library write v. The caller calls release.
+func encode(v any) *encoded {
+	e := encodings.Get().(*encoded)
+	e.bytes.Reset()
+	e.decoder.Reset(&e.bytes)
+	encoder := msgpack.GetEncoder()
+	defer msgpack.PutEncoder(encoder)
+	encoder.Reset(&e.bytes)
+	encoder.SetCustomStructTag(tagKey)
+	encoder.UseArrayEncodedStructs(true)
+	encoder.UseCompactInts(true)
+	must(encoder.Encode(v))
+	return e
+}
+
+func (e *encoded) release() { encodings.Put(e) }
+
+// write appends the next value, which has shape s, and reports whether it is zero.
+func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
+	switch s.kind {
+	case kindBool:
+		v, err := e.decoder.DecodeBool()
+		must(err)
+		return wire.AppendBool(dst, v), !v
+	case kindNumber:
+		v, err := e.decoder.DecodeUint64()
+		must(err)
+		return wire.AppendUint(dst, v), v == 0
+	case kindText:
+		v := e.content()
+		return wire.AppendString(dst, string(v[:s.kept(len(v))])), len(v) == 0
+	case kindBytes, kindFixedBytes, kindBinaryText:
+		v := e.content()
+		return wire.AppendBytes(dst, v), len(v) == 0
+	case kindList, kindFixedList, kindNodeSet:
+		n := e.arrayLen()
+		dst = wire.AppendArray(dst, s.kept(n))
+		for range s.kept(n) {
+			dst, _ = e.write(dst, s.element)
+		}
+		for range n - s.kept(n) {
+			must(e.decoder.Skip())
+		}
+		return dst, n == 0
+	}
+	return e.writeStruct(dst, s, nil)
+}
+
+// writeStruct is write for a struct whose array begins with head. It leaves out the optional fields at the end that are zero.
+func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, zero bool) {
+	start := len(dst)
+	dst = wire.AppendArray(dst, len(head)+e.arrayLen())
+	body := len(dst)
+	for _, v := range head {
+		dst = wire.AppendUint(dst, v)
+	}
+	kept, end, zero := 0, len(dst), true
+	for i, f := range s.fields {
+		var fieldZero bool
+		if dst, fieldZero = e.write(dst, f); i < s.required || !fieldZero {
+			kept, end, zero = i+1, len(dst), zero && fieldZero
+		}
+	}
+	if kept < len(s.fields) {
+		var header [5]byte
+		dst = slices.Replace(dst[:end], start, body, wire.AppendArray(header[:0], len(head)+kept)...)
+	}
+	return dst, zero
+}
+
+// arrayLen consumes the header of an array, or a nil.
+func (e *encoded) arrayLen() int {
+	n, err := e.decoder.DecodeArrayLen()
+	must(err)
+	return max(n, 0)
+}
+
+// content consumes a string, a binary or a nil, and returns its bytes.
+func (e *encoded) content() []byte {
+	n, err := e.decoder.DecodeBytesLen()
+	if must(err); n < 0 {
+		return nil
+	}
+	return e.bytes.Next(n)
+}
+
+// kept returns how much is written of a text or a list of length n.
+func (s *shape) kept(n int) int {
+	if s.cut {
+		return min(n, int(s.limit))
+	}
+	return n
+}

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"context"
 	"iter"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"flotilla/client/protocol"
 )
@@ -65,30 +66,16 @@ type cursor struct {
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var (
-		asking sync.WaitGroup // an errgroup would add a module to every program that uses the client
-		failed sync.Once
-		first  error
-	)
-	slots := make(chan struct{}, firstPages)
+	asking, ctx := errgroup.WithContext(ctx) // after an error, the remaining groups do not each wait for a timeout of their own
+	asking.SetLimit(firstPages)
 	for i, g := range groups {
 		cursors[i] = &cursor{client: c, cluster: cluster, timeout: o.PageTimeout, request: protocol.Request{
 			Kind: protocol.KindScan, Group: g, Consistency: o.Consistency, Key: prefix, After: o.After,
 			Limit: min(max(o.Limit, 0), protocol.MaxPageItems),
 		}}
-		slots <- struct{}{}
-		asking.Go(func() {
-			defer func() { <-slots }()
-			if err := cursors[i].fetch(ctx); err != nil {
-				failed.Do(func() { first = err })
-				cancel() // or each remaining group would wait for a timeout of its own
-			}
-		})
+		asking.Go(func() error { return cursors[i].fetch(ctx) })
 	}
-	asking.Wait()
-	return cursors, first
+	return cursors, asking.Wait()
 }
 
 // fetch gets the page after request.After.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 )
@@ -42,7 +44,7 @@ type Exchange struct {
 // budget is what is under way to one peer.
 type budget struct {
 	calls, bytes int
-	pieces       chan struct{} // holds one element for each piece that is being fetched
+	pieces       *semaphore.Weighted // bounds the pieces that are being fetched
 }
 
 // New returns the exchange of node self, which sends its requests through forward.
@@ -87,7 +89,7 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.peers[peer] == nil {
-		x.peers[peer] = &budget{pieces: make(chan struct{}, piecesPerPeer)}
+		x.peers[peer] = &budget{pieces: semaphore.NewWeighted(piecesPerPeer)}
 	}
 	return x.peers[peer]
 }

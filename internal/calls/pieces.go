@@ -143,12 +143,10 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 
 func (x *Exchange) fetchPiece(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
 	slots := x.budgetOf(at).pieces
-	select {
-	case slots <- struct{}{}:
-		defer func() { <-slots }()
-	case <-ctx.Done():
+	if slots.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
 	}
+	defer slots.Release(1)
 	for try := 1; ; try++ {
 		piece, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)

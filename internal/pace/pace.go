@@ -1,5 +1,9 @@
 // Package pace limits the rate of background I/O, such as writing, sending and scrubbing snapshots, so that commits and
-// elections find the link and the disk free. It does not use rate.Limiter, which refuses a chunk larger than its burst.
+// elections find the link and the disk free.
+//
+// rate.Limiter does not fit. It refuses a chunk that is larger than its burst, and here the burst must be small: 50 ms at the lowest
+// rate are 100 KiB, less than one chunk of a snapshot. It also makes a chunk wait for its own bytes, which would delay every small
+// snapshot. The bucket that it would replace is the last three lines of reserve; the rest is the backing off, which it lacks.
 package pace
 
 import (

@@ -246,7 +246,7 @@ func TestUnknownCommandStops(t *testing.T) {
 		if got := again.View(); got.Applied != 0 || got.Epoch != 0 {
 			t.Errorf("%s: applied %d, epoch %d on disk", name, got.Applied, got.Epoch)
 		}
-		_, err = again.Apply(1, []Command{{Index: 1, Term: 1, Data: bump}}) // nothing is fenced by it
+		_, err = again.Apply(1, []Command{{Index: 1, Term: 1, Data: bump}}) // nothing is halted by it
 		must(t, err)
 	}
 }

@@ -127,7 +127,7 @@ func validGroups(groups []Group) error {
 func validGroup(g *Group) error {
 	if g.Deleted {
 		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.bare() {
-			return fmt.Errorf("group %d is deleted and more than a tombstone", g.ID)
+			return fmt.Errorf("deleted group %d has a reserved id or still has fields set", g.ID)
 		}
 		return nil
 	}

@@ -41,7 +41,7 @@ type Catalog struct {
 		db     *bbolt.DB // nil after Close
 		stored stored
 		table  []Group // draft.table of the last Apply
-		fenced error   // set by the first commit that failed
+		halted error   // set by the first commit that failed
 	}
 }
 
@@ -185,8 +185,8 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	if c.mu.db == nil {
 		return ErrClosed
 	}
-	if c.mu.fenced != nil {
-		return c.mu.fenced
+	if c.mu.halted != nil {
+		return c.mu.halted
 	}
 	was := c.view.Load()
 	now, err := step(*was)
@@ -233,7 +233,7 @@ func (c *Catalog) foundNoRoom(id int, err error) bool {
 }
 
 // write makes u durable in one transaction. wire.ErrNoSpace says that nothing was committed; after any other error the
-// outcome is unknown, so the catalog is fenced.
+// outcome is unknown, so the catalog is halted.
 func (c *Catalog) write(u update) error {
 	if err := c.checkSpace(u); err != nil {
 		return err
@@ -255,8 +255,8 @@ func (c *Catalog) write(u update) error {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {
-		c.mu.fenced = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
-		return c.mu.fenced
+		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
+		return c.mu.halted
 	}
 	c.mu.stored = u.stored
 	return nil

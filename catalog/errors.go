@@ -18,7 +18,8 @@ var (
 	ErrUnborn = errors.New("data directory belongs to no cluster yet: bootstrap or join first")
 	// ErrNotAdmitted says that a joiner was told a state that does not know it by this data directory. It asks again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
-	// ErrFenced says that an earlier commit failed with unknown outcome. Restart the node to find out.
+	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome. Restart the node to find out.
+	// Despite its name, it has nothing to do with the fence of epochs.
 	ErrFenced = errors.New("catalog fenced after a failed commit: check the disk, then restart the node")
 	// ErrOlder says that a snapshot's state is not newer than the present one. Nothing was changed.
 	ErrOlder = errors.New("the state is older than the one this node holds")

@@ -44,7 +44,7 @@ const (
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
-	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would fence the
+	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would halt the
 	// catalog. It is less than the log's reserve (64 MiB), so entries that the log accepted can still be applied.
 	reserveBytes = 16 << 20
 	// copiesPerCommit is how often bbolt writes the records at worst within one commit, rounding to pages included.

@@ -7,7 +7,7 @@ import (
 )
 
 // Node 1 is the absent one in every case.
-func TestQuorumWithout(t *testing.T) {
+func TestWhetherAGroupKeepsItsQuorumWithoutANode(t *testing.T) {
 	type ids = []wire.NodeID
 	for _, c := range []struct {
 		name            string

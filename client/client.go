@@ -35,7 +35,7 @@ type Client struct {
 	anyCluster bool
 
 	routes atomic.Pointer[routes]
-	turn   atomic.Uint64
+	cursor atomic.Uint64 // where anyPeer begins to look, so that equally good peers share the load
 	stale  chan struct{}
 	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it, because others may not have applied that yet.
 	changedAt atomic.Pointer[peer]

@@ -28,7 +28,7 @@ const (
 )
 
 // fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it fetches
-// them ahead from several leaders at once. Others are streamed when it is their turn.
+// them ahead from several leaders at once. Others are streamed when the archive reaches them.
 type fetcher struct {
 	c       *Client
 	lanes   [aheadLanes]exportLinks
@@ -66,7 +66,7 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 }
 
 // fetchAhead fetches the small snapshots of groups. A lane stops at its first large one, which has to be made a second time.
-// It also stops at an error, which the other lanes may have caused by keeping a node busy. The group is then exported in its turn.
+// It also stops at an error, which the other lanes may have caused by keeping a node busy. The group is then streamed later.
 func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	taken := make([]atomic.Bool, len(groups))

@@ -82,11 +82,11 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	return nil
 }
 
-// anyPeer returns the most promising peer, the next in turn of several. If all connected peers are avoided, it returns the one that failed
+// anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers are avoided, it returns the one that failed
 // longest ago and has one more dialled. That one is not waited for, because it may be dead.
 func (c *Client) anyPeer() *peer {
 	every := c.routes.Load().every
-	start := c.turn.Add(1)
+	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, spare *peer
 	bestStanding, bestSince := standsPausing+1, now

@@ -157,7 +157,7 @@ func TestTokenPinsTheAuthority(t *testing.T) {
 }
 
 // Strangers take a few places, for a while; nodes find one meanwhile. What is no request ends the connection.
-func TestJoinersAreFew(t *testing.T) {
+func TestTooManyJoinersAreRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a := w.node(1, door)
 		conn := w.listen(7, simAddr(7))

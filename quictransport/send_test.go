@@ -92,7 +92,7 @@ func TestControlPassesBulk(t *testing.T) {
 	})
 }
 
-// On a narrow link, where whatever is sent waits for its turn, control goes before forwards and forwards go before
+// On a narrow link, where whatever is sent has to queue, control goes before forwards and forwards go before
 // appends: with the append lanes full, either takes little more than alone.
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second

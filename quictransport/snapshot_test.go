@@ -340,7 +340,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 	})
 }
 
-// Openings that are given up while all streams are taken leave nothing behind, and those that go on get their turn.
+// Openings that are given up while all streams are taken leave nothing behind, and those that go on get a stream.
 func TestCancelledOpenings(t *testing.T) {
 	simulated(t, func(t *testing.T, w *world) {
 		a, b := w.node(1, nil), w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))

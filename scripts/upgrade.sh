@@ -3,7 +3,7 @@
 # killed once and catches up by a snapshot. Every acknowledged write must be there at the end. Also restores a backup that the
 # older commit has saved, uses and deletes keyspaces in a half-upgraded cluster, and runs that commit's examples against the working tree.
 #   scripts/upgrade.sh [REF]
-#     REF  the commit to upgrade from (default: the release 9afe1c3, then 36900b6 without the long run under load)
+#     REF  the commit to upgrade from (default: 0.1, then 0.2 without the long run under load)
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -25,12 +25,13 @@ program=$old/_program
 examples=$(git ls-tree -r --name-only "$ref" | grep -E '(^|/)example[^/]*_test\.go$')
 mkdir "$program"
 xargs git archive "$ref" <<<"$examples" | tar -x -C "$program"
-if ! grep -q '^type frozenCounter' "$program"/*.go; then # in 9afe1c3 an example borrows this type from a test
+if ! grep -q '^type frozenCounter' "$program"/*.go; then # in 0.1 an example borrows this type from a test
 	printf 'package flotilla_test\nimport "bytes"\n' >"$program/borrowed_test.go"
 	grep -hE '^(type |func \()frozenCounter' "$old"/*_test.go >>"$program/borrowed_test.go"
 fi
-cp go.mod go.sum "$program"
+cp "$old/go.mod" "$old/go.sum" "$program"
 go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
+go mod tidy -C "$program" # as after any upgrade: flotilla may need modules that the older version did not
 go test -C "$program" -count=1 -v -run '^Example' ./...
 
 go build -C "$old" -buildvcs=false -o flotilla-old ./cmd/flotilla

@@ -78,7 +78,8 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 		return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 	}
 	if len(m.addrs) < 2 {
-		return "", nil, fmt.Errorf("start over in %s: the file %s names nobody to join: correct it, the node's own address and one member at least, a line each", dir, markFile)
+		return "", nil, fmt.Errorf("start over in %s: the file %s lists no member to join: "+
+			"put this node's address on line 1 and a member's on each further line", dir, markFile)
 	}
 	for _, p := range paths {
 		if err := empty(p); err != nil {

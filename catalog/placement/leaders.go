@@ -8,7 +8,7 @@ import (
 )
 
 // FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode. That saves a
-// hand-over later. The groups that a large cluster is founded with take turns, as its first plans will have them do.
+// hand-over later. In a large new cluster the choice rotates from group to group, as it will in the first plans.
 func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader

@@ -237,7 +237,7 @@ func (d *duty) removed(n wire.NodeID) bool {
 	return node.State == catalog.NodeRemoved
 }
 
-// change does the same to all nodes in list, or to as many as one step may change.
+// change returns a step that applies kind to the first wire.MaxChanges nodes of list.
 func (d *duty) change(kind wire.ChangeKind, list ...wire.NodeID) Step {
 	if len(list) == 0 {
 		return Step{}

@@ -168,7 +168,7 @@ func TestUrgency(t *testing.T) {
 	}
 }
 
-// Leaderships leave a draining node at once, replicas when it is their turn.
+// Leaderships leave a draining node at once, replicas a few at a time.
 func TestDrainMovesLeadersFirst(t *testing.T) {
 	v := city(2, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
 	for i := range 30 {
@@ -185,7 +185,7 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 	}
 }
 
-// A group that wants a node which is gone gets no leader before it is its turn to be placed anew: the catalog would refuse
+// A group that wants a node which is gone gets no leader before it is placed anew: the catalog would refuse
 // it, and all that comes after it.
 func TestLeadersOfBereftGroupsWait(t *testing.T) {
 	v := city(2, "1a 2a 3r", group(0, 0, ids{1, 2}))

@@ -1,5 +1,5 @@
 // Package diskspace checks for free space before a write. A commit that hits a full disk half way has an unknown outcome and
-// fences its file until the next start. A commit that was refused beforehand can be retried. Another writer may take the space
+// halts its file until the next start. A commit that was refused beforehand can be retried. Another writer may take the space
 // after the check, so callers include a reserve.
 package diskspace
 

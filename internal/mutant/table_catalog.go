@@ -49,8 +49,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestFencedAfterFailedCommit",
 		Edits: []Edit{{
 			"catalog/catalog.go",
-			"if err != nil {\n\t\tc.mu.fenced = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
-			"if err != nil && !FAULT {\nc.mu.fenced = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
+			"if err != nil {\n\t\tc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
+			"if err != nil && !FAULT {\nc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
 		}},
 	},
 	{

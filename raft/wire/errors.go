@@ -34,7 +34,7 @@ const (
 	CodeUnreachable Code = 11
 	// CodeNotApplied: not applied; the entry was superseded by another leader's.
 	CodeNotApplied Code = 12
-	// CodeStorage: not applied here; this node's disk refuses writes and the log is fenced.
+	// CodeStorage: not applied here; this node's disk refuses writes and the log is halted.
 	CodeStorage Code = 13
 	// CodeBadRequest: not applied; the request cannot be understood.
 	CodeBadRequest Code = 14
@@ -143,7 +143,8 @@ var (
 	ErrCompacted = errors.New("log compacted")
 	// ErrUnavailable says that an index lies after the log's end.
 	ErrUnavailable = errors.New("log entry unavailable")
-	// ErrFenced means that a commit failed with an unknown outcome. The store refuses all further commits.
+	// ErrFenced means that the log is halted: a commit failed with an unknown outcome, and the store refuses all further ones.
+	// Despite its name, it has nothing to do with the fence of epochs.
 	ErrFenced = errors.New("log store fenced after a failed commit")
 	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was written and reads still work. The
 	// same batch can be retried when there is space. State machines return it with the same meaning.

@@ -180,7 +180,7 @@ func (s *sending) run() error {
 			return err
 		}
 		if a.outcome != outcomeContinue || a.offset != s.offset {
-			return fmt.Errorf("%w: answer to bytes up to %d", ErrPeer, s.offset)
+			return fmt.Errorf("%w: the receiver did not confirm offset %d", ErrPeer, s.offset)
 		}
 	}
 }

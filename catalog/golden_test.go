@@ -28,8 +28,15 @@ func checkGoldenChanges(t *testing.T, file string, changes ...Change) {
 
 func TestGoldenCommands(t *testing.T) {
 	checkGoldenChanges(t, "commands", slices.Concat(someChanges(), []Change{
-		CreateGroup{ID: wire.MaxNumber, Kind: "keyspace", Voters: nodes(1), Name: "a"}, BeginImport{Kind: "keyspace", Node: 1, Token: 2, Name: "a"},
-		ListNode{1, strings.Repeat("h", 600)}, CreateGroup{}, PlaceGroup{}, ReportMembers{}, AssignShards{}, PutToken{}, RegisterNode{},
+		CreateGroup{ID: wire.MaxNumber, Kind: "keyspace", Voters: nodes(1), Name: "a"},
+		BeginImport{Kind: "keyspace", Node: 1, Token: 2, Name: "a"},
+		ListNode{1, strings.Repeat("h", 600)},
+		CreateGroup{},
+		PlaceGroup{},
+		ReportMembers{},
+		AssignShards{},
+		PutToken{},
+		RegisterNode{},
 	})...)
 	testenv.Golden(t, "result", Result{RefusedName, math.MaxUint64}.Append(nil))
 }

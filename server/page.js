@@ -1,4 +1,4 @@
-// The page displays /v1/status. All judgement is the server's.
+// The page displays /v1/status. It judges nothing itself: states, findings and the verdict all come from the server.
 "use strict";
 const groupsShown = 100, keyspacesShown = 20, typingMS = 200, pollMS = 2000, patienceMS = 6000;
 const verdicts = {

@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
 )
 
 func benchCommand(sh *shell) *cli.Command {
@@ -23,16 +24,16 @@ func benchCommand(sh *shell) *cli.Command {
 		return &cli.Command{
 			Name: name, Usage: usage,
 			Flags: clientFlags(
-				text("clients", "16", "`N` callers at a time"),
-				text("value-size", "128", "`BYTES` of a value"),
-				text("duration", "10s", "how long to measure, a `DURATION`"),
-				text("keys", "1000", "`N` keys to work on"),
-				text("groups", "all", "`GROUPS`: all, or a list of group ids"),
+				cmdline.Text("clients", "16", "`N` callers at a time"),
+				cmdline.Text("value-size", "128", "`BYTES` of a value"),
+				cmdline.Text("duration", "10s", "how long to measure, a `DURATION`"),
+				cmdline.Text("keys", "1000", "`N` keys to work on"),
+				cmdline.Text("groups", "all", "`GROUPS`: all, or a list of group ids"),
 			),
-			Action: action(func(ctx context.Context, s *settings) error {
+			Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 				b := bench{
-					sh: sh, name: name, reads: reads, clients: int(s.number("clients", 1, 4096)), value: make([]byte, s.bytes("value-size", 0, 1<<20)),
-					duration: s.duration("duration", time.Millisecond, 24*time.Hour), keys: int(s.number("keys", 1, 1_000_000)), groups: s.groups(),
+					sh: sh, name: name, reads: reads, clients: int(s.Number("clients", 1, 4096)), value: make([]byte, s.Bytes("value-size", 0, 1<<20)),
+					duration: s.Duration("duration", time.Millisecond, 24*time.Hour), keys: int(s.Number("keys", 1, 1_000_000)), groups: readGroups(s),
 				}
 				return withClient(ctx, sh, s, b.run)
 			}),
@@ -46,18 +47,18 @@ func benchCommand(sh *shell) *cli.Command {
 	}
 }
 
-// groups reads --groups; nil means all.
-func (s *settings) groups() []uint64 {
-	x := s.find("groups")
-	if x.value == "all" {
+// readGroups reads --groups; nil means all.
+func readGroups(s *cmdline.Settings) []uint64 {
+	x := s.Find("groups")
+	if x.Value == "all" {
 		return nil
 	}
-	s.required("groups")
+	readRequired(s, "groups")
 	var ids []uint64
-	for _, part := range s.items(x) {
+	for _, part := range s.Items(x) {
 		id, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || id == 0 {
-			s.fault(x, "%q is neither all nor a list of data group ids", x.value)
+			s.Fault(x, "%q is neither all nor a list of data group ids", x.Value)
 			return nil
 		}
 		ids = append(ids, id)
@@ -134,7 +135,7 @@ func (b *bench) prepare(c connection) ([][]byte, error) {
 		return nil, err
 	}
 	if len(pool) == 0 {
-		return nil, usagef("see: flotilla group list")("none of %d keys lies in groups %v", b.keys, b.groups)
+		return nil, cmdline.Usagef("see: flotilla group list")("none of %d keys lies in groups %v", b.keys, b.groups)
 	}
 	return pool, nil
 }
@@ -150,13 +151,13 @@ func (b *bench) checkGroups(ctx context.Context, c connection) error {
 	}
 	for _, id := range b.groups {
 		if !slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return uint64(g.ID) == id }) {
-			return usagef("see: flotilla group list")("there is no data group %d", id)
+			return cmdline.Usagef("see: flotilla group list")("there is no data group %d", id)
 		}
 	}
 	return nil
 }
 
-// work is one caller.
+// work is one of the --clients: it sends one request after the other.
 func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint64, h *latencies) {
 	random := rand.New(rand.NewPCG(seed, uint64(time.Now().UnixNano())))
 	for ctx.Err() == nil {

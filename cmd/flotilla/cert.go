@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 
@@ -17,80 +18,80 @@ import (
 )
 
 func certCommand(sh *shell) *cli.Command {
-	cluster := text("cluster", "", "`NAME` of the cluster the certificate is for (default: the authority's)")
-	ca := text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
-	out := text("out", "", "`DIR` to write to; made with mode 0700")
-	validity := text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
+	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the authority's)")
+	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
+	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
+	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
 	return &cli.Command{
 		Name: "cert", Usage: "make and look at certificates; private keys are written with mode 0600",
 		Subcommands: []*cli.Command{
 			{
 				Name: "init", Usage: "make a certificate authority: ca.crt and ca.key; keep the key off the nodes",
-				Flags:  []cli.Flag{text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out, outputFlag()},
-				Action: action(sh.certInit),
+				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out, outputFlag()},
+				Action: cmdline.Action(sh.certInit),
 			}, {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
-					ca, text("node-id", "", "the node's `ID`"),
-					text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
+					ca, cmdline.Text("node-id", "", "the node's `ID`"),
+					cmdline.Text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
 					cluster, validity, out, outputFlag(),
 				},
-				Action: action(sh.certNode),
+				Action: cmdline.Action(sh.certNode),
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
-					ca, text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
-					text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), toggle("read-only", "change nothing"),
+					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
+					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
 					cluster, validity, out, outputFlag(),
 				},
-				Action: action(sh.certClient),
+				Action: cmdline.Action(sh.certClient),
 			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
-				Flags: []cli.Flag{outputFlag()}, Action: action(sh.printing(sh.certInspect)),
+				Flags: []cli.Flag{outputFlag()}, Action: cmdline.Action(sh.printing(sh.certInspect)),
 			},
 		},
 	}
 }
 
-// required reads a setting that has no default.
-func (s *settings) required(name string) string {
-	x := s.find(name)
-	if x.value == "" {
-		s.faults = append(s.faults, fmt.Errorf("--%s is missing", name))
+// readRequired reads a setting that has no default.
+func readRequired(s *cmdline.Settings, name string) string {
+	x := s.Find(name)
+	if x.Value == "" {
+		s.Refuse("--%s is missing", name)
 	}
-	return x.value
+	return x.Value
 }
 
-// hosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
-func (s *settings) hosts(name string) []string {
-	x := s.find(name)
-	s.required(name)
-	list := s.items(x)
+// readHosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
+func readHosts(s *cmdline.Settings, name string) []string {
+	x := s.Find(name)
+	readRequired(s, name)
+	list := s.Items(x)
 	for _, h := range list {
 		if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/;") {
-			s.fault(x, "%q is not a host name or IP address (no port, no URL)", h)
+			s.Fault(x, "%q is not a host name or IP address (no port, no URL)", h)
 		}
 	}
 	return list
 }
 
-// cluster reads a cluster's name.
-func (s *settings) cluster() string {
-	x := s.find("cluster")
-	if err := pki.ValidateCluster(x.value); err != nil {
-		s.fault(x, "%v", err)
+// readClusterName reads a cluster's name.
+func readClusterName(s *cmdline.Settings) string {
+	x := s.Find("cluster")
+	if err := pki.ValidateCluster(x.Value); err != nil {
+		s.Fault(x, "%v", err)
 	}
-	return x.value
+	return x.Value
 }
 
-// authority loads the authority that --ca names and returns it with its cluster's name. Earlier faults in the settings are
+// loadAuthority loads the authority that --ca names and returns it with its cluster's name. Earlier faults in the settings are
 // reported first.
-func (s *settings) authority() (*pki.Authority, string, error) {
-	dir, x := s.required("ca"), s.find("cluster")
-	if x.value != "" {
-		s.cluster()
+func loadAuthority(s *cmdline.Settings) (*pki.Authority, string, error) {
+	dir, x := readRequired(s, "ca"), s.Find("cluster")
+	if x.Value != "" {
+		readClusterName(s)
 	}
-	if err := s.err(); err != nil {
+	if err := s.Err(); err != nil {
 		return nil, "", err
 	}
 	ca, err := pki.LoadCA(dir)
@@ -101,19 +102,19 @@ func (s *settings) authority() (*pki.Authority, string, error) {
 		return nil, "", err
 	}
 	switch own := ca.Cluster(); {
-	case own == "" && x.value == "":
-		s.fault(x, "the authority in %s does not say which cluster it is for: name it", dir)
+	case own == "" && x.Value == "":
+		s.Fault(x, "the authority in %s does not say which cluster it is for: name it", dir)
 	case own == "":
-		return ca, x.value, nil
-	case x.value != "" && x.value != own:
-		s.fault(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.value)
+		return ca, x.Value, nil
+	case x.Value != "" && x.Value != own:
+		s.Fault(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.Value)
 	}
-	return ca, ca.Cluster(), s.err()
+	return ca, ca.Cluster(), s.Err()
 }
 
-func (sh *shell) certInit(_ context.Context, s *settings) error {
-	dir, cluster, mode := s.required("out"), s.cluster(), s.output(sh)
-	if err := s.err(); err != nil {
+func (sh *shell) certInit(_ context.Context, s *cmdline.Settings) error {
+	dir, cluster, mode := readRequired(s, "out"), readClusterName(s), readOutput(s, sh)
+	if err := s.Err(); err != nil {
 		return err
 	}
 	ca, err := pki.CreateCA(cluster)
@@ -123,13 +124,13 @@ func (sh *shell) certInit(_ context.Context, s *settings) error {
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.CAKeyFile)
 }
 
-func (sh *shell) certNode(_ context.Context, s *settings) error {
-	dir, mode := s.required("out"), s.output(sh)
-	s.required("node-id")
-	id := wire.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID)))
-	hosts := s.hosts("host")
-	life := s.duration("validity", time.Minute, pki.CAValidity)
-	ca, cluster, err := s.authority()
+func (sh *shell) certNode(_ context.Context, s *cmdline.Settings) error {
+	dir, mode := readRequired(s, "out"), readOutput(s, sh)
+	readRequired(s, "node-id")
+	id := wire.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
+	hosts := readHosts(s, "host")
+	life := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadAuthority(s)
 	if err != nil {
 		return err
 	}
@@ -140,21 +141,21 @@ func (sh *shell) certNode(_ context.Context, s *settings) error {
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
-// rights reads what a client certificate may do. An empty flag is a fault, so that a script's unset variable widens nothing.
-func (s *settings) rights() pki.Rights {
+// readRights reads what a client certificate may do. An empty flag is a fault, so that a script's unset variable widens nothing.
+func readRights(s *cmdline.Settings) pki.Rights {
 	role, rights := "", pki.AllRights()
-	if s.given("role") {
-		role = s.oneOf("role", "all", "read-only", "metrics", "keyspace")
+	if s.Given("role") {
+		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace")
 	}
-	rights.ReadOnly = s.on("read-only") || role == "read-only"
-	if s.given("keyspace") || role == "keyspace" {
-		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, s.required("keyspace")
+	rights.ReadOnly = s.On("read-only") || role == "read-only"
+	if s.Given("keyspace") || role == "keyspace" {
+		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, readRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
-			s.fault(s.find("keyspace"), "%v", err)
+			s.Fault(s.Find("keyspace"), "%v", err)
 		}
 	}
 	if (role == "all" || role == "metrics") && !rights.All() {
-		s.fault(s.find("role"), "%s goes with neither --keyspace nor --read-only", role)
+		s.Fault(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
 	}
 	if role == "metrics" {
 		return pki.Rights{Scope: pki.ScopeMetrics}
@@ -162,10 +163,10 @@ func (s *settings) rights() pki.Rights {
 	return rights
 }
 
-func (sh *shell) certClient(_ context.Context, s *settings) error {
-	dir, mode, rights := s.required("out"), s.output(sh), s.rights()
-	life := s.duration("validity", time.Minute, pki.CAValidity)
-	ca, cluster, err := s.authority()
+func (sh *shell) certClient(_ context.Context, s *cmdline.Settings) error {
+	dir, mode, rights := readRequired(s, "out"), readOutput(s, sh), readRights(s)
+	life := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadAuthority(s)
 	if err != nil {
 		return err
 	}
@@ -187,11 +188,11 @@ func wrote(sh *shell, mode, dir string, err error, files ...string) error {
 	}{dir, files})
 }
 
-func (sh *shell) certInspect(s *settings, mode string) error {
-	if err := refuseDirectory(s.args[0]); err != nil {
+func (sh *shell) certInspect(s *cmdline.Settings, mode string) error {
+	if err := refuseDirectory(s.Args[0]); err != nil {
 		return err
 	}
-	infos, err := pki.Inspect(s.args[0])
+	infos, err := pki.Inspect(s.Args[0])
 	if err != nil {
 		return err
 	}
@@ -229,7 +230,7 @@ func refuseDirectory(path string) error {
 	}
 	names, _ := fs.Glob(os.DirFS(path), "*.crt") // the pattern is valid
 	if len(names) == 0 {
-		return usagef("name a file")("%s is a directory, without a certificate in it", path)
+		return cmdline.Usagef("name a file")("%s is a directory, without a certificate in it", path)
 	}
-	return usagef("name a file in it: %s", strings.Join(names, ", "))("%s is a directory", path)
+	return cmdline.Usagef("name a file in it: %s", strings.Join(names, ", "))("%s is a directory", path)
 }

@@ -1,29 +1,49 @@
 package main
 
 import (
+	"context"
 	"io"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
 )
+
+// printed returns what a command line prints. It must succeed.
+func printed(t *testing.T, words ...string) string {
+	t.Helper()
+	var out strings.Builder
+	if code := run(append([]string{"flotilla"}, words...), &shell{out: &out, err: &out}); code != exitOK {
+		t.Errorf("%q: exit %d: %s", words, code, &out)
+	}
+	return out.String()
+}
+
+// runInstead runs a command line with action in the place of every command's own. The action gets the command's path.
+func runInstead(line string, action func(path string) cli.ActionFunc) error {
+	app := newApp(&shell{out: io.Discard, err: io.Discard})
+	cmdline.EachCommand(app.Commands, func(path string, c *cli.Command) { c.Action = action(path) })
+	_, err := cmdline.Run(context.Background(), app, strings.Fields(line))
+	return err
+}
 
 // Every command that takes arguments receives the words for help as data.
 func TestHelpWordsAreData(t *testing.T) {
-	sh := &shell{out: io.Discard, err: io.Discard}
-	eachCommand(newApp(sh).Commands, func(path string, c *cli.Command) {
+	cmdline.EachCommand(newApp(&shell{}).Commands, func(path string, c *cli.Command) {
 		if c.ArgsUsage == "" {
 			return
 		}
 		for _, data := range []string{"h", "help", "-- -h", "-- --help"} {
-			app, got := newApp(sh), ""
-			call, err := arrange(app, strings.Fields("flotilla "+path+" "+data))
-			if err != nil {
-				t.Fatal(err)
-			}
-			call.cmd.Action = func(c *cli.Context) error { got = c.Args().First(); return nil }
-			if err := app.Run(call.args); err != nil || got != strings.TrimPrefix(data, "-- ") {
+			got := ""
+			err := runInstead("flotilla "+path+" "+data, func(string) cli.ActionFunc {
+				return func(c *cli.Context) error { got = c.Args().First(); return nil }
+			})
+			if err != nil || got != strings.TrimPrefix(data, "-- ") {
 				t.Errorf("%s %s: got %q, %v", path, data, got, err)
 			}
 		}
@@ -31,17 +51,63 @@ func TestHelpWordsAreData(t *testing.T) {
 }
 
 func TestEveryCommandHasHelpAndManual(t *testing.T) {
-	app := newApp(&shell{})
-	page := manPage(app)
-	eachCommand(app.Commands, func(path string, _ *cli.Command) {
-		var out strings.Builder
-		if code := run(strings.Fields("flotilla help "+path), &shell{out: &out, err: &out}); code != exitOK || !strings.Contains(out.String(), "flotilla "+path+" - ") {
-			t.Errorf("help %s: exit %d: %s", path, code, &out)
+	page := strings.ReplaceAll(printed(t, "man"), `\-`, "-")
+	cmdline.EachCommand(newApp(&shell{}).Commands, func(path string, _ *cli.Command) {
+		help := printed(t, strings.Fields("help "+path)...)
+		if !strings.Contains(help, "flotilla "+path+" - ") {
+			t.Errorf("help %s: %s", path, help)
 		}
-		if !strings.Contains(page, `.SS "flotilla `+roffEscaper.Replace(path)) {
+		if !strings.Contains(page, `.SS "flotilla `+path) {
 			t.Errorf("the manual lacks %s", path)
 		}
+		for _, example := range examples[path] {
+			if !strings.Contains(help, example) || !strings.Contains(page, example) {
+				t.Errorf("the help or the manual lacks %q", example)
+			}
+		}
 	})
+}
+
+// Every command has an example, and each example runs that command with flags that it has and the right number of arguments.
+func TestExamples(t *testing.T) {
+	unused, redirection := maps.Clone(examples), regexp.MustCompile(` [<>] .*`)
+	cmdline.EachCommand(newApp(&shell{}).Commands, func(path string, _ *cli.Command) {
+		if len(examples[path]) == 0 {
+			t.Errorf("%s has no example in examples.go", path)
+		}
+		delete(unused, path)
+		for _, example := range examples[path] {
+			line := strings.ReplaceAll(redirection.ReplaceAllString(example, ""), "/etc/flotilla/", "../../deploy/")
+			ran := ""
+			err := runInstead(line, func(path string) cli.ActionFunc {
+				return cmdline.Action(func(context.Context, *cmdline.Settings) error { ran = path; return nil })
+			})
+			if err != nil || ran != path {
+				t.Errorf("%q ran %q instead of %q: %v", example, ran, path, err)
+			}
+		}
+	})
+	for path := range unused {
+		t.Errorf("%s has examples, but is no command", path)
+	}
+}
+
+func TestEveryFlagOfServeHasASubject(t *testing.T) {
+	help, page := printed(t, "serve", "--help"), printed(t, "man")
+	for _, f := range serveFlags() {
+		subject := f.(cli.CategorizableFlag).GetCategory()
+		_, below, found := strings.Cut(help, "OPTIONS ("+subject+"):\n")
+		section, _, _ := strings.Cut(below, "\n\n")
+		if !found || !strings.Contains(section, "   --"+f.Names()[0]+" ") || !strings.Contains(page, `.I "`+subject+`"`) {
+			t.Errorf("--%s is not shown under a subject; it has %q in serveSubjects", f.Names()[0], subject)
+		}
+	}
+}
+
+func TestVersionHasItsName(t *testing.T) {
+	if got := printed(t, "version", "-o", "table"); !strings.HasPrefix(got, "flotilla "+release+" (commit ") {
+		t.Errorf("version printed %q", got)
+	}
 }
 
 func TestCandidates(t *testing.T) {
@@ -50,11 +116,11 @@ func TestCandidates(t *testing.T) {
 		"get k --cons": "--consistency", "status -o j": "json", "status --output=j": "--output=json",
 		"keyspace import ": "", "keyspace import a ": ":files",
 		"serve --data ": ":directories", "serve --config=": ":files", "snapshot save --force ": ":files",
+		"dev k": "kill", "dev --no": "--nodes", "dev --data ": ":directories", "etcd lease k": "keep-alive",
 	} {
-		words := strings.Split(typed, " ")
-		got := candidates(newApp(&shell{}), words[:len(words)-1], words[len(words)-1])
-		for i := range got {
-			got[i], _, _ = strings.Cut(got[i], "\t")
+		var got []string
+		for line := range strings.Lines(printed(t, strings.Split("__complete -- "+typed, " ")...)) {
+			got = append(got, strings.Fields(line)[0])
 		}
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q, want %q", typed, got, want)

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -26,10 +27,10 @@ func clientFlags(more ...cli.Flag) []cli.Flag {
 // patientFlags is clientFlags with a different help text for --timeout.
 func patientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
-		text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
-		text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
-		text("timeout", "5s", timeout),
-		outputFlag(), configFlag(),
+		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
+		cmdline.Text("timeout", "5s", timeout),
+		outputFlag(), cmdline.ConfigFlag(),
 	)
 }
 
@@ -44,7 +45,7 @@ type connection struct {
 }
 
 // withClient connects, runs fn within the timeout, and closes.
-func withClient(ctx context.Context, sh *shell, s *settings, fn func(context.Context, connection) error) error {
+func withClient(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(context.Context, connection) error) error {
 	return withEndpoints(ctx, sh, s, func(ctx context.Context, c connection, cfg client.Config) (err error) {
 		if c.Client, err = client.Dial(ctx, cfg); err != nil {
 			return err
@@ -61,10 +62,10 @@ func (c connection) operation() (context.Context, context.CancelFunc) {
 
 // withEndpoints runs fn within the timeout, with a connection that has no client yet. Faults of the settings found before it are
 // reported first. SIGINT and SIGTERM end the context.
-func withEndpoints(ctx context.Context, sh *shell, s *settings, fn func(context.Context, connection, client.Config) error) error {
-	c := connection{mode: s.output(sh), timeout: s.duration("timeout", time.Millisecond, time.Hour)}
-	endpoints, dir := s.addresses("endpoints"), s.text("tls-dir")
-	if err := s.err(); err != nil {
+func withEndpoints(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(context.Context, connection, client.Config) error) error {
+	c := connection{mode: readOutput(s, sh), timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
+	endpoints, dir := s.Addresses("endpoints"), s.Text("tls-dir")
+	if err := s.Err(); err != nil {
 		return err
 	}
 	endpoints, dir, err := findCluster(endpoints, dir)
@@ -117,9 +118,9 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	case err != nil:
 		return nil, "", err
 	case !found && len(endpoints) == 0:
-		return nil, "", usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+		return nil, "", cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 	case !found:
-		return nil, "", usagef("give --tls-dir DIR with ca.crt, client.crt, client.key")("no certificate to show")
+		return nil, "", cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key")("no certificate to show")
 	}
 	if len(endpoints) == 0 {
 		endpoints = dev.Endpoints

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -32,34 +33,34 @@ func devCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "dev", Usage: "a whole cluster in this process, on loopback, with certificates of its own",
 		Flags: []cli.Flag{
-			text("nodes", "3", "`N` nodes"),
+			cmdline.Text("nodes", "3", "`N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
-			text("groups", "4", "`N` data groups"),
-			text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
-			text("etcd-port", "", "node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
+			cmdline.Text("groups", "4", "`N` data groups"),
+			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
+			cmdline.Text("etcd-port", "", "node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
 			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
-			text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
-			text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
-			configFlag(),
+			cmdline.Text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
+			cmdline.Text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
+			cmdline.ConfigFlag(),
 		},
 		Subcommands: devControlCommands(sh),
-		Action: action(func(ctx context.Context, s *settings) error {
+		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 			d := devCluster{
-				sh: sh, size: int(s.number("nodes", 1, maxDevNodes)), groups: int(s.number("groups", 1, 10_000)),
-				base:  int(s.number("base-port", 1, 65535-devHTTPOffset-maxDevNodes)),
-				drain: s.duration("drain-timeout", 0, time.Hour),
+				sh: sh, size: int(s.Number("nodes", 1, maxDevNodes)), groups: int(s.Number("groups", 1, 10_000)),
+				base:  int(s.Number("base-port", 1, 65535-devHTTPOffset-maxDevNodes)),
+				drain: s.Duration("drain-timeout", 0, time.Hour),
 			}
-			etcdPort := int(s.number("etcd-port", 1, 65535-maxDevNodes))
+			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			var level slog.Level
-			_ = level.UnmarshalText([]byte(s.oneOf("log-level", "debug", "info", "warn", "error")))
+			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 			d.log = newLogger(sh.err, "text", level)
-			if err := s.err(); err != nil {
+			if err := s.Err(); err != nil {
 				return err
 			}
 			if err := d.chooseDirs(s); err != nil {
 				return err
 			}
-			if err := d.remember(s); err != nil {
+			if err := d.adoptEarlierRun(s); err != nil {
 				return err
 			}
 			d.etcd = newDevEtcd(d.base, etcdPort)
@@ -137,7 +138,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 
 // start makes certificates and opens every node.
 func (d *devCluster) start(ctx context.Context) (err error) {
-	if d.ca, err = d.certify(); err != nil {
+	if d.ca, err = d.writeClientCertificate(); err != nil {
 		return err
 	}
 	for i := 1; i <= d.size; i++ {
@@ -156,8 +157,8 @@ func (d *devCluster) start(ctx context.Context) (err error) {
 
 const devClusterName = "dev"
 
-// certify writes a client's certificate, and returns the authority that signed it.
-func (d *devCluster) certify() (*pki.Authority, error) {
+// writeClientCertificate writes a client's certificate, and returns the authority that signed it.
+func (d *devCluster) writeClientCertificate() (*pki.Authority, error) {
 	ca, err := d.authority()
 	if err != nil {
 		return nil, err
@@ -240,7 +241,7 @@ func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 		case <-n.host.Ready():
 			fmt.Fprintln(d.sh.out, n.readyLine())
 		case <-n.host.Failed():
-			if err := d.heedEnds(); err != nil {
+			if err := d.checkNodes(); err != nil {
 				return false, err
 			}
 		case <-signals:

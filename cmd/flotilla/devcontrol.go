@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 )
 
 // "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one devRequest and one devReply as JSON on
@@ -50,26 +51,26 @@ type devReply struct {
 
 func devControlCommands(sh *shell) []*cli.Command {
 	flags := func() []cli.Flag {
-		return []cli.Flag{text("timeout", "30s", "how long to wait, a `DURATION`"), outputFlag()}
+		return []cli.Flag{cmdline.Text("timeout", "30s", "how long to wait, a `DURATION`"), outputFlag()}
 	}
 	return []*cli.Command{
 		{
 			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node of the dev in this directory as a crash would; its data stays",
-			Flags: flags(), Action: action(sh.askDev(devNodeKilled)),
+			Flags: flags(), Action: cmdline.Action(sh.askDev(devNodeKilled)),
 		},
 		{
 			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node of the dev in this directory again, and wait until it is ready",
-			Flags: flags(), Action: action(sh.askDev(devNodeReady)),
+			Flags: flags(), Action: cmdline.Action(sh.askDev(devNodeReady)),
 		},
 	}
 }
 
 // askDev returns the command that asks for a node to be in the state want. Asking twice does no harm.
-func (sh *shell) askDev(want string) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		id, mode := int(s.argument(0, "node", 1, maxDevNodes)), s.output(sh)
-		timeout := s.duration("timeout", time.Millisecond, time.Hour)
-		if err := s.err(); err != nil {
+func (sh *shell) askDev(want string) func(context.Context, *cmdline.Settings) error {
+	return func(ctx context.Context, s *cmdline.Settings) error {
+		id, mode := int(s.Argument(0, "node", 1, maxDevNodes)), readOutput(s, sh)
+		timeout := s.Duration("timeout", time.Millisecond, time.Hour)
+		if err := s.Err(); err != nil {
 			return err
 		}
 		dev, _, err := readDevFile()
@@ -77,7 +78,7 @@ func (sh *shell) askDev(want string) func(context.Context, *settings) error {
 			return err
 		}
 		if dev.Control == "" {
-			return usagef("run this in the directory where flotilla dev runs")("no dev to talk to")
+			return cmdline.Usagef("run this in the directory where flotilla dev runs")("no dev to talk to")
 		}
 		conn, err := net.DialTimeout("tcp", dev.Control, timeout)
 		if err != nil {

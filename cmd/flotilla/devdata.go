@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/internal/atomicfile"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -19,16 +20,16 @@ import (
 
 // chooseDirs sets the directories that dev writes to, and refuses those of others. The environment usually describes a real node,
 // so it counts only if it names the data of an earlier dev.
-func (d *devCluster) chooseDirs(s *settings) error {
+func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 	choose := func(name string, own bool) string {
-		x := s.find(name)
-		if s.inherited(x) && !own {
-			fmt.Fprintf(d.sh.err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n", x.where, x.value, name)
+		x := s.Find(name)
+		if s.Inherited(x) && !own {
+			fmt.Fprintf(d.sh.err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n", x.Where, x.Value, name)
 			return ""
 		}
-		return x.value
+		return x.Value
 	}
-	data := s.text("data")
+	data := s.Text("data")
 	d.dir, d.tlsDir = choose("data", exists(data, "node-1") && madeByDev(data)), choose("tls-dir", false)
 	if d.dir != "" {
 		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
@@ -69,7 +70,7 @@ func trustsOnly(dir, path string) bool {
 	return errHave == nil && errWant == nil && bytes.Equal(have, want)
 }
 
-// madeByDev reports whether dir is the data of a dev. Release 9afe1c3 left no mark, so its data is known by name and layout.
+// madeByDev reports whether dir is the data of a dev. Version 0.1 left no mark, so its data is known by name and layout.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
 	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
@@ -87,9 +88,9 @@ func (d *devCluster) foreignCertificates(dir string) bool {
 	return !markedAsDev(dir) && (exists(dir, pki.CAFile) || exists(dir, pki.ClientFile) || exists(dir, pki.ClientKeyFile))
 }
 
-// remember takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
+// adoptEarlierRun takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
 // an error.
-func (d *devCluster) remember(s *settings) error {
+func (d *devCluster) adoptEarlierRun(s *cmdline.Settings) error {
 	path := filepath.Join(d.dir, "node-1", "catalog.db")
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -112,13 +113,19 @@ func (d *devCluster) remember(s *settings) error {
 		now  *int
 		made int
 	}{{"nodes", &d.size, born}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
-		contradicted = contradicted || s.given(x.flag) && *x.now != x.made
+		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
 		*x.now = x.made
 	}
 	d.kept = true
 	if contradicted {
-		return usagef("leave those flags away, or choose another --data")(
+		return cmdline.Usagef("leave those flags away, or choose another --data")(
 			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)
 	}
 	return nil
+}
+
+// exists reports whether the path made of parts can be found.
+func exists(parts ...string) bool {
+	_, err := os.Lstat(filepath.Join(parts...))
+	return err == nil
 }

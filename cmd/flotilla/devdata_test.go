@@ -30,7 +30,7 @@ func TestDevKnowsItsOwnDirectories(t *testing.T) {
 		}
 	}
 	earlier := devCluster{dir: t.TempDir(), tlsDir: tls}
-	_, err = earlier.certify()
+	_, err = earlier.writeClientCertificate()
 	expect("a dev that started no node", earlier, true, err)
 	expect("the client of an earlier dev", devCluster{tlsDir: tls}, true)
 	expect("a real client in its place", devCluster{tlsDir: tls}, false, theirs.WriteDir(tls))

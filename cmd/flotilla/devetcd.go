@@ -36,7 +36,7 @@ type devEtcd struct {
 }
 
 // newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to others.
-// Scripts start such a dev and count its groups, so it gets no further group unasked.
+// Scripts start such a dev and count its groups, so its keyspace "default", which is one more group, waits for the first client.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{port: standardEtcdPort, ready: make(chan struct{}), bound: map[int]string{}}
 	if port != 0 {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"syscall"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/textfile"
 	"flotilla/internal/atomicfile"
 )
@@ -45,7 +46,7 @@ func readDevFile() (devFile, bool, error) {
 		err = errors.New("endpoints or tls_dir is missing")
 	}
 	if err != nil {
-		return d, false, usagef("remove it, or give --endpoints and --tls-dir")("%s: %w", devFileName, err)
+		return d, false, cmdline.Usagef("remove it, or give --endpoints and --tls-dir")("%s: %w", devFileName, err)
 	}
 	if !d.running() {
 		return d, false, &exitError{

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 )
 
@@ -30,7 +31,7 @@ func (d *devCluster) welcome(holder int) {
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
 	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
-	for _, name := range []string{envName("config"), envName("tls-dir"), envName("etcd-endpoints"), envName("endpoints")} {
+	for _, name := range []string{cmdline.EnvName("config"), cmdline.EnvName("tls-dir"), cmdline.EnvName("etcd-endpoints"), cmdline.EnvName("endpoints")} {
 		if os.Getenv(name) != "" {
 			where, suffix = name+" may lead to another cluster; for this one:", flags
 		}
@@ -88,14 +89,14 @@ func (d *devCluster) live(signals <-chan os.Signal) error {
 				d.screen.draw(escape.Bypass(d.sh.out), d.summary(&d.screen))
 			}
 		}
-		if err := d.heedEnds(); err != nil || len(d.nodes)+len(d.killed) == 0 {
+		if err := d.checkNodes(); err != nil || len(d.nodes)+len(d.killed) == 0 {
 			return err
 		}
 	}
 }
 
-// heedEnds retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
-func (d *devCluster) heedEnds() error {
+// checkNodes retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
+func (d *devCluster) checkNodes() error {
 	for _, n := range slices.Clone(d.nodes) {
 		err := n.host.Err()
 		if errors.Is(err, flotilla.ErrRemoved) {

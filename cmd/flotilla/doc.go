@@ -1,8 +1,60 @@
 // Command flotilla runs the nodes of a cluster and talks to them.
 //
-// Each command has its own file. arrange.go orders the arguments for urfave/cli. settings.go resolves each flag from the
-// command line, the environment, the configuration file and the defaults, in that order. exit.go maps errors to exit codes. The
-// library packages take no settings from the environment. Package server describes how to add an administrative command.
+// Only this program reads flags, the environment and the configuration file; the library packages take everything from their
+// Config. docs/INTERFACES.md specifies the flags, outputs and exit codes that scripts depend on, and testdata/script tests them.
 //
-// docs/INTERFACES.md specifies the flags, outputs and exit codes that scripts depend on; testdata/script tests them.
+// # Files
+//
+// What all commands share:
+//
+//	main.go           the list of commands, and the shell: stdin, stdout and stderr as commands see them
+//	internal/cmdline  finds the command, resolves its flags, and makes the help, the manual and the completions
+//	examples.go       the examples of --help and the manual; man.roff has the rest of the manual
+//	output.go         tables and JSON; done.go prints the result of a change
+//	exit.go           gives each error its exit code and a next step
+//	confirm.go        asks before something is given up
+//
+// Running nodes:
+//
+//	node.go           assembles a node: host, keyspaces, native server, HTTP (httpserver.go) and the etcd port
+//	serve.go          runs one node, with its flags in serveflags.go and serveetcd.go; memory.go and sdnotify.go help it
+//	dev.go            runs several in one process; devcontrol.go kills and restarts them, devfile.go lets other commands
+//	                  find them, and devdata.go, devetcd.go and devlive.go have directories, etcd ports and the display
+//
+// Commands that speak the native protocol, through connect.go:
+//
+//	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
+//	member.go         manages nodes, with force.go (what a removal costs), token.go and follow.go (--wait)
+//	group.go, kv.go, status*.go, snapshotsave.go, bench.go
+//
+// Commands that speak etcd's API:
+//
+//	etcd.go           put, get and del; etcdwatch.go and etcdlease.go have the others
+//	etcdconnect.go    finds the nodes, names the keyspace and verifies certificates
+//	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
+//
+// The rest works on files (cert.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
+//
+// # Adding a command
+//
+//  1. Add a cli.Command to its family, or a new family to newApp. Package cmdline shows how flags are declared and read.
+//  2. To talk to a cluster, take clientFlags and do the work inside withClient, which first reports wrong settings.
+//  3. Print what was read with shell.show, and what was changed with shell.doneAs. Return errors as they are: classify gives them
+//     their exit codes.
+//  4. Add an example to examples.go, a test to testdata/script, and the command to docs/INTERFACES.md.
+//
+// If the nodes must learn a new operation on nodes or groups, package server says how.
+//
+// # Adding a keyspace command
+//
+// A command that manages keyspaces, such as "keyspace quota", travels as a protocol.KeyspaceRequest:
+//
+//  1. client/protocol/keyspace.go: give the operation the next number. List that in docs/format.md.
+//  2. server/keyspace.go: add a case that calls the host. If it changes nothing, allow it to read-only certificates in
+//     server/rights.go.
+//  3. client/keyspace.go: add a method of Client.
+//  4. keyspace.go here: add the subcommand. For one that takes several names, use connection.eachKeyspace.
+//
+// A command that works on the keys of a keyspace, such as "etcd put", needs no change in the nodes. Take etcdClientFlags, and call
+// etcdRead or etcdWrite inside withKeyspace.
 package main

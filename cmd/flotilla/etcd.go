@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 
@@ -12,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/server/etcd"
 )
 
@@ -22,29 +22,29 @@ const etcdPageKeys = 100
 // etcdCommand has a few of etcdctl's verbs, so that a keyspace can be tried with nothing else installed.
 func etcdCommand(sh *shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
-	prefix := toggle("prefix", "take every key that begins with KEY ('' for all)")
+	prefix := cmdline.Toggle("prefix", "take every key that begins with KEY ('' for all)")
 	return &cli.Command{
 		Name: "etcd", Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
 		Subcommands: []*cli.Command{
 			{
 				Name: "put", ArgsUsage: "KEY VALUE", Usage: "set KEY to VALUE; - reads it from stdin",
-				Flags: etcdClientFlags(once, text("lease", "", "delete the key when the lease with this `ID` ends")), Action: action(sh.etcdPut),
+				Flags: etcdClientFlags(once, cmdline.Text("lease", "", "delete the key when the lease with this `ID` ends")), Action: cmdline.Action(sh.etcdPut),
 			},
 			{
 				Name: "get", ArgsUsage: "KEY", Usage: "read KEY; -o raw writes the bytes alone",
 				Flags: etcdClientFlags("how long to try for each page of keys, a `DURATION`",
-					prefix, text("rev", "", "read what the keyspace held at revision `N` (default: now)")),
-				Action: action(sh.etcdGet),
+					prefix, cmdline.Text("rev", "", "read what the keyspace held at revision `N` (default: now)")),
+				Action: cmdline.Action(sh.etcdGet),
 			},
 			{
 				Name: "del", ArgsUsage: "KEY", Usage: "delete KEY",
-				Flags:  etcdClientFlags(once, prefix, toggle("yes", "confirm the deletion of all keys; needed where there is no terminal to ask on")),
-				Action: action(sh.etcdDel),
+				Flags:  etcdClientFlags(once, prefix, cmdline.Toggle("yes", "confirm the deletion of all keys; needed where there is no terminal to ask on")),
+				Action: cmdline.Action(sh.etcdDel),
 			},
 			{
 				Name: "watch", ArgsUsage: "KEY", Usage: "print each change of KEY, until Ctrl-C",
-				Flags:  etcdClientFlags(untilBegun, prefix, text("rev", "", "begin with the changes of revision `N` (default: the next one)")),
-				Action: action(sh.etcdWatch),
+				Flags:  etcdClientFlags(untilBegun, prefix, cmdline.Text("rev", "", "begin with the changes of revision `N` (default: the next one)")),
+				Action: cmdline.Action(sh.etcdWatch),
 			},
 			leaseCommand(sh),
 		},
@@ -55,18 +55,18 @@ func etcdCommand(sh *shell) *cli.Command {
 type keyRange struct{ key, end []byte }
 
 // readKeyRange reads the argument KEY and --prefix.
-func readKeyRange(s *settings) keyRange {
-	if s.on("prefix") {
-		return prefixRange([]byte(s.args[0]))
+func readKeyRange(s *cmdline.Settings) keyRange {
+	if s.On("prefix") {
+		return prefixRange([]byte(s.Args[0]))
 	}
 	return keyRange{key: readEtcdKey(s)}
 }
 
-func readEtcdKey(s *settings) []byte {
-	if s.args[0] == "" {
-		s.faults = append(s.faults, errors.New("the key is empty"))
+func readEtcdKey(s *cmdline.Settings) []byte {
+	if s.Args[0] == "" {
+		s.Refuse("the key is empty")
 	}
-	return []byte(s.args[0])
+	return []byte(s.Args[0])
 }
 
 // prefixRange returns the keys that begin with prefix. For etcd, a zero byte is both the first key and the end of all keys.
@@ -83,12 +83,12 @@ func prefixRange(prefix []byte) keyRange {
 }
 
 // readRevision reads --rev, which is 0 if it is not given.
-func readRevision(s *settings) int64 { return int64(s.number("rev", 0, math.MaxInt64)) }
+func readRevision(s *cmdline.Settings) int64 { return int64(s.Number("rev", 0, math.MaxInt64)) }
 
-func (sh *shell) etcdPut(ctx context.Context, s *settings) error {
-	request := &pb.PutRequest{Key: readEtcdKey(s), Value: s.value(sh, etcd.MaxRequestBytes)}
-	if s.given("lease") {
-		request.Lease = int64(readLeaseID(s, s.text("lease")))
+func (sh *shell) etcdPut(ctx context.Context, s *cmdline.Settings) error {
+	request := &pb.PutRequest{Key: readEtcdKey(s), Value: readValue(s, sh, etcd.MaxRequestBytes)}
+	if s.Given("lease") {
+		request.Lease = int64(readLeaseID(s, s.Text("lease")))
 	}
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		r, err := etcdWrite(ctx, k, pb.NewKVClient, pb.KVClient.Put, request)
@@ -104,11 +104,11 @@ func (sh *shell) etcdPut(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) etcdGet(ctx context.Context, s *settings) error {
+func (sh *shell) etcdGet(ctx context.Context, s *cmdline.Settings) error {
 	keys := readKeyRange(s)
 	request := &pb.RangeRequest{Key: keys.key, RangeEnd: keys.end, Revision: readRevision(s), Limit: etcdPageKeys}
-	if keys.end != nil && s.text("output") == "raw" {
-		s.fault(s.find("output"), "raw is for one key, not for --prefix")
+	if keys.end != nil && s.Text("output") == "raw" {
+		s.Fault(s.Find("output"), "raw is for one key, not for --prefix")
 	}
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		if keys.end != nil {
@@ -157,10 +157,10 @@ func (sh *shell) etcdList(ctx context.Context, k *keyspaceClient, request *pb.Ra
 	return t.print(sh.out)
 }
 
-func (sh *shell) etcdDel(ctx context.Context, s *settings) error {
-	keys, yes := readKeyRange(s), s.on("yes")
+func (sh *shell) etcdDel(ctx context.Context, s *cmdline.Settings) error {
+	keys, yes := readKeyRange(s), s.On("yes")
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
-		if s.args[0] == "" && !yes { // an empty prefix is often an unset variable
+		if s.Args[0] == "" && !yes { // an empty prefix is often an unset variable
 			if err := sh.confirm(ctx, "Delete all keys of keyspace "+k.name+"?"); err != nil {
 				return err
 			}
@@ -172,7 +172,7 @@ func (sh *shell) etcdDel(ctx context.Context, s *settings) error {
 		case r.Deleted == 0 && keys.end == nil:
 			return k.noSuchKey(keys.key)
 		}
-		key, revision := []byte(s.args[0]), r.GetHeader().GetRevision()
+		key, revision := []byte(s.Args[0]), r.GetHeader().GetRevision()
 		said := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
 		if keys.end != nil {
 			said = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/textfile"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -47,31 +48,31 @@ const untilBegun = "how long to try to begin, a `DURATION`; after that it looks 
 // etcdClientFlags are common to the commands that talk to a keyspace. timeout is the help of --timeout.
 func etcdClientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
-		text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
-		text("etcd-endpoints", "", "etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
-		text("endpoints", "", "nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
-		text("etcd-port", strconv.Itoa(standardEtcdPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
-		text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
-		text("etcd-ca", "", "`FILE` with the authority of the certificate that nodes show if they run with --etcd-cert"),
-		text("timeout", "10s", timeout),
-		outputFlag(), configFlag(),
+		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
+		cmdline.Text("etcd-endpoints", "", "etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
+		cmdline.Text("endpoints", "", "nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
+		cmdline.Text("etcd-port", strconv.Itoa(standardEtcdPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
+		cmdline.Text("etcd-ca", "", "`FILE` with the authority of the certificate that nodes show if they run with --etcd-cert"),
+		cmdline.Text("timeout", "10s", timeout),
+		outputFlag(), cmdline.ConfigFlag(),
 	)
 }
 
 // withKeyspace runs fn with a client of the keyspace that the settings name. Faults of the settings found before it are reported
 // first. SIGINT and SIGTERM end the context.
-func withKeyspace(ctx context.Context, sh *shell, s *settings, fn func(context.Context, *keyspaceClient) error) error {
-	k := &keyspaceClient{name: s.text("keyspace"), mode: s.output(sh), timeout: s.duration("timeout", time.Millisecond, time.Hour)}
-	if err := catalog.CheckKeyspaceName(k.name); err != nil && s.given("keyspace") {
-		s.fault(s.find("keyspace"), "%v", err)
+func withKeyspace(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(context.Context, *keyspaceClient) error) error {
+	k := &keyspaceClient{name: s.Text("keyspace"), mode: readOutput(s, sh), timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
+	if err := catalog.CheckKeyspaceName(k.name); err != nil && s.Given("keyspace") {
+		s.Fault(s.Find("keyspace"), "%v", err)
 	}
 	k.nodes = readEtcdNodes(s)
-	err := s.err()
+	err := s.Err()
 	if err == nil && len(k.nodes) == 0 {
 		k.nodes, err = etcdNodesOfDev()
 	}
 	if err == nil && slices.ContainsFunc(k.nodes, func(n *etcdNode) bool { return !n.plain }) {
-		err = k.loadCertificates(s.text("tls-dir"), s.text("etcd-ca"))
+		err = k.loadCertificates(s.Text("tls-dir"), s.Text("etcd-ca"))
 	}
 	if err != nil {
 		return err
@@ -84,23 +85,23 @@ func withKeyspace(ctx context.Context, sh *shell, s *settings, fn func(context.C
 }
 
 // readEtcdNodes returns the nodes of --etcd-endpoints, or else those of --endpoints.
-func readEtcdNodes(s *settings) (nodes []*etcdNode) {
-	x := s.find("etcd-endpoints")
-	for _, item := range s.items(x) {
+func readEtcdNodes(s *cmdline.Settings) (nodes []*etcdNode) {
+	x := s.Find("etcd-endpoints")
+	for _, item := range s.Items(x) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
-		if err := checkAddress(addr); err != nil {
-			s.fault(x, "%v", err)
+		if err := cmdline.CheckAddress(addr); err != nil {
+			s.Fault(x, "%v", err)
 		}
-		nodes = append(nodes, &etcdNode{addr: addr, plain: plain || !secure && s.text("tls-dir") == "" && isLoopback(addr)})
+		nodes = append(nodes, &etcdNode{addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && isLoopback(addr)})
 	}
 	// An --endpoints on the command line must not lose against a variable that may describe another cluster.
-	if len(nodes) > 0 && (x.origin == fromFlag || s.find("endpoints").origin != fromFlag) {
+	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
 		return nodes
 	}
 	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with TLS, which proves who answers.
-	nodes, port := nil, strconv.FormatUint(s.number("etcd-port", 1, math.MaxUint16), 10)
-	for _, endpoint := range s.addresses("endpoints") {
+	nodes, port := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
+	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
 		if addr := net.JoinHostPort(host, port); !slices.ContainsFunc(nodes, func(n *etcdNode) bool { return n.addr == addr }) {
 			nodes = append(nodes, &etcdNode{addr: addr})
@@ -116,7 +117,7 @@ func etcdNodesOfDev() (nodes []*etcdNode, _ error) {
 		return nil, err
 	}
 	if len(dev.Etcd) == 0 {
-		return nil, usagef("give --etcd-endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+		return nil, cmdline.Usagef("give --etcd-endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 	}
 	for _, addr := range dev.Etcd {
 		nodes = append(nodes, &etcdNode{addr: addr, plain: true})
@@ -127,7 +128,7 @@ func etcdNodesOfDev() (nodes []*etcdNode, _ error) {
 // loadCertificates reads the client's directory, and the file of --etcd-ca if there is one.
 func (k *keyspaceClient) loadCertificates(dir, caFile string) (err error) {
 	if dir == "" {
-		return usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://h:p")(
+		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://h:p")(
 			"no certificate to show")
 	}
 	if k.credentials, err = pki.LoadClient(dir, ""); err != nil {
@@ -149,7 +150,7 @@ func (k *keyspaceClient) loadCertificates(dir, caFile string) (err error) {
 		err = errors.New("it holds no certificate in PEM")
 	}
 	if err != nil {
-		return usagef("check --etcd-ca")("%s: %w", caFile, err)
+		return cmdline.Usagef("check --etcd-ca")("%s: %w", caFile, err)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/pause"
 )
@@ -25,15 +26,15 @@ func leaseCommand(sh *shell) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "grant", ArgsUsage: "TTL", Usage: "make a lease that ends after TTL, in seconds or like 5m; -o raw prints its id alone",
-				Flags: etcdClientFlags(once), Action: action(sh.leaseGrant),
+				Flags: etcdClientFlags(once), Action: cmdline.Action(sh.leaseGrant),
 			},
 			{
 				Name: "keep-alive", ArgsUsage: "ID", Usage: "renew a lease again and again, until Ctrl-C",
-				Flags: etcdClientFlags(untilBegun), Action: action(sh.leaseKeepAlive),
+				Flags: etcdClientFlags(untilBegun), Action: cmdline.Action(sh.leaseKeepAlive),
 			},
 			{
 				Name: "revoke", ArgsUsage: "ID", Usage: "end a lease now, and delete its keys",
-				Flags: etcdClientFlags(once), Action: action(sh.leaseRevoke),
+				Flags: etcdClientFlags(once), Action: cmdline.Action(sh.leaseRevoke),
 			},
 		},
 	}
@@ -50,22 +51,22 @@ func (id leaseID) String() string {
 	return fmt.Sprintf("%016x", int64(id))
 }
 
-func readLeaseID(s *settings, text string) leaseID {
+func readLeaseID(s *cmdline.Settings, text string) leaseID {
 	id, err := strconv.ParseInt(text, 16, 64)
 	if err != nil || id == 0 {
-		s.faults = append(s.faults, fmt.Errorf("%q is no lease id: want the hexadecimal number that lease grant printed", text))
+		s.Refuse("%q is no lease id: want the hexadecimal number that lease grant printed", text)
 	}
 	return leaseID(id)
 }
 
 // readTTL reads the argument TTL, in seconds.
-func readTTL(s *settings) int64 {
-	seconds, err := strconv.ParseInt(s.args[0], 10, 64)
-	if d, ok := units.Duration(s.args[0]); err != nil && ok && d%time.Second == 0 {
+func readTTL(s *cmdline.Settings) int64 {
+	seconds, err := strconv.ParseInt(s.Args[0], 10, 64)
+	if d, ok := units.Duration(s.Args[0]); err != nil && ok && d%time.Second == 0 {
 		seconds, err = int64(d/time.Second), nil
 	}
 	if err != nil || seconds < 1 {
-		s.faults = append(s.faults, fmt.Errorf("%q is no TTL: want whole seconds from 1, like 30 or 5m", s.args[0]))
+		s.Refuse("%q is no TTL: want whole seconds from 1, like 30 or 5m", s.Args[0])
 	}
 	return seconds
 }
@@ -77,7 +78,7 @@ type leaseJSON struct {
 	Revoked bool   `json:"revoked,omitempty"`
 }
 
-func (sh *shell) leaseGrant(ctx context.Context, s *settings) error {
+func (sh *shell) leaseGrant(ctx context.Context, s *cmdline.Settings) error {
 	request := &pb.LeaseGrantRequest{TTL: readTTL(s)}
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		r, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, request)
@@ -92,8 +93,8 @@ func (sh *shell) leaseGrant(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) leaseRevoke(ctx context.Context, s *settings) error {
-	id := readLeaseID(s, s.args[0])
+func (sh *shell) leaseRevoke(ctx context.Context, s *cmdline.Settings) error {
+	id := readLeaseID(s, s.Args[0])
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		if _, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}); err != nil {
 			return err
@@ -102,8 +103,8 @@ func (sh *shell) leaseRevoke(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) leaseKeepAlive(ctx context.Context, s *settings) error {
-	id := readLeaseID(s, s.args[0])
+func (sh *shell) leaseKeepAlive(ctx context.Context, s *cmdline.Settings) error {
+	id := readLeaseID(s, s.Args[0])
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		return k.stream(ctx, sh, func(ctx context.Context, node *etcdNode, begun func()) error {
 			for {

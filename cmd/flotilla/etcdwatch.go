@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
 )
 
 // watcher prints each change of a range of keys once and in order, through whichever node answers.
@@ -20,7 +22,7 @@ type watcher struct {
 	next int64
 }
 
-func (sh *shell) etcdWatch(ctx context.Context, s *settings) error {
+func (sh *shell) etcdWatch(ctx context.Context, s *cmdline.Settings) error {
 	w := watcher{sh: sh, keys: readKeyRange(s), next: readRevision(s)}
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
 		w.keyspace = k

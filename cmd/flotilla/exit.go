@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/internal/diskspace"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
@@ -63,12 +64,6 @@ func fail(code int, err error, hint string) *exitError {
 	return &exitError{code: code, err: err, hint: hint}
 }
 
-// usagef makes a constructor of usage errors that share a hint: usagef(hint...)(text...).
-func usagef(hint string, hintArgs ...any) func(format string, args ...any) error {
-	h := fmt.Sprintf(hint, hintArgs...)
-	return func(format string, args ...any) error { return fail(exitUsage, fmt.Errorf(format, args...), h) }
-}
-
 // print writes e for people, or as one JSON object for scripts.
 func (e *exitError) print(w io.Writer, asJSON bool) {
 	if asJSON {
@@ -93,6 +88,7 @@ func is[E error](err error) bool { return errors.As(err, new(E)) }
 func classify(err error) *exitError {
 	var (
 		known  *exitError
+		usage  *cmdline.UsageError
 		cert   *pki.Error
 		asked  *client.Error
 		remote *flotilla.Error
@@ -100,6 +96,8 @@ func classify(err error) *exitError {
 	switch {
 	case errors.As(err, &known):
 		return known
+	case errors.As(err, &usage):
+		return fail(exitUsage, usage.Err, usage.Hint)
 	case errors.As(err, &cert):
 		return certificateFault(err, cert)
 	case errors.As(err, &asked):
@@ -171,13 +169,13 @@ var certificateFlags = map[pki.Fault]string{
 func certificateFault(err error, e *pki.Error) *exitError {
 	bare := *e
 	bare.Path = "" // without it, the text leaves the next step out
-	text, run := error(&bare), (*runError)(nil)
+	text, run := error(&bare), (*cmdline.RunError)(nil)
 	if e.Path != "" {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
 	theirs := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
-	if !theirs && errors.As(err, &run) && run.settings.elsewhere("tls-dir") {
-		text = fmt.Errorf("%w; %s says this directory", text, run.settings.find("tls-dir").where)
+	if !theirs && errors.As(err, &run) && run.Settings.Elsewhere("tls-dir") {
+		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
 	}
 	return &exitError{exitAuth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next())}
 }

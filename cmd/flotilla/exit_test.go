@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -26,7 +27,7 @@ func TestClassify(t *testing.T) {
 		name string
 	}{
 		{errors.New("a bug"), exitInternal, ""},
-		{usagef("hint")("wrong"), exitUsage, ""},
+		{cmdline.Usagef("hint")("wrong"), exitUsage, ""},
 		{&flotilla.ConfigError{Text: "x"}, exitUsage, ""},
 		{flotilla.ErrNotBorn, exitUsage, ""},
 		{&flotilla.ContradictionError{Setting: "groups"}, exitUsage, "contradiction"},

@@ -8,7 +8,7 @@ import (
 	"flotilla/client"
 )
 
-func TestAWaitThatEndsIsNoRefusal(t *testing.T) {
+func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
 	if e := classify(unfinished("", context.DeadlineExceeded)); e.code != exitUnknown {
 		t.Errorf("timed out: exit code %d", e.code)
 	}
@@ -17,7 +17,7 @@ func TestAWaitThatEndsIsNoRefusal(t *testing.T) {
 	}
 }
 
-func TestAnOldViewEndsNoWait(t *testing.T) {
+func TestStaleStatusDoesNotEndAWait(t *testing.T) {
 	old := client.Status{Node: 1, Nodes: []client.NodeStatus{{ID: 1, State: "up"}}}
 	if said, done := removed(old, 4); done {
 		t.Error(said)

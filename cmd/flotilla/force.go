@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// dare prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
-func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
+// confirmForcedRemoval prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
+func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
 	st, err := c.Status(ctx)
 	if err != nil {
 		return err
@@ -24,7 +24,7 @@ func (c connection) dare(ctx context.Context, sh *shell, id wire.NodeID, yes boo
 	return sh.confirm(c.base, fmt.Sprintf("remove node %d by force?", id))
 }
 
-// losses says, a line for each group, what the removal of a node by force costs it.
+// losses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
 func losses(st client.Status, id wire.NodeID) (lines []string) {
 	for _, g := range st.Groups {
 		switch {
@@ -39,10 +39,10 @@ func losses(st client.Status, id wire.NodeID) (lines []string) {
 	return lines
 }
 
-// reachable counts the voters of g that are up according to st, without the node beside.
-func reachable(st client.Status, g client.GroupStatus, beside wire.NodeID) (n int) {
+// reachable counts the voters of g that are up according to st. It leaves out the node named by except.
+func reachable(st client.Status, g client.GroupStatus, except wire.NodeID) (n int) {
 	for _, member := range st.Nodes {
-		if member.ID != beside && slices.Contains(g.Voters, member.ID) && member.State != "down" && member.State != "listed" && member.State != "removed" {
+		if member.ID != except && slices.Contains(g.Voters, member.ID) && member.State != "down" && member.State != "listed" && member.State != "removed" {
 			n++
 		}
 	}

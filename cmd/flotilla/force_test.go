@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestLosses: an operator who removes a node by force is told which groups lose a replica, and which their majority.
-func TestLosses(t *testing.T) {
+// An operator who removes a node by force is told which groups lose a replica, and which their majority.
+func TestForcedRemovalListsEachLoss(t *testing.T) {
 	st := client.Status{
 		Nodes: []client.NodeStatus{{ID: 1, State: "up"}, {ID: 2, State: "draining"}, {ID: 3, State: "down"}, {ID: 4, State: "down"}, {ID: 5, State: "up"}},
 		Groups: []client.GroupStatus{

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
 )
 
@@ -21,40 +22,40 @@ func groupCommand(sh *shell) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the groups, and where those that move are going", Flags: clientFlags(),
-				Action: action(statusAction(sh, func(c connection, st client.Status) error {
+				Action: cmdline.Action(statusAction(sh, func(c connection, st client.Status) error {
 					return eachOr(sh, c.mode, st.Groups, groupTable(sh, st.Node, st.Groups))
 				})),
 			},
 			{
 				Name: "transfer", ArgsUsage: "GROUP NODE", Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
-				Flags: clientFlags(), Action: action(sh.groupTransfer),
+				Flags: clientFlags(), Action: cmdline.Action(sh.groupTransfer),
 			},
 			{
 				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
 				Flags: clientFlags(
-					text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
-					text("voters", "", "`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
+					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
+					cmdline.Text("voters", "", "`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
 				),
-				Action: action(sh.groupCreate),
+				Action: cmdline.Action(sh.groupCreate),
 			},
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
-				Flags: clientFlags(toggle("unsafe-force", forcedDeletion)), Action: action(sh.groupDelete),
+				Flags: clientFlags(cmdline.Toggle("unsafe-force", forcedDeletion)), Action: cmdline.Action(sh.groupDelete),
 			},
 			{
 				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
-				Flags: patientFlags("how long to try for each replica, a `DURATION`"), Action: action(sh.groupSnapshot),
+				Flags: patientFlags("how long to try for each replica, a `DURATION`"), Action: cmdline.Action(sh.groupSnapshot),
 			},
 		},
 	}
 }
 
-func (s *settings) groupID(arg int) wire.GroupID {
-	return wire.GroupID(s.argument(arg, "group", 0, wire.MaxNumber))
+func readGroupID(s *cmdline.Settings, arg int) wire.GroupID {
+	return wire.GroupID(s.Argument(arg, "group", 0, wire.MaxNumber))
 }
 
-func (sh *shell) groupTransfer(ctx context.Context, s *settings) error {
-	group, node := s.groupID(0), s.nodeID(1)
+func (sh *shell) groupTransfer(ctx context.Context, s *cmdline.Settings) error {
+	group, node := readGroupID(s, 0), readNodeID(s, 1)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.TransferLeader(ctx, group, node); err != nil {
 			return c.unknownGroup(group, err)
@@ -82,8 +83,8 @@ func noSuchGroup(id wire.GroupID) error {
 	return fail(exitPrecondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
 }
 
-func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
-	kind, voters := s.text("kind"), s.nodes("voters")
+func (sh *shell) groupCreate(ctx context.Context, s *cmdline.Settings) error {
+	kind, voters := s.Text("kind"), readNodeIDs(s, "voters")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		group, err := c.CreateGroup(ctx, kind, voters)
 		if err != nil {
@@ -93,17 +94,17 @@ func (sh *shell) groupCreate(ctx context.Context, s *settings) error {
 	})
 }
 
-// nodes reads a list of node ids.
-func (s *settings) nodes(name string) (ids []wire.NodeID) {
-	x := s.find(name)
-	for _, part := range s.items(x) {
+// readNodeIDs reads a list of node ids.
+func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
+	x := s.Find(name)
+	for _, part := range s.Items(x) {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
-			s.fault(x, "%q is no node id", part)
+			s.Fault(x, "%q is no node id", part)
 			continue
 		}
 		if slices.Contains(ids, wire.NodeID(n)) {
-			s.fault(x, "node %d is listed twice", n)
+			s.Fault(x, "node %d is listed twice", n)
 		}
 		ids = append(ids, wire.NodeID(n))
 	}
@@ -114,9 +115,9 @@ func (s *settings) nodes(name string) (ids []wire.NodeID) {
 // forcedDeletion describes --unsafe-force of the commands that delete.
 const forcedDeletion = "also if the group has no majority: replicas that run but are cut off may go on taking writes, which are lost"
 
-func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
-	group, remove := s.groupID(0), (*client.Client).DeleteGroup
-	if s.on("unsafe-force") {
+func (sh *shell) groupDelete(ctx context.Context, s *cmdline.Settings) error {
+	group, remove := readGroupID(s, 0), (*client.Client).DeleteGroup
+	if s.On("unsafe-force") {
 		remove = (*client.Client).ForceDeleteGroup
 	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
@@ -131,8 +132,8 @@ func (sh *shell) groupDelete(ctx context.Context, s *settings) error {
 }
 
 // groupSnapshot asks every replica, even after one has failed.
-func (sh *shell) groupSnapshot(ctx context.Context, s *settings) error {
-	group := s.groupID(0)
+func (sh *shell) groupSnapshot(ctx context.Context, s *cmdline.Settings) error {
+	group := readGroupID(s, 0)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		st, err := c.Status(ctx)
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -27,24 +28,24 @@ const maxHealthBytes = 64 << 10
 func healthCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "health", Usage: "ask one node whether it is ready: exit code 0 if so, 5 if not, 3 without an answer",
-		Flags: healthFlags(), Action: action(sh.health),
+		Flags: healthFlags(), Action: cmdline.Action(sh.health),
 	}
 }
 
 // healthFlags include the flags of serve, so that a node's own file can be given. Those without effect are hidden.
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
-		toggle("live", "ask only whether the process works, regardless of its peers"),
-		text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
-		toggle("http-tls", "the node serves HTTPS"),
-		text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
-		text("tls-dir", "", "`DIR` with a node's or a client's certificate, for --http-tls (default: the node's)"),
-		text("timeout", "3s", "how long to wait for the answer, a `DURATION`"),
-		text("config", "", "the node's YAML `FILE`, as given to serve"),
+		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
+		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
+		cmdline.Toggle("http-tls", "the node serves HTTPS"),
+		cmdline.Text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
+		cmdline.Text("tls-dir", "", "`DIR` with a node's or a client's certificate, for --http-tls (default: the node's)"),
+		cmdline.Text("timeout", "3s", "how long to wait for the answer, a `DURATION`"),
+		cmdline.Text("config", "", "the node's YAML `FILE`, as given to serve"),
 		outputFlag(),
 	}
 	for _, f := range serveFlags() {
-		if flagNamed(flags, f.Names()[0]) != nil {
+		if slices.ContainsFunc(flags, func(own cli.Flag) bool { return own.Names()[0] == f.Names()[0] }) {
 			continue
 		}
 		switch f := f.(type) {
@@ -65,8 +66,8 @@ type nodeHealth struct {
 	Checks []string `json:"checks"`
 }
 
-func (sh *shell) health(ctx context.Context, s *settings) error {
-	mode, live, timeout := s.output(sh), s.on("live"), s.duration("timeout", time.Millisecond, time.Hour)
+func (sh *shell) health(ctx context.Context, s *cmdline.Settings) error {
+	mode, live, timeout := readOutput(s, sh), s.On("live"), s.Duration("timeout", time.Millisecond, time.Hour)
 	p, err := newHealthProbe(s)
 	if err != nil {
 		return err
@@ -93,21 +94,21 @@ type healthProbe struct {
 	transport http.Transport
 }
 
-func newHealthProbe(s *settings) (*healthProbe, error) {
-	addr, secure := s.address("http"), s.on("http-tls")
-	if err := s.err(); err != nil {
+func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
+	addr, secure := s.Address("http"), s.On("http-tls")
+	if err := s.Err(); err != nil {
 		return nil, err
 	}
 	if _, port, _ := net.SplitHostPort(addr); dialableHost(addr) == "" {
 		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
 	}
-	token, err := readHTTPToken(s.text("http-token-file"))
+	token, err := readHTTPToken(s.Text("http-token-file"))
 	if err != nil {
 		return nil, err
 	}
 	p := &healthProbe{base: url.URL{Scheme: "http", Host: addr}, token: token, transport: http.Transport{DisableKeepAlives: true}}
 	if secure {
-		credentials, err := anyCredentials(cmp.Or(s.text("tls-dir"), filepath.Join(s.text("data"), "tls")))
+		credentials, err := anyCredentials(cmp.Or(s.Text("tls-dir"), filepath.Join(s.Text("data"), "tls")))
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/raft/wire"
 )
@@ -29,54 +30,54 @@ const (
 func keyspaceCommand(sh *shell) *cli.Command {
 	const each = "how long to try for each keyspace, a `DURATION`"
 	const reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
-	quota := text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
+	quota := cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
 	return &cli.Command{
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
-				Flags: patientFlags(each, quota), Action: action(sh.keyspaceCreate),
+				Flags: patientFlags(each, quota), Action: cmdline.Action(sh.keyspaceCreate),
 			},
-			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: action(sh.keyspaceList)},
+			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceList)},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
-				Flags:  patientFlags(each, toggle("yes", "confirm; needed where there is no terminal to ask on"), toggle("unsafe-force", forcedDeletion)),
-				Action: action(sh.keyspaceDelete),
+				Flags:  patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion)),
+				Action: cmdline.Action(sh.keyspaceDelete),
 			},
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
-				Flags: patientFlags(reach, quota), Action: action(sh.keyspaceImport),
+				Flags: patientFlags(reach, quota), Action: cmdline.Action(sh.keyspaceImport),
 			},
 			{
 				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
-				Flags: patientFlags(reach, toggle("force", "replace FILE if it is there")), Action: onFile(sh.keyspaceExport),
+				Flags: patientFlags(reach, cmdline.Toggle("force", "replace FILE if it is there")), Action: onFile(sh.keyspaceExport),
 			},
 			{
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
-				Flags: clientFlags(), Action: action(sh.keyspaceQuota),
+				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
 		}, accessCommands(sh)...),
 	}
 }
 
-// keyspaceNames returns the first n arguments, which name different keyspaces.
-func (s *settings) keyspaceNames(n int) []string {
-	for i, name := range s.args[:n] {
+// readKeyspaceNames returns the first n arguments, which name different keyspaces.
+func readKeyspaceNames(s *cmdline.Settings, n int) []string {
+	for i, name := range s.Args[:n] {
 		if err := catalog.CheckKeyspaceName(name); err != nil {
-			s.faults = append(s.faults, err)
-		} else if slices.Contains(s.args[:i], name) {
-			s.faults = append(s.faults, fmt.Errorf("keyspace %s is named twice", name))
+			s.Refuse("%w", err)
+		} else if slices.Contains(s.Args[:i], name) {
+			s.Refuse("keyspace %s is named twice", name)
 		}
 	}
-	return s.args[:n]
+	return s.Args[:n]
 }
 
-// quota returns --quota, or 0 if it is not given.
-func (s *settings) quota() int64 {
-	if !s.given("quota") {
+// readQuota returns --quota, or 0 if it is not given.
+func readQuota(s *cmdline.Settings) int64 {
+	if !s.Given("quota") {
 		return 0
 	}
-	return s.bytes("quota", minQuota, maxQuota)
+	return s.Bytes("quota", minQuota, maxQuota)
 }
 
 // keyspaceResult is the JSON form of what a command did to a keyspace.
@@ -164,10 +165,10 @@ func gravity(err error) int {
 // sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which --quota refuses as ambiguous.
 var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
 
-func (sh *shell) keyspaceCreate(ctx context.Context, s *settings) error {
-	names, quota := s.keyspaceNames(len(s.args)), s.quota()
+func (sh *shell) keyspaceCreate(ctx context.Context, s *cmdline.Settings) error {
+	names, quota := readKeyspaceNames(s, len(s.Args)), readQuota(s)
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
-		s.faults = append(s.faults, fmt.Errorf("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i]))
+		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
@@ -192,7 +193,7 @@ func quotaUnset(name string, err error) error {
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
 }
 
-func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
+func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		all, err := c.Keyspaces(ctx)
 		if err != nil {
@@ -202,10 +203,10 @@ func (sh *shell) keyspaceList(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
-	names, yes := s.keyspaceNames(len(s.args)), s.on("yes")
+func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error {
+	names, yes := readKeyspaceNames(s, len(s.Args)), s.On("yes")
 	remove := (*client.Client).DeleteKeyspace
-	if s.on("unsafe-force") {
+	if s.On("unsafe-force") {
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
@@ -221,11 +222,11 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) keyspaceQuota(ctx context.Context, s *settings) error {
-	name := s.keyspaceNames(1)[0]
-	quota, ok := units.Size(s.args[1])
+func (sh *shell) keyspaceQuota(ctx context.Context, s *cmdline.Settings) error {
+	name := readKeyspaceNames(s, 1)[0]
+	quota, ok := units.Size(s.Args[1])
 	if !ok || quota < minQuota || quota > maxQuota {
-		s.faults = append(s.faults, fmt.Errorf("%q is not a size from %s to %s (like 8GiB)", s.args[1], units.FormatSize(minQuota), units.FormatSize(maxQuota)))
+		s.Refuse("%q is not a size from %s to %s (like 8GiB)", s.Args[1], units.FormatSize(minQuota), units.FormatSize(maxQuota))
 	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {

@@ -16,26 +16,27 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/quictransport/pki"
 )
 
-// maxAuthoritiesFile bounds what is read of a file. pki.ParseAuthorities refuses less.
+// maxAuthoritiesFile bounds what is read of a file. It is above the limit of pki.ParseAuthorities, which reports a file that is too large.
 const maxAuthoritiesFile = 1 << 20
 
 // accessCommands are the subcommands of keyspace that say who may come in.
 func accessCommands(sh *shell) []*cli.Command {
 	setOpen := func(open bool) cli.ActionFunc {
-		return action(func(ctx context.Context, s *settings) error { return sh.keyspaceSetOpen(ctx, s, open) })
+		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return sh.keyspaceSetOpen(ctx, s, open) })
 	}
 	return []*cli.Command{
 		{
 			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the authorities in a FILE; - is standard input",
-			Flags: clientFlags(), Action: action(sh.keyspaceTrust),
+			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceTrust),
 		},
 		{
 			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "take trust back and cut its connections; WHICH is a file, a fingerprint or all",
-			Flags: clientFlags(), Action: action(sh.keyspaceDistrust),
+			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceDistrust),
 		},
 		{
 			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
@@ -44,7 +45,7 @@ func accessCommands(sh *shell) []*cli.Command {
 		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut its connections", Flags: clientFlags(), Action: setOpen(false)},
 		{
 			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which authorities it trusts",
-			Flags: clientFlags(), Action: action(sh.keyspaceAccess),
+			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceAccess),
 		},
 	}
 }
@@ -88,7 +89,7 @@ func (sh *shell) readAuthorities(path string) ([]*x509.Certificate, error) {
 	}
 	authorities, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
-		return nil, usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
+		return nil, cmdline.Usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
 	}
 	for _, why := range skipped {
 		fmt.Fprintln(sh.err, "flotilla: left out:", escape.Line(why.Error()))
@@ -96,10 +97,10 @@ func (sh *shell) readAuthorities(path string) ([]*x509.Certificate, error) {
 	return authorities, nil
 }
 
-func (sh *shell) keyspaceTrust(ctx context.Context, s *settings) error {
-	name := s.keyspaceNames(1)[0]
+func (sh *shell) keyspaceTrust(ctx context.Context, s *cmdline.Settings) error {
+	name := readKeyspaceNames(s, 1)[0]
 	var all []*x509.Certificate
-	for _, path := range s.args[1:] {
+	for _, path := range s.Args[1:] {
 		authorities, err := sh.readAuthorities(path)
 		if err != nil {
 			return err
@@ -149,8 +150,8 @@ func (sh *shell) namedAuthorities(which string, trusted []*x509.Certificate) ([]
 	return found, nil
 }
 
-func (sh *shell) keyspaceDistrust(ctx context.Context, s *settings) error {
-	name := s.keyspaceNames(1)[0]
+func (sh *shell) keyspaceDistrust(ctx context.Context, s *cmdline.Settings) error {
+	name := readKeyspaceNames(s, 1)[0]
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		access, err := c.KeyspaceAccess(ctx, name)
 		if err != nil {
@@ -158,7 +159,7 @@ func (sh *shell) keyspaceDistrust(ctx context.Context, s *settings) error {
 		}
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
-		for _, which := range s.args[1:] {
+		for _, which := range s.Args[1:] {
 			named, err := sh.namedAuthorities(which, access.Authorities)
 			if err != nil {
 				return err
@@ -176,8 +177,8 @@ func (sh *shell) keyspaceDistrust(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) keyspaceSetOpen(ctx context.Context, s *settings, open bool) error {
-	names := s.keyspaceNames(len(s.args))
+func (sh *shell) keyspaceSetOpen(ctx context.Context, s *cmdline.Settings, open bool) error {
+	names := readKeyspaceNames(s, len(s.Args))
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, openOrClosed(open), func(ctx context.Context, r *keyspaceResult) error {
 			r.Open = &open
@@ -193,8 +194,8 @@ func openOrClosed(open bool) string {
 	return "closed"
 }
 
-func (sh *shell) keyspaceAccess(ctx context.Context, s *settings) error {
-	name := s.keyspaceNames(1)[0]
+func (sh *shell) keyspaceAccess(ctx context.Context, s *cmdline.Settings) error {
+	name := readKeyspaceNames(s, 1)[0]
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		access, err := c.KeyspaceAccess(ctx, name)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/internal/atomicfile"
 )
@@ -38,10 +39,10 @@ func sizeOf(f *os.File) int64 {
 	return 0
 }
 
-func (sh *shell) keyspaceImport(ctx context.Context, s *settings) error {
-	name, path, quota := s.keyspaceNames(1)[0], s.args[1], s.quota()
-	s.output(sh)
-	if err := s.err(); err != nil {
+func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error {
+	name, path, quota := readKeyspaceNames(s, 1)[0], s.Args[1], readQuota(s)
+	readOutput(s, sh)
+	if err := s.Err(); err != nil {
 		return err
 	}
 	in, sent := sh.in, &meter{p: sh.progress(), what: "sent", then: "the cluster checks and replicates it"}
@@ -81,10 +82,10 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 	return from
 }
 
-func (sh *shell) keyspaceExport(ctx context.Context, s *settings) error {
-	name, path, force := s.keyspaceNames(1)[0], s.args[1], s.on("force")
+func (sh *shell) keyspaceExport(ctx context.Context, s *cmdline.Settings) error {
+	name, path, force := readKeyspaceNames(s, 1)[0], s.Args[1], s.On("force")
 	if path == "-" && sh.terminal {
-		s.faults = append(s.faults, errors.New("standard output is a terminal: name a FILE, or use a pipe"))
+		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		got := &meter{p: sh.progress(), what: "received"}

@@ -9,62 +9,63 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 
 	"github.com/urfave/cli/v2"
 )
 
 func kvCommand(sh *shell) *cli.Command {
-	expect := text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
-	consistency := text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
+	expect := cmdline.Text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
+	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
 		Name: "kv", Usage: "write and read the keys of the plain store, which has no watches and shares no keys with keyspaces",
 		Subcommands: []*cli.Command{
-			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect), Action: action(sh.kvPut)},
-			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency), Action: action(sh.kvGet)},
-			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect), Action: action(sh.kvDel)},
+			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect), Action: cmdline.Action(sh.kvPut)},
+			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency), Action: cmdline.Action(sh.kvGet)},
+			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect), Action: cmdline.Action(sh.kvDel)},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", text("limit", "0", "`N` keys at most; 0: all"), consistency), Action: action(sh.kvScan),
+				Flags: patientFlags("how long to try for each page of keys, a `DURATION`", cmdline.Text("limit", "0", "`N` keys at most; 0: all"), consistency), Action: cmdline.Action(sh.kvScan),
 			},
 		},
 	}
 }
 
-// expected reads --expect-revision.
-func (s *settings) expected() (client.Revision, bool) {
-	if x := s.find("expect-revision"); x.origin == fromFlag && x.value == "" { // often an unset variable
-		fmt.Fprintln(s.context.App.ErrWriter, "flotilla: --expect-revision is blank, so the write has no condition")
+// readExpectedRevision reads --expect-revision.
+func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
+	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" { // often an unset variable
+		s.Warn("--expect-revision is blank, so the write has no condition")
 	}
-	return client.Revision(s.number("expect-revision", 0, math.MaxInt64)), s.text("expect-revision") != ""
+	return client.Revision(s.Number("expect-revision", 0, math.MaxInt64)), s.Text("expect-revision") != ""
 }
 
-// key returns the first argument and checks its length.
-func (s *settings) key() []byte {
-	k := []byte(s.args[0])
+// readKey returns the first argument and checks its length.
+func readKey(s *cmdline.Settings) []byte {
+	k := []byte(s.Args[0])
 	if len(k) == 0 || len(k) > protocol.MaxKeyBytes {
-		s.faults = append(s.faults, fmt.Errorf("the key has %d bytes: 1 to %d", len(k), protocol.MaxKeyBytes))
+		s.Refuse("the key has %d bytes: 1 to %d", len(k), protocol.MaxKeyBytes)
 	}
 	return k
 }
 
-// value returns the second argument, or stdin for "-".
-func (s *settings) value(sh *shell, limit int) []byte {
-	value := []byte(s.args[1])
-	if s.args[1] == "-" {
+// readValue returns the second argument, or stdin for "-".
+func readValue(s *cmdline.Settings, sh *shell, limit int) []byte {
+	value := []byte(s.Args[1])
+	if s.Args[1] == "-" {
 		var err error
 		if value, err = io.ReadAll(io.LimitReader(sh.in, int64(limit)+1)); err != nil {
-			s.faults = append(s.faults, fmt.Errorf("read the value from stdin: %w", err))
+			s.Refuse("read the value from stdin: %w", err)
 		}
 	}
 	if len(value) > limit {
-		s.faults = append(s.faults, fmt.Errorf("the value is larger than %d bytes", limit))
+		s.Refuse("the value is larger than %d bytes", limit)
 	}
 	return value
 }
 
-func (sh *shell) kvPut(ctx context.Context, s *settings) error {
-	key, value := s.key(), s.value(sh, protocol.MaxValueBytes)
-	revision, only := s.expected()
+func (sh *shell) kvPut(ctx context.Context, s *cmdline.Settings) error {
+	key, value := readKey(s), readValue(s, sh, protocol.MaxValueBytes)
+	revision, only := readExpectedRevision(s)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		var r client.Result
 		var err error
@@ -86,8 +87,8 @@ func (sh *shell) kvPut(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) kvGet(ctx context.Context, s *settings) error {
-	key, stale := s.key(), s.oneOf("consistency", "linearizable", "stale") == "stale"
+func (sh *shell) kvGet(ctx context.Context, s *cmdline.Settings) error {
+	key, stale := readKey(s), s.OneOf("consistency", "linearizable", "stale") == "stale"
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		read := c.Get
 		if stale {
@@ -105,9 +106,9 @@ func (sh *shell) kvGet(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) kvDel(ctx context.Context, s *settings) error {
-	key := s.key()
-	revision, only := s.expected()
+func (sh *shell) kvDel(ctx context.Context, s *cmdline.Settings) error {
+	key := readKey(s)
+	revision, only := readExpectedRevision(s)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		var r client.Result
 		var err error
@@ -128,15 +129,15 @@ func (sh *shell) kvDel(ctx context.Context, s *settings) error {
 	})
 }
 
-func (sh *shell) kvScan(ctx context.Context, s *settings) error {
-	o := client.ScanOptions{Limit: int(s.number("limit", 0, math.MaxInt32))}
-	if s.oneOf("consistency", "linearizable", "stale") == "stale" {
+func (sh *shell) kvScan(ctx context.Context, s *cmdline.Settings) error {
+	o := client.ScanOptions{Limit: int(s.Number("limit", 0, math.MaxInt32))}
+	if s.OneOf("consistency", "linearizable", "stale") == "stale" {
 		o.Consistency = protocol.Stale
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		o.PageTimeout = c.timeout
 		t := newTable("key", "value", "revision", "group")
-		for item, err := range c.Scan(c.base, []byte(s.args[0]), o) {
+		for item, err := range c.Scan(c.base, []byte(s.Args[0]), o) {
 			if err != nil {
 				return err
 			}

@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	_ "embed"
 	"io"
 	"log"
 	"os"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 
@@ -46,11 +48,7 @@ func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // run executes one command line and returns the exit code.
 func run(args []string, sh *shell) int {
-	app := newApp(sh)
-	call, err := arrange(app, args)
-	if err == nil {
-		err = app.RunContext(context.Background(), call.args)
-	}
+	call, err := cmdline.Run(context.Background(), newApp(sh), args)
 	if err == nil {
 		return exitOK
 	}
@@ -59,12 +57,22 @@ func run(args []string, sh *shell) int {
 	return e.code
 }
 
+// manFrame is the manual page without its commands.
+//
+//go:embed man.roff
+var manFrame string
+
 func newApp(sh *shell) *cli.App {
-	return &cli.App{
-		Name:      "flotilla",
-		Usage:     "many rafts, one fence: a replicated key-value store and the Raft system under it",
-		UsageText: "flotilla COMMAND [flags] [arguments]\n\nStart here:  flotilla dev    a whole cluster in this terminal\nShort forms: flotilla put, get, del, scan",
-		Writer:    sh.out, ErrWriter: sh.err,
+	app := &cli.App{
+		Name:  "flotilla",
+		Usage: "many etcd-compatible keyspaces on one cluster, each a Raft group of its own",
+		UsageText: `flotilla COMMAND [flags] [arguments]
+
+Start here:  flotilla dev    a whole cluster in this terminal
+Then:        flotilla etcd put greeting hello, in another terminal
+Examples:    flotilla COMMAND --help
+Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
+		Writer: sh.out, ErrWriter: sh.err,
 		HideVersion: true, HideHelpCommand: true,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
 		Commands: []*cli.Command{
@@ -72,7 +80,9 @@ func newApp(sh *shell) *cli.App {
 			etcdCommand(sh), keyspaceCommand(sh), kvCommand(sh),
 			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), configCommand(sh), versionCommand(sh),
-			completionCommand(sh), candidatesCommand(sh), manCommand(sh),
+			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),
 		},
 	}
+	cmdline.SetExamples(app, examples)
+	return app
 }

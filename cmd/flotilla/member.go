@@ -8,31 +8,32 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
 )
 
 func memberCommand(sh *shell) *cli.Command {
-	node := func(name, args, usage string, run func(context.Context, *settings) error, flags ...cli.Flag) *cli.Command {
-		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: clientFlags(flags...), Action: action(run)}
+	node := func(name, args, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
+		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: clientFlags(flags...), Action: cmdline.Action(run)}
 	}
-	wait := toggle("wait", "until it is done, within --timeout; each step of progress is a line")
+	wait := cmdline.Toggle("wait", "until it is done, within --timeout; each step of progress is a line")
 	return &cli.Command{
 		Name: "member", Usage: "show and change the nodes of the cluster",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the nodes", Flags: clientFlags(),
-				Action: action(statusAction(sh, func(c connection, st client.Status) error {
+				Action: cmdline.Action(statusAction(sh, func(c connection, st client.Status) error {
 					return eachOr(sh, c.mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
 				sh.memberAddress((*client.Client).AddNode, "node %d may join from %s")),
 			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
-				toggle("undo", "let the node have replicas again"), toggle("force", "although groups are left with fewer replicas than wanted"), wait),
+				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force", "although groups are left with fewer replicas than wanted"), wait),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
-				toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait),
+				cmdline.Toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), cmdline.Toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
@@ -40,17 +41,17 @@ func memberCommand(sh *shell) *cli.Command {
 	}
 }
 
-// nodeID reads argument number arg as a node id.
-func (s *settings) nodeID(arg int) wire.NodeID {
-	return wire.NodeID(s.argument(arg, "node", 1, uint64(wire.MaxNodeID)))
+// readNodeID reads argument number arg as a node id.
+func readNodeID(s *cmdline.Settings, arg int) wire.NodeID {
+	return wire.NodeID(s.Argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
 
 // memberAddress returns a command that calls do with its arguments ID and HOST:PORT. said formats them for people.
-func (sh *shell) memberAddress(do func(*client.Client, context.Context, wire.NodeID, string) error, said string) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
-		id, addr := s.nodeID(0), s.args[1]
-		if err := checkAddress(addr); err != nil {
-			s.faults = append(s.faults, err)
+func (sh *shell) memberAddress(do func(*client.Client, context.Context, wire.NodeID, string) error, said string) func(context.Context, *cmdline.Settings) error {
+	return func(ctx context.Context, s *cmdline.Settings) error {
+		id, addr := readNodeID(s, 0), s.Args[1]
+		if err := cmdline.CheckAddress(addr); err != nil {
+			s.Refuse("%w", err)
 		}
 		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 			if err := do(c.Client, ctx, id, addr); err != nil {
@@ -61,8 +62,8 @@ func (sh *shell) memberAddress(do func(*client.Client, context.Context, wire.Nod
 	}
 }
 
-func (sh *shell) memberDrain(ctx context.Context, s *settings) error {
-	id, undo, force, wait := s.nodeID(0), s.on("undo"), s.on("force"), s.on("wait")
+func (sh *shell) memberDrain(ctx context.Context, s *cmdline.Settings) error {
+	id, undo, force, wait := readNodeID(s, 0), s.On("undo"), s.On("force"), s.On("wait")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if undo {
 			if err := c.UndrainNode(ctx, id); err != nil {
@@ -103,12 +104,12 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d: %d replicas left, leads %d", id, left, leads), left == 0
 }
 
-func (sh *shell) memberRemove(ctx context.Context, s *settings) error {
-	id, force, yes, wait := s.nodeID(0), s.on("unsafe-force"), s.on("yes"), s.on("wait")
+func (sh *shell) memberRemove(ctx context.Context, s *cmdline.Settings) error {
+	id, force, yes, wait := readNodeID(s, 0), s.On("unsafe-force"), s.On("yes"), s.On("wait")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
 		if force {
-			if err := c.dare(ctx, sh, id, yes); err != nil {
+			if err := c.confirmForcedRemoval(ctx, sh, id, yes); err != nil {
 				return err
 			}
 			again, cancel := c.operation() // the time to think does not count
@@ -140,7 +141,8 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d is removed", id), true
 }
 
-// unheard reports whether st is from before node id joined. Only a full list leaves removed nodes out.
+// unheard reports whether st comes from a node that has not yet heard that node id has joined. That id is missing proves this only
+// while the list has room: once it is full, removed nodes are dropped from it.
 func unheard(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes && !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 }
@@ -149,7 +151,7 @@ func holds(g client.GroupStatus, id wire.NodeID) bool {
 	return slices.Contains(g.Voters, id) || slices.Contains(g.Learners, id)
 }
 
-func (sh *shell) memberToken(ctx context.Context, s *settings) error {
+func (sh *shell) memberToken(ctx context.Context, s *cmdline.Settings) error {
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		token, err := c.JoinToken(ctx)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"runtime/metrics"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
@@ -28,15 +29,15 @@ type nodeMemory struct {
 	origin string
 }
 
-func (s *settings) memory() (m nodeMemory) {
-	if s.text("memory") == "auto" {
+func readMemory(s *cmdline.Settings) (m nodeMemory) {
+	if s.Text("memory") == "auto" {
 		m.bytes, m.origin = resources.Memory()
 		return m
 	}
-	x := s.find("memory")
-	bytes, ok := units.Size(x.value)
+	x := s.Find("memory")
+	bytes, ok := units.Size(x.Value)
 	if !ok || bytes < minMemory {
-		s.fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.value, units.FormatSize(minMemory))
+		s.Fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, units.FormatSize(minMemory))
 	}
 	return nodeMemory{bytes, "--memory"}
 }
@@ -61,7 +62,8 @@ const (
 	restBytes  = 1 << 20
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
-	// againLooks after a return comes a second one. By then resting groups have given up their recent writes, which allocates little.
+	// againLooks is the number of looks after which memory is returned a second time. By then resting groups have dropped their
+	// recent writes. That frees memory but allocates too little to cause a return by itself.
 	againLooks = 100
 )
 
@@ -85,7 +87,8 @@ type restWatch struct {
 	looks, again     int    // all looks so far, and the one from which the second return is due, or 0
 }
 
-// due takes one look. A collection costs in proportion to the live heap, so half as much must have been allocated since the last.
+// due takes one look at the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
+// heap, so it is worth it only once half the size of that heap has been allocated since the last one.
 func (w *restWatch) due(allocated, live uint64) bool {
 	if w.quiet++; allocated-w.looked >= restBytes {
 		w.quiet = 0

@@ -12,18 +12,19 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/autopsy"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
 )
 
 func offlineCommand(sh *shell) *cli.Command {
 	look := func(name, usage string, run func(mode, dir string) error) *cli.Command {
 		return &cli.Command{
-			Name: name, Usage: usage, Flags: []cli.Flag{text("data", "./flotilla-data", "data `DIR` of a node that is stopped"), outputFlag()},
-			Action: action(sh.printing(func(s *settings, mode string) error {
-				if err := checkDataDir(s.text("data")); err != nil {
+			Name: name, Usage: usage, Flags: []cli.Flag{cmdline.Text("data", "./flotilla-data", "data `DIR` of a node that is stopped"), outputFlag()},
+			Action: cmdline.Action(sh.printing(func(s *cmdline.Settings, mode string) error {
+				if err := checkDataDir(s.Text("data")); err != nil {
 					return err
 				}
-				return run(mode, s.text("data"))
+				return run(mode, s.Text("data"))
 			})),
 		}
 	}
@@ -68,7 +69,7 @@ func (sh *shell) offlineVerify(mode, dir string) error {
 func checkDataDir(dir string) error {
 	_, err := os.Stat(filepath.Join(dir, "catalog.db"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return usagef("check --data")("%s holds no node: there is no catalog.db", dir)
+		return cmdline.Usagef("check --data")("%s holds no node: there is no catalog.db", dir)
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -33,7 +34,7 @@ func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.Sta
 		}
 		return m.store.Machine(id)
 	}
-	return nil, usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
+	return nil, cmdline.Usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
 }
 
 // discard removes the files of the last machine.

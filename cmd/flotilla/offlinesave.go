@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/salvage"
 )
@@ -22,29 +23,29 @@ func offlineSaveCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "save", ArgsUsage: "FILE", Usage: "make a FILE for 'snapshot restore' from the data directories that are left, and say what may be missing",
 		Flags: []cli.Flag{
-			repeatable("data", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
-			toggle("accept-loss", "save although acknowledged writes may be missing"),
-			toggle("accept-empty", "save groups that have no usable replica as empty ones"),
-			toggle("committed-only", "leave out entries not known to be committed; the last acknowledged writes are usually among them"),
-			toggle("force", "replace FILE if it is there"), outputFlag(),
+			cmdline.Repeatable("data", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
+			cmdline.Toggle("accept-loss", "save although acknowledged writes may be missing"),
+			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
+			cmdline.Toggle("committed-only", "leave out entries not known to be committed; the last acknowledged writes are usually among them"),
+			cmdline.Toggle("force", "replace FILE if it is there"), outputFlag(),
 		},
-		Action: action(sh.offlineSave),
+		Action: cmdline.Action(sh.offlineSave),
 	}
 }
 
-func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
-	mode := s.output(sh)
-	machines := &salvageMachines{beside: filepath.Dir(s.args[0])}
+func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
+	mode := readOutput(s, sh)
+	machines := &salvageMachines{beside: filepath.Dir(s.Args[0])}
 	defer machines.discard()
 	cfg := salvage.Config{
-		Dirs: strings.Split(strings.TrimSuffix(s.text("data"), ","), ","), Archive: s.args[0], Replace: s.on("force"), NewMachine: machines.next, Kept: keyspaceFiles,
-		AcceptLoss: s.on("accept-loss"), AcceptEmpty: s.on("accept-empty"), CommittedOnly: s.on("committed-only"),
+		Dirs: strings.Split(strings.TrimSuffix(s.Text("data"), ","), ","), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
+		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
 		Version: versionInfo().Version,
 	}
 	if slices.Contains(cfg.Dirs, "") {
-		s.fault(s.find("data"), "name the directories that are left: DIR[,DIR]")
+		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
 	}
-	if err := s.err(); err != nil {
+	if err := s.Err(); err != nil {
 		return err
 	}
 	for _, dir := range cfg.Dirs {
@@ -76,7 +77,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *settings) error {
 	})
 }
 
-// consentFlags returns the flags that would lift the refusal err, each after a space.
+// consentFlags returns the flags with which the command would go on despite err, such as " --accept-loss".
 func consentFlags(err error) (flags string) {
 	if errors.Is(err, salvage.ErrLoss) {
 		flags += " --accept-loss"

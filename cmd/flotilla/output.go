@@ -11,12 +11,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 )
 
 // outputFlag is -o.
 func outputFlag() cli.Flag {
-	return text("output", "", "`FORMAT` of results: table or json (table on a terminal, json elsewhere)")
+	return cmdline.Text("output", "", "`FORMAT` of results: table or json (table on a terminal, json elsewhere)")
 }
 
 // outputMode returns the mode asked for. The default is table on a terminal and json elsewhere.
@@ -30,23 +31,23 @@ func outputMode(asked string, sh *shell) string {
 	return "json"
 }
 
-// output reads -o.
-func (s *settings) output(sh *shell) string {
+// readOutput reads -o.
+func readOutput(s *cmdline.Settings, sh *shell) string {
 	formats := []string{"table", "json"}
-	if s.command == "kv get" || s.command == "etcd get" || s.command == "etcd lease grant" {
+	if s.Command == "kv get" || s.Command == "etcd get" || s.Command == "etcd lease grant" {
 		formats = append(formats, "raw")
 	}
-	if s.given("output") {
-		s.oneOf("output", formats...)
+	if s.Given("output") {
+		s.OneOf("output", formats...)
 	}
-	return outputMode(s.text("output"), sh)
+	return outputMode(s.Text("output"), sh)
 }
 
 // printing adapts a command that has no setting to check but -o.
-func (sh *shell) printing(fn func(s *settings, mode string) error) func(context.Context, *settings) error {
-	return func(_ context.Context, s *settings) error {
-		mode := s.output(sh)
-		if err := s.err(); err != nil {
+func (sh *shell) printing(fn func(s *cmdline.Settings, mode string) error) func(context.Context, *cmdline.Settings) error {
+	return func(_ context.Context, s *cmdline.Settings) error {
+		mode := readOutput(s, sh)
+		if err := s.Err(); err != nil {
 			return err
 		}
 		return fn(s, mode)
@@ -64,14 +65,13 @@ func (sh *shell) show(mode, said string, result any) error {
 
 // errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the
 // format of the log.
-func errorsAsJSON(v invocation, err error, sh *shell) bool {
-	said := v.said
-	if run := (*runError)(nil); errors.As(err, &run) {
-		said = run.settings.text // the configuration file counts too
+func errorsAsJSON(v cmdline.Invocation, err error, sh *shell) bool {
+	said := v.Said
+	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
+		said = run.Settings.Text // the configuration file counts too
 	}
-	has := func(name string) bool { return v.cmd != nil && flagNamed(v.cmd.Flags, name) != nil }
-	if has("log-level") && !has("output") { // serve and dev
-		return has("log-format") && said("log-format") == "json"
+	if v.HasFlag("log-level") && !v.HasFlag("output") { // serve and dev
+		return v.HasFlag("log-format") && said("log-format") == "json"
 	}
 	return outputMode(said("output"), sh) == "json"
 }

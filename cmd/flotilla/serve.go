@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/timerslack"
 
 	"github.com/urfave/cli/v2"
@@ -21,7 +22,7 @@ func serveCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "serve", Usage: "run one node of a cluster",
 		Flags:  serveFlags(),
-		Action: action(sh.serve),
+		Action: cmdline.Action(sh.serve),
 	}
 }
 
@@ -32,9 +33,9 @@ const (
 )
 
 // serve runs a node until a signal or its failure.
-func (sh *shell) serve(ctx context.Context, s *settings) (err error) {
+func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	o := readServe(s)
-	if err := s.err(); err != nil {
+	if err := s.Err(); err != nil {
 		return err
 	}
 	outliveReaders()
@@ -43,7 +44,7 @@ func (sh *shell) serve(ctx context.Context, s *settings) (err error) {
 	level.Set(o.logLevel)
 	log := newLogger(sh.err, o.logFormat, level)
 	captureLibraries(log)
-	for _, warning := range strayVariables(s.context.App, os.Environ(), true) {
+	for _, warning := range s.StrayVariables() {
 		log.Warn(warning)
 	}
 	signals := make(chan os.Signal, 4)
@@ -113,7 +114,7 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 }
 
 // reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
-func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
+func reload(s *cmdline.Settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
 	certErr := n.host.TLS().Reload()
 	if certErr != nil {
 		log.Error("certificates not reloaded, the old ones stay", "error", certErr)
@@ -121,13 +122,13 @@ func reload(s *settings, n *node, level *slog.LevelVar, log *slog.Logger) error 
 		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
 	}
 	certErr = errors.Join(certErr, n.reloadEtcdCertificate(log))
-	fresh, err := resolve(s.context) // the file may have changed
+	fresh, err := s.Reload() // the file may have changed
 	if err == nil {
-		x := fresh.find("log-level")
+		x := fresh.Find("log-level")
 		var l slog.Level
-		if err = l.UnmarshalText([]byte(x.value)); err == nil {
+		if err = l.UnmarshalText([]byte(x.Value)); err == nil {
 			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it
-			log.Info("log level", "level", l, "from", x.origin)
+			log.Info("log level", "level", l, "from", x.Origin)
 			level.Set(l)
 		}
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"log/slog"
 	"math"
 	"net"
@@ -14,43 +13,61 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
 )
 
 // defaultHTTP is where serve listens for HTTP and where health asks.
 const defaultHTTP = "127.0.0.1:7480"
 
+// serveSubjects groups the flags of serve in its help and in the manual.
+var serveSubjects = map[string][]string{
+	"the node":                {"node-id", "data", "listen", "advertise", "tls-dir", "memory", "drain-timeout", "config"},
+	"HTTP":                    {"http", "http-tls", "http-token-file", "debug"},
+	"the first start":         {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
+	"elections":               {"heartbeat", "election-timeout"},
+	"snapshots and disks":     {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval"},
+	"the log on stderr":       {"log-level", "log-format"},
+	"the etcd port":           {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-unsafe-plaintext", "etcd-advertise"},
+	"limits of the etcd port": {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
+	"limits of each keyspace": {
+		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",
+		"etcd-keyspace-watches", "etcd-keyspace-bytes",
+	},
+	"watches and history": {"etcd-watch-progress-interval", "etcd-auto-compaction-mode", "etcd-auto-compaction-retention"},
+}
+
 // serveFlags are the flags of serve; config print shows the same.
 func serveFlags() []cli.Flag {
-	return append([]cli.Flag{
-		text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
-		text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
-		text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
-		text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
-		text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
-		toggle("http-tls", "serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
-		text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
-		text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
-		text("initial-cluster", "", "first start of a fixed set: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
-		toggle("bootstrap", "first start of a one-node cluster; remove it afterwards"),
-		text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
-		text("join-token-file", "", "`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
-		text("groups", "4", "`N` data groups, when the cluster is born"),
-		text("replication", "3", "`N` voters per group, when the cluster is born"),
-		text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
-		text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
-		text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
-		text("memory", "auto", "`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
-		text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
-		text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
-		text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
-		text("scrub-interval", "1h", "time between two passes over all files that look for rot, a `DURATION`; 0 is never"),
-		text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
-		text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
-		text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
-		toggle("debug", "serve pprof under /debug/pprof/"),
-		configFlag(),
-	}, etcdFlags()...)
+	return cmdline.GroupFlags(serveSubjects, append([]cli.Flag{
+		cmdline.Text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
+		cmdline.Text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
+		cmdline.Text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
+		cmdline.Text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
+		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
+		cmdline.Toggle("http-tls", "serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
+		cmdline.Text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
+		cmdline.Text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
+		cmdline.Text("initial-cluster", "", "first start of a fixed set: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
+		cmdline.Toggle("bootstrap", "first start of a one-node cluster; remove it afterwards"),
+		cmdline.Text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
+		cmdline.Text("join-token-file", "", "`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
+		cmdline.Text("groups", "4", "`N` data groups; read only at the cluster's first start"),
+		cmdline.Text("replication", "3", "`N` voters per group; read only at the cluster's first start"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
+		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
+		cmdline.Text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
+		cmdline.Text("memory", "auto", "`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
+		cmdline.Text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
+		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
+		cmdline.Text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
+		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
+		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
+		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
+		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
+		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
+		cmdline.ConfigFlag(),
+	}, etcdFlags()...))
 }
 
 // serveOptions are serve's settings, parsed.
@@ -65,90 +82,90 @@ type serveOptions struct {
 }
 
 // readServe parses and checks s; faults stay in s.
-func readServe(s *settings) serveOptions {
+func readServe(s *cmdline.Settings) serveOptions {
 	o := serveOptions{
 		node: flotilla.Config{
-			Dir: s.text("data"), Listen: s.address("listen"), Advertise: s.address("advertise"), HTTPAddr: s.address("http"),
-			NodeID:         flotilla.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID))),
-			InitialCluster: s.initialCluster(), Bootstrap: s.on("bootstrap"), TLSDir: s.text("tls-dir"),
-			Heartbeat:       s.duration("heartbeat", time.Millisecond, time.Hour),
-			ElectionTimeout: s.duration("election-timeout", time.Millisecond, time.Hour),
+			Dir: s.Text("data"), Listen: s.Address("listen"), Advertise: s.Address("advertise"), HTTPAddr: s.Address("http"),
+			NodeID:         flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+			InitialCluster: readInitialCluster(s), Bootstrap: s.On("bootstrap"), TLSDir: s.Text("tls-dir"),
+			Heartbeat:       s.Duration("heartbeat", time.Millisecond, time.Hour),
+			ElectionTimeout: s.Duration("election-timeout", time.Millisecond, time.Hour),
 		},
-		drain:     s.duration("drain-timeout", 0, time.Hour),
-		logFormat: s.oneOf("log-format", "text", "json"),
+		drain:     s.Duration("drain-timeout", 0, time.Hour),
+		logFormat: s.OneOf("log-format", "text", "json"),
 	}
-	s.cluster()
-	o.etcd = s.etcd()
-	s.birthOnly(&o.node)
+	readClusterName(s)
+	o.etcd = readEtcdOptions(s)
+	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	_ = o.logLevel.UnmarshalText([]byte(s.oneOf("log-level", flagWords["log-level"]...))) // oneOf has noted any fault
+	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...))) // OneOf has noted any fault
 	o.http = httpOptions{
-		addr: o.node.HTTPAddr, tls: s.on("http-tls"), debug: s.on("debug"), tokenFile: s.text("http-token-file"),
+		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
 	}
-	o.memory = s.memory()
-	o.node.SnapshotThreshold = s.bytes("snapshot-threshold", 64<<10, 1<<40)
-	o.node.SnapshotChunk = s.bytes("snapshot-chunk", 4<<10, 4<<20)
-	o.node.SnapshotRate = s.bytes("snapshot-rate", 64<<10, 1<<40)
-	if o.node.ScrubInterval = s.duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
+	o.memory = readMemory(s)
+	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
+	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
+	o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
+	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval = -1
 	}
 	if o.node.Dir == "" {
-		s.faults = append(s.faults, errors.New("--data is empty"))
+		s.Refuse("--data is empty")
 	}
-	s.refuseWildcard(o.node)
-	s.refuseExposedHTTP(o.http)
+	refuseWildcard(s, o.node)
+	refuseExposedHTTP(s, o.http)
 	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
-		s.fault(s.find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
+		s.Fault(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
 	}
 	return o
 }
 
-// birthOnly reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.
-func (s *settings) birthOnly(c *flotilla.Config) {
-	if s.given("cluster") {
-		c.Cluster = s.text("cluster")
+// readFirstStart reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.
+func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
+	if s.Given("cluster") {
+		c.Cluster = s.Text("cluster")
 	}
-	if n := s.number("groups", 1, 10_000); s.given("groups") && s.text("groups") != "" {
+	if n := s.Number("groups", 1, 10_000); s.Given("groups") && s.Text("groups") != "" {
 		c.Groups = int(n)
 	}
-	if n := s.number("replication", 1, 9); s.given("replication") && s.text("replication") != "" {
+	if n := s.Number("replication", 1, 9); s.Given("replication") && s.Text("replication") != "" {
 		c.Replication = int(n)
 	}
-	c.Join = s.addresses("join")
-	if x := s.find("bootstrap"); c.Bootstrap && len(c.InitialCluster) > 0 {
-		s.fault(x, "give --initial-cluster or --bootstrap, not both")
+	c.Join = s.Addresses("join")
+	if x := s.Find("bootstrap"); c.Bootstrap && len(c.InitialCluster) > 0 {
+		s.Fault(x, "give --initial-cluster or --bootstrap, not both")
 	}
-	if x := s.find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
-		s.fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
+	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
+		s.Fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
 	}
-	if x := s.find("join-token-file"); x.value != "" {
-		token, err := readJoinToken(x.value)
+	if x := s.Find("join-token-file"); x.Value != "" {
+		token, err := readJoinToken(x.Value)
 		if err != nil {
-			s.fault(x, "%v", err)
+			s.Fault(x, "%v", err)
 		}
 		c.JoinToken = token
 	}
 }
 
-// initialCluster parses 1=h:p,2=h:p.
-func (s *settings) initialCluster() map[flotilla.NodeID]string {
-	x := s.find("initial-cluster")
-	if x.value == "" {
+// readInitialCluster parses 1=h:p,2=h:p.
+func readInitialCluster(s *cmdline.Settings) map[flotilla.NodeID]string {
+	x := s.Find("initial-cluster")
+	if x.Value == "" {
 		return nil
 	}
 	list := map[flotilla.NodeID]string{}
-	for _, part := range s.items(x) {
+	for _, part := range s.Items(x) {
 		id, addr, ok := strings.Cut(part, "=")
 		n, err := strconv.ParseUint(id, 10, 64)
 		if !ok || err != nil || n == 0 || n > math.MaxInt64 {
-			s.fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
+			s.Fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
 			continue
 		}
-		if err := checkAddress(addr); err != nil {
-			s.fault(x, "node %d: %v", n, err)
+		if err := cmdline.CheckAddress(addr); err != nil {
+			s.Fault(x, "node %d: %v", n, err)
 		}
 		if _, twice := list[flotilla.NodeID(n)]; twice {
-			s.fault(x, "node %d is listed twice", n)
+			s.Fault(x, "node %d is listed twice", n)
 		}
 		list[flotilla.NodeID(n)] = addr
 	}
@@ -156,22 +173,22 @@ func (s *settings) initialCluster() map[flotilla.NodeID]string {
 }
 
 // refuseWildcard refuses to bootstrap a node without an address that others can dial.
-func (s *settings) refuseWildcard(c flotilla.Config) {
+func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 	if _, _, err := net.SplitHostPort(c.Listen); err == nil && c.Bootstrap && c.Advertise == "" && dialableHost(c.Listen) == "" {
-		s.fault(s.find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
+		s.Fault(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
 	}
 }
 
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
-func (s *settings) refuseExposedHTTP(h httpOptions) {
+func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
 	if h.addr == "" { // it would listen everywhere, on a random port
-		s.fault(s.find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.preset("http"))
+		s.Fault(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.Preset("http"))
 		return
 	}
 	if isLoopback(h.addr) || h.tls || h.tokenFile != "" {
 		return
 	}
-	s.fault(s.find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
+	s.Fault(s.Find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
 }
 
 func isLoopback(addr string) bool {

@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/catalog/restore"
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/snapshotstream"
 
@@ -23,22 +24,22 @@ func snapshotCommand(sh *shell) *cli.Command {
 			{
 				Name: "save", ArgsUsage: "FILE", Usage: "save the data of all groups, and what the cluster knows of itself, while it runs",
 				Flags: patientFlags("how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s",
-					toggle("force", "replace FILE if it is there")),
+					cmdline.Toggle("force", "replace FILE if it is there")),
 				Action: onFile(sh.snapshotSave),
 			}, {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
-				Flags: []cli.Flag{outputFlag(), configFlag()}, Action: onArchive(sh.printing(sh.snapshotInspect)),
+				Flags: []cli.Flag{outputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.printing(sh.snapshotInspect)),
 			}, {
 				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
 				Flags: []cli.Flag{
-					text("data", "", "`DIR` to make; only its tls may be there already"),
-					text("node-id", "", "the node's `ID` in the new cluster"),
-					text("initial-cluster", "", "the nodes of the new cluster: `1=h:p,2=h:p,3=h:p`, the same at every node"),
-					text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
-					text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
-					text("epoch", "", "`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
-					text("bump-revision", "", "raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
-					outputFlag(), configFlag(),
+					cmdline.Text("data", "", "`DIR` to make; only its tls may be there already"),
+					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),
+					cmdline.Text("initial-cluster", "", "the nodes of the new cluster: `1=h:p,2=h:p,3=h:p`, the same at every node"),
+					cmdline.Text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
+					cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
+					cmdline.Text("epoch", "", "`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
+					cmdline.Text("bump-revision", "", "raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
+					outputFlag(), cmdline.ConfigFlag(),
 				},
 				Action: onArchive(sh.snapshotRestore),
 			},
@@ -47,16 +48,16 @@ func snapshotCommand(sh *shell) *cli.Command {
 }
 
 // onFile is action for commands on a backup file, whose errors have their own hints.
-func onFile(fn func(context.Context, *settings) error) cli.ActionFunc {
-	return action(func(ctx context.Context, s *settings) error { return fileFault(fn(ctx, s)) })
+func onFile(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
+	return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return fileFault(fn(ctx, s)) })
 }
 
 // onArchive is onFile for commands that read the archive in their first argument.
-func onArchive(fn func(context.Context, *settings) error) cli.ActionFunc {
-	return onFile(func(ctx context.Context, s *settings) error {
+func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
+	return onFile(func(ctx context.Context, s *cmdline.Settings) error {
 		err := fn(ctx, s)
-		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.args[0]) {
-			return fail(exitCorrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.args[0]),
+		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.Args[0]) {
+			return fail(exitCorrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.Args[0]),
 				"make a keyspace of it with: flotilla keyspace import NAME FILE")
 		}
 		return err

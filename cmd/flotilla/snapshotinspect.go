@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
 
-func (sh *shell) snapshotInspect(s *settings, mode string) error {
-	f, err := os.Open(s.args[0])
+func (sh *shell) snapshotInspect(s *cmdline.Settings, mode string) error {
+	f, err := os.Open(s.Args[0])
 	if err != nil {
 		return err
 	}
@@ -23,9 +24,9 @@ func (sh *shell) snapshotInspect(s *settings, mode string) error {
 	sum, err := archive.Inspect(io.TeeReader(f, read))
 	read.p.End()
 	if err != nil {
-		return fmt.Errorf("%s: %w", s.args[0], err)
+		return fmt.Errorf("%s: %w", s.Args[0], err)
 	}
-	return printSummary(sh, mode, s.args[0], sum)
+	return printSummary(sh, mode, s.Args[0], sum)
 }
 
 // printSummary prints the contents of a backup, for snapshot inspect and snapshot save.

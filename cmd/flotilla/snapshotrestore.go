@@ -8,25 +8,26 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/restore"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
 )
 
-func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
-	mode := s.output(sh)
+func (sh *shell) snapshotRestore(ctx context.Context, s *cmdline.Settings) error {
+	mode := readOutput(s, sh)
 	cfg := flotilla.RestoreConfig{
-		Archive: s.args[0], Dir: s.text("data"), NodeID: flotilla.NodeID(s.number("node-id", 1, uint64(wire.MaxNodeID))),
-		Nodes: s.initialCluster(), TLSDir: s.text("tls-dir"), Epoch: epoch.Epoch(s.number("epoch", 1, wire.MaxNumber)),
-		BumpRevision: int64(s.number("bump-revision", 0, restore.MaxBumpRevision)),
+		Archive: s.Args[0], Dir: s.Text("data"), NodeID: flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+		Nodes: readInitialCluster(s), TLSDir: s.Text("tls-dir"), Epoch: epoch.Epoch(s.Number("epoch", 1, wire.MaxNumber)),
+		BumpRevision: int64(s.Number("bump-revision", 0, restore.MaxBumpRevision)),
 	}
-	if s.given("cluster") {
-		cfg.Cluster = s.cluster()
+	if s.Given("cluster") {
+		cfg.Cluster = readClusterName(s)
 	}
 	for _, name := range []string{"data", "node-id", "initial-cluster"} {
-		s.required(name)
+		readRequired(s, name)
 	}
-	if err := s.err(); err != nil {
+	if err := s.Err(); err != nil {
 		return err
 	}
 	ctx, stop := untilSignal(ctx)
@@ -43,7 +44,7 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *settings) error {
 	}
 	p.End()
 	return sh.done("restored to "+cfg.Dir, func() error {
-		if r.Keyspaces > 0 && s.text("bump-revision") == "" {
+		if r.Keyspaces > 0 && s.Text("bump-revision") == "" {
 			fmt.Fprintln(sh.err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.err, "  -> restart all their clients, or restore every node to an empty directory with --bump-revision 1000000000")
 		}

@@ -8,15 +8,16 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
 
-func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
-	path, policy := s.args[0], archive.Fresh
-	if s.on("force") {
+func (sh *shell) snapshotSave(ctx context.Context, s *cmdline.Settings) error {
+	path, policy := s.Args[0], archive.Fresh
+	if s.On("force") {
 		policy = archive.Replace
 	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
@@ -46,7 +47,7 @@ func (sh *shell) snapshotSave(ctx context.Context, s *settings) error {
 	})
 }
 
-// noteDash says where an archive went if its path is "-", which other commands take for standard output.
+// noteDash tells the user that the archive went into a file named "-". Other commands take that name for standard output.
 func (sh *shell) noteDash(path string) {
 	if path == "-" {
 		fmt.Fprintln(sh.err, "flotilla: the backup is in the file ./-, not on standard output")

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -19,7 +20,7 @@ import (
 func statusCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show the cluster's health, nodes and groups", Flags: clientFlags(),
-		Action: action(statusAction(sh, func(c connection, st client.Status) error {
+		Action: cmdline.Action(statusAction(sh, func(c connection, st client.Status) error {
 			if c.mode == "json" {
 				return printJSON(sh.out, st)
 			}
@@ -29,8 +30,8 @@ func statusCommand(sh *shell) *cli.Command {
 }
 
 // statusAction returns an action that fetches the status and passes it to show.
-func statusAction(sh *shell, show func(connection, client.Status) error) func(context.Context, *settings) error {
-	return func(ctx context.Context, s *settings) error {
+func statusAction(sh *shell, show func(connection, client.Status) error) func(context.Context, *cmdline.Settings) error {
+	return func(ctx context.Context, s *cmdline.Settings) error {
 		return withEndpoints(ctx, sh, s, func(ctx context.Context, c connection, cfg client.Config) error {
 			st, err := client.StatusOf(ctx, cfg)
 			if err != nil {

@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestGroupsElsewhere: of a group without a replica on the node that answers the table shows what is not known as not known, of one with a replica
-// what there is, zeros and no leader included.
-func TestGroupsElsewhere(t *testing.T) {
+// If the answering node has no replica of a group, the table shows a dash for what is unknown. If it has one, the table shows the
+// figures as they are, even zeros and no leader.
+func TestGroupTableTellsUnknownFromZero(t *testing.T) {
 	var out bytes.Buffer
 	err := groupTable(&shell{}, 4, []client.GroupStatus{
 		{ID: 1, Voters: []wire.NodeID{1, 2, 3}},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"unicode"
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/textfile"
@@ -44,7 +45,7 @@ func checkToken(token string) error {
 		return errors.New("the file has several lines, but must hold the token alone")
 	}
 	for at, r := range token {
-		if invisible(r) && r != '\t' {
+		if unicode.In(r, unicode.Cc, unicode.Cf) && r != '\t' {
 			return fmt.Errorf("the token has the invisible character %U at byte %d", r, at+1)
 		}
 	}

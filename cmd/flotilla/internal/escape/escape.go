@@ -1,4 +1,5 @@
-// Package escape keeps text from steering a terminal. Control characters and marks that reorder text become \uXXXX, which means
+// Package escape keeps text from outside from being taken for commands by a terminal.
+// Control characters and marks that reorder text become \uXXXX, which means
 // the same inside a JSON string. Bytes that are not UTF-8 become \xXX.
 package escape
 

@@ -28,7 +28,7 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestBar: as full as much is through, and no fuller; no percentage of what nobody knows.
+// The bar is filled by the share that is done, and never beyond its end. Without a total there is no percentage.
 func TestBar(t *testing.T) {
 	for _, c := range []struct {
 		done, total, moved int64
@@ -49,7 +49,7 @@ func TestBar(t *testing.T) {
 	}
 }
 
-// TestProgress: one line that changes where somebody looks, lines now and then elsewhere.
+// On a terminal one line is redrawn. Elsewhere a new line is printed now and then.
 func TestProgress(t *testing.T) {
 	for _, live := range []bool{true, false} {
 		var out bytes.Buffer

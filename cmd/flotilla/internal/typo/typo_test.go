@@ -2,7 +2,7 @@ package typo
 
 import "testing"
 
-// TestNearest: slips and parts are recognized, other words are not taken for what they are not.
+// A typo or a part of a known word gets a suggestion. An unrelated word gets none.
 func TestNearest(t *testing.T) {
 	known := []string{"serve", "status", "base-port", "data", "get"}
 	for given, want := range map[string]string{

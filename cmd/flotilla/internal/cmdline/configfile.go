@@ -1,4 +1,4 @@
-package main
+package cmdline
 
 import (
 	"errors"
@@ -16,7 +16,7 @@ import (
 )
 
 // configFile holds a YAML file's settings by flag name.
-type configFile map[string]setting
+type configFile map[string]Setting
 
 // readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file. Values that are overridden
 // are left out unchecked.
@@ -26,9 +26,9 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	}
 	text, err := textfile.Read(path, yamlflags.MaxBytes)
 	if err != nil {
-		return nil, usagef("check --config")("configuration file %s: %w", path, err)
+		return nil, Usagef("check --config")("configuration file %s: %w", path, err)
 	}
-	malformed := usagef("the file is YAML: one \"flag: value\" a line")
+	malformed := Usagef("the file is YAML: one \"flag: value\" a line")
 	entries, err := yamlflags.Parse(path, text)
 	if err != nil {
 		return nil, malformed("configuration file %w", err)
@@ -41,7 +41,7 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 			if s := nearest(strings.ToLower(e.Key), known); s != "" {
 				hint = "did you mean " + s + "?"
 			}
-			return nil, usagef("%s", hint)("configuration file %s: unknown key %q", at, e.Key)
+			return nil, Usagef("%s", hint)("configuration file %s: unknown key %q", at, e.Key)
 		}
 		f := flagNamed(flags, e.Key)
 		if overridden(f) || slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
@@ -53,10 +53,10 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 			}
 		}
 		if dir := misreadDataDir(e); dir != "" {
-			return nil, usagef("move it to %s if it is this node's data, else out of the way", e.Value)(
+			return nil, Usagef("move it to %s if it is this node's data, else out of the way", e.Value)(
 				"configuration file %s: an earlier version misread this line and kept its data in the directory %q", at, "./"+dir)
 		}
-		file[e.Key] = setting{e.Key, e.Value, fromFile, e.Key + " in " + at}
+		file[e.Key] = Setting{e.Key, e.Value, FromFile, e.Key + " in " + at}
 	}
 	return file, nil
 }
@@ -80,7 +80,7 @@ func checkPath(e yamlflags.Entry) error {
 
 func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
-// misreadDataDir returns the data directory that release 9afe1c3 made for e, or "". That release took a YAML indicator for the
+// misreadDataDir returns the data directory that version 0.1 made for e, or "". That version took a YAML indicator for the
 // value. Without this check its node would start from an empty directory after an upgrade.
 func misreadDataDir(e yamlflags.Entry) string {
 	if e.Key != "data" || !e.Marked {
@@ -92,8 +92,7 @@ func misreadDataDir(e yamlflags.Entry) string {
 	return ""
 }
 
-// exists reports whether the path made of parts can be found.
-func exists(parts ...string) bool {
-	_, err := os.Lstat(filepath.Join(parts...))
+func exists(path string) bool {
+	_, err := os.Lstat(path)
 	return err == nil
 }

@@ -1,7 +1,6 @@
-package main
+package cmdline
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"slices"
@@ -14,8 +13,8 @@ import (
 
 const envPrefix = "FLOTILLA_"
 
-// envName is the rule: --node-id -> FLOTILLA_NODE_ID.
-func envName(flag string) string {
+// EnvName returns the variable of a flag: that of node-id is FLOTILLA_NODE_ID.
+func EnvName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
@@ -23,9 +22,9 @@ func envName(flag string) string {
 // outlives the command that it was set for.
 var dangerous = []string{"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix"}
 
-// inherited reports whether x comes from the environment, or from a file that the environment names.
-func (s *settings) inherited(x setting) bool {
-	return x.origin == fromEnv || x.origin == fromFile && s.find("config").origin == fromEnv
+// Inherited reports whether x comes from the environment, or from a file that the environment names.
+func (s *Settings) Inherited(x Setting) bool {
+	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
 }
 
 // foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for services named flotilla.
@@ -35,17 +34,17 @@ var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|
 // resemble no flag: scripts have variables of their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
-	eachCommand(app.Commands, func(_ string, c *cli.Command) { known = append(known, flagNames(c.Flags)...) })
+	EachCommand(app.Commands, func(_ string, c *cli.Command) { known = append(known, flagNames(c.Flags)...) })
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
 		rest, ours := strings.CutPrefix(strings.ToUpper(name), envPrefix)
 		flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
-		if !ours || value == "" || slices.Contains(known, flag) && name == envName(flag) || foreignVariable.MatchString(entry) {
+		if !ours || value == "" || slices.Contains(known, flag) && name == EnvName(flag) || foreignVariable.MatchString(entry) {
 			continue
 		}
 		warning := name + " is not a setting and is ignored"
 		if meant := typo.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
-			warnings = append(warnings, warning+": did you mean "+envName(meant)+"?")
+			warnings = append(warnings, warning+": did you mean "+EnvName(meant)+"?")
 		} else if all {
 			warnings = append(warnings, warning)
 		}
@@ -53,12 +52,17 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 	return warnings
 }
 
+// StrayVariables returns a warning for each FLOTILLA_ variable that no command reads.
+func (s *Settings) StrayVariables() []string {
+	return strayVariables(s.context.App, os.Environ(), true)
+}
+
 // warnOfStrayVariables writes to stderr. serve has a log and warns there.
-func (s *settings) warnOfStrayVariables() {
-	if s.command == "serve" {
+func (s *Settings) warnOfStrayVariables() {
+	if s.Command == "serve" {
 		return
 	}
-	for _, warning := range strayVariables(s.context.App, os.Environ(), s.command == "config print") {
-		fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", warning)
+	for _, warning := range strayVariables(s.context.App, os.Environ(), s.Command == "config print") {
+		s.Warn(warning)
 	}
 }

@@ -1,7 +1,9 @@
-package main
+package cmdline
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strconv"
@@ -12,18 +14,41 @@ import (
 	"flotilla/cmd/flotilla/internal/units"
 )
 
-// invocation is a command line whose flags stand before its arguments, as urfave/cli wants them; people
+// Invocation is a command line whose flags stand before its arguments, as urfave/cli wants them; people
 // write them in any order.
-type invocation struct {
+type Invocation struct {
 	args []string
 	cmd  *cli.Command
 	// given is the original command line.
 	given []string
+	// help is set if the line asks for the help of cmd.
+	help bool
 }
 
-// said returns a flag's value from the command line or the environment. It works even if the command line is invalid.
-func (v invocation) said(name string) string {
-	value := os.Getenv(envName(name))
+// Run executes the command line args, which begins with the program's name. The Invocation is of use after an error too, to find out
+// in which form the user wants to see it.
+func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
+	v, err := arrange(app, args)
+	switch {
+	case err != nil:
+		return v, err
+	case v.help && v.cmd != nil && v.cmd.Action != nil:
+		_, err = io.WriteString(app.Writer, helpText(v.path(), v.cmd))
+		return v, err
+	case v.help: // urfave/cli lists the subcommands
+		return v, app.RunContext(ctx, append(v.args, "--help"))
+	}
+	return v, app.RunContext(ctx, v.args)
+}
+
+// HasFlag reports whether the line names a command that has this flag.
+func (v Invocation) HasFlag(name string) bool {
+	return v.cmd != nil && flagNamed(v.cmd.Flags, name) != nil
+}
+
+// Said returns a flag's value from the command line or the environment. It works even if the command line is invalid.
+func (v Invocation) Said(name string) string {
+	value := os.Getenv(EnvName(name))
 	for i, arg := range v.given {
 		if arg == "--" {
 			break
@@ -42,22 +67,22 @@ func (v invocation) said(name string) string {
 
 // arrange finds the command in args, checks that its flags exist, and moves them before its arguments.
 // Everything after "--" is an argument.
-func arrange(app *cli.App, args []string) (invocation, error) {
+func arrange(app *cli.App, args []string) (Invocation, error) {
 	words := args[1:]
 	if len(words) > 0 && isVersionFlag(words[0]) {
 		words = append([]string{"version"}, words[1:]...)
 	}
 	r := findCommand(app, words)
-	v := invocation{args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
+	v := Invocation{args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help: // it runs by itself, whether or not it has subcommands
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
 		return v, unknownCommand(v, r.below, r.rest[0])
 	case r.help || r.cmd == nil:
-		v.args = append(v.args, "--help")
+		v.help = true
 		return v, nil
 	case len(r.below) > 0:
-		return v, usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(r.below))
+		return v, Usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(r.below))
 	}
 	v.cmd.HideHelpCommand = true // else urfave/cli takes the arguments "h" and "help" for a subcommand
 	return v.permute(r.rest)
@@ -94,13 +119,13 @@ func findCommand(app *cli.App, words []string) route {
 	return r
 }
 
-// eachCommand calls visit for every visible command that does something itself. Its path is like "kv put".
-func eachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
+// EachCommand calls visit for every visible command that does something itself. Its path is like "kv put".
+func EachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
 	for _, c := range visible(commands) {
 		if c.Action != nil {
 			visit(c.Name, c)
 		}
-		eachCommand(c.Subcommands, func(path string, sub *cli.Command) { visit(c.Name+" "+path, sub) })
+		EachCommand(c.Subcommands, func(path string, sub *cli.Command) { visit(c.Name+" "+path, sub) })
 	}
 }
 
@@ -109,7 +134,7 @@ func visible(commands []*cli.Command) []*cli.Command {
 	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool { return c.Hidden || c.Name == "help" })
 }
 
-func (v invocation) permute(rest []string) (invocation, error) {
+func (v Invocation) permute(rest []string) (Invocation, error) {
 	var flags, positional []string
 	for i := 0; i < len(rest); i++ {
 		arg := rest[i]
@@ -118,7 +143,7 @@ func (v invocation) permute(rest []string) (invocation, error) {
 			break
 		}
 		if isHelpFlag(arg) || v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h") {
-			v.args = append(v.args, "--help")
+			v.help = true
 			return v, nil
 		}
 		if len(arg) < 2 || arg[0] != '-' {
@@ -133,12 +158,12 @@ func (v invocation) permute(rest []string) (invocation, error) {
 		_, boolean := f.(*cli.BoolFlag)
 		switch on, valid := units.Bool(value); {
 		case boolean && hasValue && !valid:
-			return v, usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
+			return v, Usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
 		case boolean:
 			value = strconv.FormatBool(on || !hasValue)
 		case !hasValue:
 			if i++; i == len(rest) {
-				return v, usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
+				return v, Usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
 			}
 			value = rest[i]
 		}
@@ -150,33 +175,33 @@ func (v invocation) permute(rest []string) (invocation, error) {
 }
 
 // path is the command without the program's name.
-func (v invocation) path() string { return strings.Join(v.args[1:], " ") }
+func (v Invocation) path() string { return strings.Join(v.args[1:], " ") }
 
-func (v invocation) unknownFlag(arg, name string) error {
+func (v Invocation) unknownFlag(arg, name string) error {
 	if v.cmd.ArgsUsage != "" && len(name) > 0 && name[0] >= '0' && name[0] <= '9' {
-		return usagef("put -- before an argument that begins with a dash")("unknown flag %s", arg)
+		return Usagef("put -- before an argument that begins with a dash")("unknown flag %s", arg)
 	}
 	hint := "see: flotilla " + v.path() + " --help"
 	if s := nearest(name, flagNames(v.cmd.Flags)); s != "" {
 		hint = "did you mean --" + s + "?"
 	}
-	return usagef("%s", hint)("unknown flag %s of flotilla %s", arg, v.path())
+	return Usagef("%s", hint)("unknown flag %s of flotilla %s", arg, v.path())
 }
 
-func unknownCommand(v invocation, commands []*cli.Command, name string) error {
+func unknownCommand(v Invocation, commands []*cli.Command, name string) error {
 	hint := "commands: " + names(commands)
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
-		return usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
+		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
 			"the keys of a keyspace can be watched, those of flotilla kv cannot")
 	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
-		return usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
+		return Usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
 			"the keys of a keyspace can have leases, those of flotilla kv cannot")
 	case strings.HasPrefix(name, "-") && v.cmd == nil:
-		return usagef("flags follow the command: flotilla COMMAND %s ...", name)("flag %s before a command", name)
+		return Usagef("flags follow the command: flotilla COMMAND %s ...", name)("flag %s before a command", name)
 	case strings.HasPrefix(name, "-"):
 		call := v.path() + " " + strings.ReplaceAll(names(commands), ", ", "|")
-		return usagef("flags follow the subcommand: flotilla %s %s ...", call, name)("flag %s before a subcommand", name)
+		return Usagef("flags follow the subcommand: flotilla %s %s ...", call, name)("flag %s before a subcommand", name)
 	}
 	var known []string
 	for _, c := range visible(commands) {
@@ -188,7 +213,7 @@ func unknownCommand(v invocation, commands []*cli.Command, name string) error {
 	if s := nearest(name, known); s != "" {
 		hint = fmt.Sprintf("did you mean %s?", strings.Join(append([]string{"flotilla"}, append(v.args[1:], s)...), " "))
 	}
-	return usagef("%s", hint)("unknown command %q", strings.Join(append(v.args[1:], name), " "))
+	return Usagef("%s", hint)("unknown command %q", strings.Join(append(v.args[1:], name), " "))
 }
 
 func isHelpFlag(arg string) bool { return arg == "--help" || arg == "-help" || arg == "-h" }

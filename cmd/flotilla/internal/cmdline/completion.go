@@ -1,4 +1,4 @@
-package main
+package cmdline
 
 import (
 	"context"
@@ -15,14 +15,15 @@ import (
 //go:embed completion
 var completionScripts embed.FS
 
-func completionCommand(sh *shell) *cli.Command {
+// CompletionCommand prints the scripts for shells. They need CandidatesCommand.
+func CompletionCommand() *cli.Command {
 	script := func(name, load string) *cli.Command {
 		return &cli.Command{
 			Name: name, Usage: "print the completion script for " + name + "; load it with: " + load,
-			Action: action(func(context.Context, *settings) error {
+			Action: Action(func(_ context.Context, s *Settings) error {
 				raw, err := completionScripts.ReadFile("completion/" + name)
 				if err == nil {
-					_, err = sh.out.Write(raw)
+					_, err = s.context.App.Writer.Write(raw)
 				}
 				return err
 			}),
@@ -38,14 +39,14 @@ func completionCommand(sh *shell) *cli.Command {
 	}
 }
 
-// candidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one is to be completed.
-func candidatesCommand(sh *shell) *cli.Command {
+// CandidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one is to be completed.
+func CandidatesCommand() *cli.Command {
 	return &cli.Command{
 		Name: "__complete", Hidden: true,
 		Action: func(c *cli.Context) error {
 			if last := c.NArg() - 1; last >= 0 {
 				for _, line := range candidates(c.App, c.Args().Slice()[:last], c.Args().Get(last)) {
-					fmt.Fprintln(sh.out, line)
+					fmt.Fprintln(c.App.Writer, line)
 				}
 			}
 			return nil
@@ -60,6 +61,9 @@ var flagWords = map[string][]string{
 	"log-level":   {"debug", "info", "warn", "error"},
 	"log-format":  {"text", "json"},
 }
+
+// FlagWords returns the words that a flag takes, or nil if it takes any value.
+func FlagWords(name string) []string { return flagWords[name] }
 
 // candidates returns the completions of current, each with an optional tab and description. For a path it returns ":files" or
 // ":directories", and the shell does the rest.

@@ -1,0 +1,83 @@
+package main
+
+// examples are shown by --help and in the manual. Each command has at least one, and TestExamples checks them against its flags.
+var examples = map[string][]string{
+	"serve": {
+		"flotilla serve --node-id 1 --bootstrap --tls-dir tls-1 --etcd-listen 127.0.0.1:2379",
+		"flotilla serve --node-id 2 --listen 10.0.0.2:7400 --tls-dir tls-2 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
+		"flotilla serve --config /etc/flotilla/flotilla.yaml",
+	},
+	"dev":         {"flotilla dev", "flotilla dev --nodes 5 --data ./kept"},
+	"dev kill":    {"flotilla dev kill 2"},
+	"dev restart": {"flotilla dev restart 2"},
+
+	"etcd put": {
+		"flotilla etcd put greeting hello",
+		"flotilla etcd put settings - --keyspace team-a < settings.json",
+		"flotilla etcd put greeting hello --etcd-endpoints 10.0.0.1:2379,10.0.0.2:2379 --tls-dir team-a",
+	},
+	"etcd get":              {"flotilla etcd get greeting", "flotilla etcd get services/ --prefix", "flotilla etcd get greeting --rev 2"},
+	"etcd del":              {"flotilla etcd del greeting", "flotilla etcd del services/ --prefix"},
+	"etcd watch":            {"flotilla etcd watch greeting", "flotilla etcd watch services/ --prefix --rev 1"},
+	"etcd lease grant":      {"flotilla etcd lease grant 30", "flotilla etcd lease grant 5m -o raw"},
+	"etcd lease keep-alive": {"flotilla etcd lease keep-alive 68d1e4c82e66309c"},
+	"etcd lease revoke":     {"flotilla etcd lease revoke 68d1e4c82e66309c"},
+
+	"keyspace create":   {"flotilla keyspace create team-a team-b --quota 8GiB"},
+	"keyspace list":     {"flotilla keyspace list", "flotilla keyspace list --endpoints 10.0.0.1:7400 --tls-dir admin"},
+	"keyspace delete":   {"flotilla keyspace delete team-b"},
+	"keyspace import":   {"flotilla keyspace import team-c etcd.db"},
+	"keyspace export":   {"flotilla keyspace export team-a team-a.db"},
+	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
+	"keyspace trust":    {"flotilla keyspace trust team-a their-ca.crt"},
+	"keyspace distrust": {"flotilla keyspace distrust team-a their-ca.crt", "flotilla keyspace distrust team-a all"},
+	"keyspace open":     {"flotilla keyspace open sandbox"},
+	"keyspace close":    {"flotilla keyspace close sandbox"},
+	"keyspace access":   {"flotilla keyspace access team-a"},
+
+	"kv put":  {"flotilla kv put greeting hello", "flotilla kv put owner alice --expect-revision 0"},
+	"kv get":  {"flotilla kv get greeting", "flotilla kv get logo -o raw > logo.png"},
+	"kv del":  {"flotilla kv del greeting"},
+	"kv scan": {"flotilla kv scan users/ --limit 10"},
+
+	"status": {"flotilla status", "flotilla status --endpoints 10.0.0.1:7400,10.0.0.2:7400 --tls-dir admin -o json"},
+	"health": {"flotilla health", "flotilla health --live --config /etc/flotilla/flotilla.yaml"},
+
+	"group list":     {"flotilla group list"},
+	"group transfer": {"flotilla group transfer 2 3"},
+	"group create":   {"flotilla group create --voters 1,2,3"},
+	"group delete":   {"flotilla group delete 7"},
+	"group snapshot": {"flotilla group snapshot 2"},
+
+	"member list":            {"flotilla member list"},
+	"member add":             {"flotilla member add 4 10.0.0.4:7400"},
+	"member replace-address": {"flotilla member replace-address 3 10.0.1.3:7400"},
+	"member drain":           {"flotilla member drain 4 --wait --timeout 10m", "flotilla member drain 4 --undo"},
+	"member remove":          {"flotilla member remove 4 --wait --timeout 10m"},
+	"member token":           {"flotilla member token --endpoints 10.0.0.1:7400 --tls-dir admin > join.token"},
+
+	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},
+	"bench get":   {"flotilla bench get --keys 10000"},
+	"bench mixed": {"flotilla bench mixed --duration 5s"},
+
+	"cert init":    {"flotilla cert init --out ca"},
+	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --out tls-1"},
+	"cert client":  {"flotilla cert client --ca ca --out admin", "flotilla cert client --ca ca --keyspace team-a --out team-a"},
+	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
+
+	"offline verify": {"flotilla offline verify --data /var/lib/flotilla"},
+	"offline dump":   {"flotilla offline dump --data /var/lib/flotilla"},
+	"offline save":   {"flotilla offline save rescued.snap --data copy-of-1,copy-of-2"},
+
+	"snapshot save":    {"flotilla snapshot save backup.snap"},
+	"snapshot inspect": {"flotilla snapshot inspect backup.snap"},
+	"snapshot restore": {
+		"flotilla snapshot restore backup.snap --data new-1 --node-id 1 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
+	},
+
+	"config print":    {"flotilla config print --config /etc/flotilla/flotilla.yaml"},
+	"version":         {"flotilla version"},
+	"completion bash": {"flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla"},
+	"completion zsh":  {"flotilla completion zsh > ~/.zfunc/_flotilla"},
+	"completion fish": {"flotilla completion fish > ~/.config/fish/completions/flotilla.fish"},
+}

@@ -1,0 +1,42 @@
+// Package cmdline is the command line of the flotilla program, on top of urfave/cli. It finds the command, resolves its flags, and
+// makes the help, the manual page and the completions from the same declarations. It knows nothing of clusters.
+//
+// It adds three things to urfave/cli. Flags may stand before or after arguments. A value comes from the flag, else from the
+// environment, else from the YAML file of --config, else from the default, and an error names that source. And one run reports all
+// wrong values, not only the first.
+//
+// # Adding a command
+//
+// Declare every flag with Text, Toggle or Repeatable, whatever its type, and wrap the function that does the work in Action:
+//
+//	&cli.Command{
+//		Name: "ping", ArgsUsage: "NODE", Usage: "ask a node whether it is there",
+//		Flags: []cli.Flag{cmdline.Text("count", "3", "ask `N` times"), cmdline.ConfigFlag()},
+//		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+//			node, count := s.Argument(0, "node", 1, 99), s.Number("count", 1, 100)
+//			if err := s.Err(); err != nil {
+//				return err
+//			}
+//			return ping(ctx, node, count)
+//		}),
+//	}
+//
+// Action has counted the arguments against ArgsUsage. The readers of Settings return no errors but collect them, so read everything
+// first, and call Err before anything is changed. The word in backquotes is the flag's placeholder; for FILE and DIR the shell
+// completes paths. The flag above is also FLOTILLA_COUNT, and the key count in the file. A toggle that gives up data or overrides a
+// safety check belongs in the list dangerous, which the environment cannot turn on.
+//
+// Then list the command in the cli.App that Run gets, and give it an example with SetExamples.
+//
+// # Files
+//
+//	arrange.go      Run: finds the command, checks its flags, and orders the words for urfave/cli
+//	nearest.go      suggestions for a mistyped command, flag or key
+//	settings.go     declares flags, resolves them, and reads plain values
+//	values.go       reads sizes, lists and addresses
+//	environment.go  the names of variables, the dangerous toggles, and warnings of stray variables
+//	configfile.go   the YAML file
+//	usage.go        the error of a wrong command line
+//	help.go, man.go, completion.go
+//	                --help, the manual page, and the answers to Tab
+package cmdline

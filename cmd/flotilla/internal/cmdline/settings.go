@@ -1,0 +1,268 @@
+package cmdline
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/units"
+)
+
+// Origin says where a setting's value came from.
+type Origin string
+
+// The origins, strongest first.
+const (
+	FromFlag    Origin = "flag"
+	FromEnv     Origin = "environment"
+	FromFile    Origin = "file"
+	FromDefault Origin = "default"
+)
+
+// Setting is the value of one flag, as text.
+type Setting struct {
+	Name, Value string
+	Origin      Origin
+	Where       string // what to call it in an error: the flag, the variable, or file:line
+}
+
+// Settings are the resolved flags and arguments of one command. The typed readers collect faults, so that
+// one run reports all of them: read everything, then ask Err.
+type Settings struct {
+	// Command is the command's path, like "kv put".
+	Command string
+	// Args are the arguments, as many as the command's ArgsUsage names.
+	Args []string
+	// All has a setting for each flag of the command, in the order in which they are declared.
+	All []Setting
+
+	faults  []error
+	context *cli.Context // to resolve again
+}
+
+// Text declares a flag with a value. Whatever its type, it is read as text and parsed by Settings, so that a
+// wrong value is reported the same way from wherever it came.
+func Text(name, value, usage string) cli.Flag {
+	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
+	if name == "output" {
+		f.Aliases = []string{"o"}
+	}
+	return f
+}
+
+// Repeatable declares a flag whose value is a list with commas. If the flag is repeated, the lists add up.
+func Repeatable(name, usage string) cli.Flag {
+	return &cli.GenericFlag{Name: name, Value: &commaList{}, Usage: usage + " [$" + EnvName(name) + "]"}
+}
+
+// commaList is the flag.Getter of a repeatable flag.
+type commaList []string
+
+func (l *commaList) Set(value string) error {
+	*l = append(*l, value)
+	return nil
+}
+
+func (l *commaList) String() string { return strings.Join(*l, ",") }
+
+func (l *commaList) Get() any { return l.String() }
+
+// Toggle declares a flag without a value.
+func Toggle(name, usage string) cli.Flag {
+	if !slices.Contains(dangerous, name) {
+		usage += " [$" + EnvName(name) + "]"
+	}
+	return &cli.BoolFlag{Name: name, Usage: usage, DisableDefaultText: true}
+}
+
+// ConfigFlag is common to every command that has settings worth a file.
+func ConfigFlag() cli.Flag { return Text("config", "", "YAML `FILE` with any of these flags as keys") }
+
+// Action makes fn the action of a command. Before fn runs, the settings are resolved and the arguments are counted against
+// ArgsUsage. An error of fn is returned as a *RunError.
+func Action(fn func(ctx context.Context, s *Settings) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		s, err := resolve(c)
+		if err != nil {
+			return err
+		}
+		s.warnOfStrayVariables()
+		if err := fn(c.Context, s); err != nil {
+			return &RunError{err, s}
+		}
+		return nil
+	}
+}
+
+// RunError is a command's error together with its resolved settings.
+type RunError struct {
+	error
+	Settings *Settings
+}
+
+// Unwrap returns the command's error.
+func (e *RunError) Unwrap() error { return e.error }
+
+func resolve(c *cli.Context) (*Settings, error) {
+	s := &Settings{Command: strings.TrimPrefix(c.Command.HelpName, "flotilla "), Args: c.Args().Slice(), context: c}
+	if err := checkArgs(s.Command, c.Command.ArgsUsage, s.Args); err != nil {
+		return nil, err
+	}
+	given := c.LocalFlagNames()
+	var file configFile
+	if f := flagNamed(c.Command.Flags, "config"); f != nil {
+		path := valueOf(c, f, given, nil).Value
+		overridden := func(f cli.Flag) bool { return valueOf(c, f, given, nil).Origin != FromDefault }
+		var err error
+		if file, err = readConfigFile(path, c.Command.Flags, overridden); err != nil {
+			return nil, err
+		}
+	}
+	for _, f := range c.Command.Flags {
+		if f.Names()[0] != "help" {
+			s.All = append(s.All, valueOf(c, f, given, file))
+		}
+	}
+	return s, nil
+}
+
+func valueOf(c *cli.Context, f cli.Flag, given []string, file configFile) Setting {
+	name := f.Names()[0]
+	if slices.ContainsFunc(f.Names(), func(n string) bool { return slices.Contains(given, n) }) {
+		return Setting{name, fmt.Sprint(c.Value(name)), FromFlag, "--" + name}
+	}
+	if v := os.Getenv(EnvName(name)); v != "" {
+		return Setting{name, v, FromEnv, EnvName(name)}
+	}
+	if x, ok := file[name]; ok {
+		return x
+	}
+	return Setting{name, fmt.Sprint(c.Value(name)), FromDefault, "--" + name}
+}
+
+// checkArgs counts args against a usage like "KEY VALUE" or "NAME...".
+func checkArgs(command, usage string, args []string) error {
+	words := strings.Fields(usage)
+	call := strings.TrimSpace("flotilla " + command + " " + usage)
+	switch {
+	case len(args) < len(words):
+		return Usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
+	case len(args) > len(words) && !strings.HasSuffix(usage, "..."):
+		return Usagef("usage: %s", call)("unexpected argument %q", args[len(words)])
+	}
+	return nil
+}
+
+// Reload resolves the settings anew, which reads the configuration file again.
+func (s *Settings) Reload() (*Settings, error) { return resolve(s.context) }
+
+// Find returns the setting of a flag. It panics if the command has no such flag.
+func (s *Settings) Find(name string) Setting {
+	i := slices.IndexFunc(s.All, func(x Setting) bool { return x.Name == name })
+	if i < 0 {
+		panic("flag " + name + " is not declared by " + s.Command)
+	}
+	return s.All[i]
+}
+
+// Refuse notes a fault that is not that of one flag, such as a wrong argument.
+func (s *Settings) Refuse(format string, args ...any) {
+	s.faults = append(s.faults, fmt.Errorf(format, args...))
+}
+
+// Warn writes a line to stderr about a setting that is used all the same.
+func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", text) }
+
+// Fault notes that x is wrong. The message begins with where x came from.
+func (s *Settings) Fault(x Setting, format string, args ...any) {
+	s.faults = append(s.faults, fmt.Errorf("%s: %s", x.Where, fmt.Sprintf(format, args...)))
+}
+
+// Given reports whether name was set by a flag, the environment or the file.
+func (s *Settings) Given(name string) bool { return s.Find(name).Origin != FromDefault }
+
+// Elsewhere reports whether the command has the setting name and took it from the environment or the file.
+func (s *Settings) Elsewhere(name string) bool {
+	return slices.ContainsFunc(s.All, func(x Setting) bool {
+		return x.Name == name && (x.Origin == FromEnv || x.Origin == FromFile)
+	})
+}
+
+// Text returns a setting as it stands.
+func (s *Settings) Text(name string) string { return s.Find(name).Value }
+
+// On returns a toggle.
+func (s *Settings) On(name string) bool {
+	x := s.Find(name)
+	v, ok := units.Bool(x.Value)
+	if !ok {
+		s.Fault(x, "%q is neither true nor false", x.Value)
+	}
+	if v && slices.Contains(dangerous, name) && s.Inherited(x) {
+		s.Fault(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it", name)
+		return false
+	}
+	return v
+}
+
+// Preset returns the default of a flag.
+func (s *Settings) Preset(name string) string {
+	return describeFlag(flagNamed(s.context.Command.Flags, name)).preset
+}
+
+// Number returns a whole number within [lo, hi]. A blank value is the default, or else 0.
+func (s *Settings) Number(name string, lo, hi uint64) uint64 {
+	x := s.Find(name)
+	if x.Value = cmp.Or(x.Value, s.Preset(name)); x.Value == "" {
+		return 0
+	}
+	v, err := strconv.ParseUint(strings.TrimSpace(x.Value), 10, 64)
+	if err != nil || v < lo || v > hi {
+		s.Fault(x, "%q is not a whole number from %d to %d", x.Value, lo, hi)
+	}
+	return v
+}
+
+// Duration returns a duration within [lo, hi].
+func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
+	x := s.Find(name)
+	v, ok := units.Duration(x.Value)
+	if !ok || v < lo || v > hi {
+		s.Fault(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, units.FormatDuration(lo), units.FormatDuration(hi))
+	}
+	return v
+}
+
+// OneOf returns a word of a closed set.
+func (s *Settings) OneOf(name string, words ...string) string {
+	x := s.Find(name)
+	if !slices.Contains(words, x.Value) {
+		s.Fault(x, "%q is not one of %s", x.Value, strings.Join(words, ", "))
+	}
+	return x.Value
+}
+
+// Err returns every fault found so far, joined, as a usage error.
+func (s *Settings) Err() error {
+	if len(s.faults) == 0 {
+		return nil
+	}
+	return &UsageError{errors.Join(s.faults...), "see: flotilla " + s.Command + " --help"}
+}
+
+// Argument reads an argument as a number from lo to hi.
+func (s *Settings) Argument(at int, what string, lo, hi uint64) uint64 {
+	n, err := strconv.ParseUint(s.Args[at], 10, 64)
+	if err != nil || n < lo || n > hi {
+		s.faults = append(s.faults, fmt.Errorf("%q is no %s: want a number from %d", s.Args[at], what, lo))
+	}
+	return n
+}

@@ -1,0 +1,67 @@
+package cmdline
+
+import (
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"flotilla/cmd/flotilla/internal/units"
+)
+
+// Bytes returns a size like 64MiB, 256KiB/s or 4096 within [lo, hi].
+func (s *Settings) Bytes(name string, lo, hi int64) int64 {
+	x := s.Find(name)
+	v, ok := units.Size(strings.TrimSuffix(x.Value, "/s"))
+	if !ok || v < lo || v > hi {
+		s.Fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, units.FormatSize(lo), units.FormatSize(hi))
+		return lo
+	}
+	return v
+}
+
+// Items returns the items of a list, which commas or white space separate. Separators alone are a fault: they are
+// what is left of "$A,$B" if both are unset.
+func (s *Settings) Items(x Setting) []string {
+	list := strings.FieldsFunc(x.Value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	if len(list) == 0 && x.Value != "" {
+		s.Fault(x, "%q is an empty list", x.Value)
+	}
+	return list
+}
+
+// Address returns a setting of the form HOST:PORT, or "" if it is empty.
+func (s *Settings) Address(name string) string {
+	x := s.Find(name)
+	if err := CheckAddress(x.Value); err != nil && x.Value != "" {
+		s.Fault(x, "%v", err)
+	}
+	return x.Value
+}
+
+// Addresses returns a list of HOST:PORT separated by commas.
+func (s *Settings) Addresses(name string) []string {
+	x := s.Find(name)
+	list := s.Items(x)
+	for _, a := range list {
+		if err := CheckAddress(a); err != nil {
+			s.Fault(x, "%v", err)
+		}
+	}
+	return list
+}
+
+func CheckAddress(a string) error {
+	if scheme, _, isURL := strings.Cut(a, "://"); isURL {
+		return fmt.Errorf("%q is not HOST:PORT: leave out %s://", a, scheme)
+	}
+	host, port, err := net.SplitHostPort(a)
+	if err != nil || strings.ContainsFunc(host, invisible) || strings.ContainsFunc(host, unicode.IsSpace) {
+		return fmt.Errorf("%q is not HOST:PORT", a)
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return fmt.Errorf("%q: the port is not a number from 0 to 65535", a)
+	}
+	return nil
+}

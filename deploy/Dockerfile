@@ -1,6 +1,7 @@
-# Built by `scripts/package.sh image`, which supplies the program and an empty directory volume/data.
+# Built by `scripts/package.sh image`, which supplies the program, the licences of what it links, and an empty directory volume/data.
 FROM scratch
 COPY flotilla LICENSE /
+COPY licenses /licenses
 COPY --chown=65532:65532 volume /
 USER 65532:65532
 ENV PATH=/ FLOTILLA_DATA=/data FLOTILLA_LISTEN=0.0.0.0:7400

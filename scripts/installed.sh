@@ -46,6 +46,15 @@ eventually() {
 	done
 }
 
+# has_licences PROGRAM DIR succeeds if DIR has the licence of Go and of each module that the program says it links, and gRPC's notice.
+has_licences() {
+	local module modules
+	modules=$(go version -m "$1" | awk '$1 == "dep" { print $2 }')
+	[ -n "$modules" ] || { echo "$1 names no modules" >&2; return 1; }
+	for module in go $modules; do says '^(LICEN[CS]E|COPYING|[Ll]icen[cs]e)' ls "$2/$module"; done
+	says 'gRPC authors' cat "$2/google.golang.org/grpc/NOTICE.txt"
+}
+
 # certificates PROGRAM writes ca, client and tls-1 to tls-3.
 certificates() {
 	"$1" cert init --out ca
@@ -81,6 +90,9 @@ check_smoke() {
 	tar -xzf "$tar" --strip-components=1
 	dpkg-deb --extract "$deb" deb
 	cmp bin/flotilla $program
+	has_licences $program share/doc/flotilla/licenses
+	has_licences $program deb/usr/share/doc/flotilla/licenses
+	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.3
 	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz
 	says flotilla bash -c '. deb/usr/share/bash-completion/completions/flotilla 2>/dev/null; complete -p'
 	certificates $program
@@ -250,6 +262,9 @@ check_image() {
 	compose down
 	compose up -d
 	nodes=$(compose ps -q)
+	docker cp "$(compose ps -q node1):/flotilla" .
+	docker cp "$(compose ps -q node1):/licenses" .
+	has_licences flotilla licenses
 	for node in $nodes; do eventually says '^healthy$' docker inspect --format '{{.State.Health.Status}}' "$node"; done
 	says '"value":"hello"' compose run --rm cli kv get greeting -o json --timeout 1m
 	compose stop node2 node3

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds packages: scripts/package.sh [tar] [deb] [image]       (default: tar deb)
 #   GOOS, GOARCH  the target (default: this machine); deb and image are for Linux
-#   VERSION       begins with a digit (default: the commit's tag, else its time and hash)
+#   VERSION       begins with a digit (default: the commit's tag, else the version in the source with the commit's time and hash)
 #   OUT           the directory for the files (default: dist)
 #   IMAGE         the image's name (default: flotilla:latest)
 #   BINARY        a program to pack instead of building one; for an image it must be static
@@ -13,7 +13,7 @@ os=$(go env GOOS) arch=$(go env GOARCH) out=${OUT:-$root/dist}
 
 usage() { sed -n '2,8s/^# //p' "$0"; }
 refuse() { echo "package.sh: $*" >&2; exit 2; }
-commit() { TZ=UTC git -C "$root" log -1 --date=format-local:%Y%m%d%H%M%S --format="$1"; }
+commit() { TZ=UTC git -C "$root" log -1 --date=format-local:%Y%m%d%H%M%S --format="$1" 2>/dev/null; } # fails without git
 
 [ $# -gt 0 ] || set -- tar deb
 for kind; do
@@ -24,10 +24,16 @@ for kind; do
 	*) usage >&2; exit 2 ;;
 	esac
 done
-version=${VERSION:-$(git -C "$root" describe --tags --exact-match --match 'v[0-9]*' 2>/dev/null || commit '0.0.0+%cd.%h')}
+# version names the files, and stamp is what the program reports. dpkg sorts 0.3+TIME.HASH after 0.3 and before 0.3.0.
+version=${VERSION:-$(git -C "$root" describe --tags --exact-match --match 'v[0-9]*' 2>/dev/null || true)}
 version=${version#v}
+stamp=v$version
+if [ -z "$version" ]; then
+	version=$(sed -n 's/^const release = "\(.*\)"$/\1/p' "$root/cmd/flotilla/version.go")$(commit '+%cd.%h' || true)
+	stamp=$version
+fi
 [[ $version =~ ^[0-9][0-9A-Za-z.+-]*$ ]] || refuse "$version is not a version like 1.2.3"
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(commit %ct)}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(commit %ct || date +%s)}
 export SOURCE_DATE_EPOCH
 
 work=$(mktemp -d)
@@ -44,14 +50,48 @@ describe() {
 	fi
 }
 
+# notices DIR TO copies the licences and notices that lie in DIR, if any, to the directory TO.
+notices() {
+	find -H "$1" -maxdepth 1 -type f ! -name '*.go' \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'copyright*' \
+		-o -iname 'notice*' -o -iname 'patents*' -o -iname 'authors*' \) | while read -r file; do
+		mkdir -p "$2"
+		install -m 0644 "$file" "$2"
+	done
+}
+
+# licensed DIR succeeds if DIR has a licence, and not only a notice.
+licensed() { [ -d "$1" ] && [ -n "$(find "$1" -maxdepth 1 -type f -size +0 \( -iname 'licen[cs]e*' -o -iname 'copying*' \))" ]; }
+
+# licences TO gathers the licences of Go and of each module that the program links on the target system, which ask to be in every
+# copy. A module's part that came from elsewhere may have its own, so each directory from a linked package up to the module counts.
+licences() {
+	local goroot module top dir
+	goroot=$(go -C "$root" env GOROOT)
+	[ -f "$goroot/LICENSE" ] || goroot=$goroot/.. # where Homebrew puts it
+	notices "$goroot" "$1/go"
+	licensed "$1/go" || refuse "this installation of Go has no LICENSE in its GOROOT: use a toolchain as the Go project ships it"
+	CGO_ENABLED=0 go -C "$root" list -deps -f '{{if and .Module (not .Module.Main)}}{{.Module.Path}}|{{.Module.Dir}}|{{.Dir}}{{end}}' \
+		./cmd/flotilla >"$work/packages"
+	while IFS='|' read -r module top dir; do
+		[ -n "$top" ] || refuse "module $module is not in the module cache: build without a vendor directory"
+		licensed "$1/$module" || notices "$top" "$1/$module"
+		licensed "$1/$module" || refuse "module $module has no licence in $top"
+		while [[ $dir == "$top"/* ]]; do
+			notices "$dir" "$1/$module${dir#"$top"}"
+			dir=${dir%/*}
+		done
+	done <"$work/packages"
+}
+
 # stage lays out the files as under /usr or /usr/local.
 stage() {
 	local share=$tree/share
 	mkdir -p "$tree"/bin "$share"/{flotilla,doc/flotilla,man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+	licences "$share/doc/flotilla/licenses"
 	if [ -n "${BINARY:-}" ]; then
 		cp "$BINARY" "$tree/bin/flotilla"
 	else
-		CGO_ENABLED=0 go -C "$root" build -trimpath -ldflags "-s -X main.version=v$version" -o "$tree/bin/flotilla" ./cmd/flotilla
+		CGO_ENABLED=0 go -C "$root" build -trimpath -ldflags "-s -X main.version=$stamp" -o "$tree/bin/flotilla" ./cmd/flotilla
 	fi
 	describe man | gzip -9n >"$share/man/man1/flotilla.1.gz"
 	describe completion bash >"$share/bash-completion/completions/flotilla"
@@ -82,7 +122,7 @@ pack_deb() {
 	mv "$deb"/usr/share/doc/flotilla/{LICENSE,copyright}
 	install -m 0755 "$root"/deploy/debian/{postinst,prerm,postrm} "$deb/DEBIAN"
 	echo /etc/flotilla/flotilla.yaml >"$deb/DEBIAN/conffiles"
-	printf '%s: %s\n' Package flotilla Version "$debversion" Architecture "$debarch" Maintainer "$(commit '%cn <%ce>')" \
+	printf '%s: %s\n' Package flotilla Version "$debversion" Architecture "$debarch" Maintainer "$(commit '%cn <%ce>' || echo flotilla)" \
 		Installed-Size "$(du -sk --apparent-size "$deb" | cut -f1)" | cat - "$root/deploy/debian/control" >"$deb/DEBIAN/control"
 	dpkg-deb --root-owner-group -Zgzip -z6 --build "$deb" "$file" >/dev/null
 	echo "$file"
@@ -91,7 +131,7 @@ pack_deb() {
 pack_image() {
 	mkdir -p "$work/image/volume/data"
 	chmod 0700 "$work/image/volume/data"
-	cp "$tree/bin/flotilla" "$root/LICENSE" "$root/deploy/Dockerfile" "$work/image"
+	cp -R "$tree/bin/flotilla" "$root/LICENSE" "$tree/share/doc/flotilla/licenses" "$root/deploy/Dockerfile" "$work/image"
 	docker build --quiet --platform "linux/$arch" --tag "${IMAGE:=flotilla:latest}" "$work/image" >/dev/null
 	echo "$IMAGE"
 }

@@ -1,24 +1,43 @@
-// Package flotilla is what an embedder imports: many Raft groups on one node, replicated over QUIC, logged in bbolt,
-// fenced by a cluster epoch.
+// Package flotilla replicates your state machines with Raft. One node runs many groups, each with a log and a machine of its own.
+// Nodes talk QUIC with TLS, keep their logs on disk, and move replicas by themselves when nodes join or leave.
 //
-// Open takes a Config and a data directory and returns a running Host; Host.Group is a handle on one group, to
-// propose commands to its StateMachine and to ask it questions. Group 0 is the metadata group, whose machine is the
-// catalog; the groups from 1 on run what Config.NewMachine makes.
+// docs/embedding.md teaches the package by example, and examples/ has whole programs. The program cmd/flotilla is built on it too:
+// its keyspaces, each an etcd of its own, are groups whose machine is in package mvcc (see package server/keyspaces).
 //
-// If Propose succeeds, the command is never lost while a majority of the group keep their disks. After CodeUnknownOutcome it may
-// have been applied; after any other error it was not.
+// # What is promised
 //
-// A restart from a directory gives the same node or an error. Close waits for everything that Open began, so
-// the same process can open the directory again. Example:
+// A command that succeeded is never lost while a majority of its group keep their disks. One that failed with [CodeUnknownOutcome]
+// may have been applied. After any other error it was not, and never will be.
 //
-//	host, err := flotilla.Open(ctx, flotilla.Config{
-//		Dir: "data", NodeID: 1, Bootstrap: true, TLSDir: "tls",
-//		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return newCounter() },
+// # Starting a node
+//
+// Implement [StateMachine], or better [Snapshotter], and call [Open] on each node:
+//
+//	node, err := flotilla.Open(ctx, flotilla.Config{
+//		NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: newCounter,
+//		InitialCluster: map[flotilla.NodeID]string{1: "10.0.0.1:7400", 2: "10.0.0.2:7400", 3: "10.0.0.3:7400"},
 //	})
-//	<-host.Ready() // in a select with host.Failed, which is closed when it never becomes ready
-//	leader, err := host.Group(1).WaitLeader(ctx)
-//	result, err := host.Group(1).Propose(ctx, []byte("add 2"))
-//	answer, err := host.Group(1).Query(ctx, nil)
+//	err = node.WaitReady(ctx)
 //
-// docs/embedding.md explains the ownership of slices, and what happens when a machine fails or blocks.
+// Opening the same directory again gives the same node, or an error. [Host.Close] waits for everything that Open began, so that
+// works in the same process too.
+//
+// # Writing and reading
+//
+// [Host.Group] returns a handle on one group, which works whether or not this node has a replica or leads. The groups from 1 on run
+// your machine. Group 0 is flotilla's own, and holds the list of nodes and groups.
+//
+//	result, err := node.Group(1).ProposeWait(ctx, []byte("add 2"))
+//	answer, err := node.Group(1).Query(ctx, nil)
+//
+// [Group.WhileLeader] runs work on whichever node leads.
+//
+// # Growing and shrinking
+//
+// A new node sets Config.Join instead of InitialCluster. [Host.Admin] removes nodes, and creates and deletes groups.
+//
+// # Status, backups and tests
+//
+// Package server opens a node that also has a status page, metrics and backups, and that the flotilla command can administer.
+// [Restore] makes a new cluster from a backup. Package integration/clustertest runs a cluster inside a test.
 package flotilla

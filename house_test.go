@@ -137,3 +137,41 @@ func TestPromisesNameTests(t *testing.T) {
 		}
 	}
 }
+
+var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
+
+// A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
+func TestManualQuotesRealCode(t *testing.T) {
+	for _, page := range []string{"README.md", "docs/embedding.md"} {
+		text, err := os.ReadFile(page)
+		check(t, err)
+		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)
+		if all := strings.Count(string(text), "```go"); all == 0 || len(blocks) != all {
+			t.Errorf("%s: %d of %d blocks of Go name their file", page, len(blocks), all)
+		}
+		for _, block := range blocks {
+			source, err := os.ReadFile(block[1])
+			check(t, err)
+			rest, found := string(source), false
+			for line := range strings.Lines(block[2]) {
+				if _, rest, found = strings.Cut(rest, strings.TrimLeft(line, "\t")); !found {
+					t.Errorf("%s quotes a line that %s does not have there: %s", page, block[1], line)
+					break
+				}
+			}
+		}
+	}
+}
+
+// The README promises a whole service in 50 lines.
+func TestExampleServiceIsShort(t *testing.T) {
+	lines := 0
+	for _, f := range sources(t) {
+		if f.pkg() == "examples/service" {
+			lines += f.lines
+		}
+	}
+	if lines == 0 || lines > 50 {
+		t.Errorf("examples/service has %d lines", lines)
+	}
+}

@@ -10,7 +10,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// This example needs a running cluster, so go test only compiles it. README.md shows the same code.
+// This example needs a running cluster, so go test only compiles it.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

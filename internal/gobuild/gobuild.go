@@ -16,12 +16,15 @@ import (
 const Program = "flotilla/cmd/flotilla"
 
 // Build compiles the program with the given build tags into the file or directory out. An error includes the compiler's output.
-func Build(out string, tags ...string) error {
+func Build(out string, tags ...string) error { return BuildPackage(Program, out, tags...) }
+
+// BuildPackage is Build for any main package of this module.
+func BuildPackage(pkg, out string, tags ...string) error {
 	with := "-tags=" + strings.Join(tags, ",")
-	if _, err := run("build", "-buildvcs=false", "-ldflags=-w", with, "-o", out, Program); err != nil {
+	if _, err := run("build", "-buildvcs=false", "-ldflags=-w", with, "-o", out, pkg); err != nil {
 		return err
 	}
-	sources, err := Sources(tags...)
+	sources, err := Sources(pkg, tags...)
 	if err != nil {
 		return err
 	}
@@ -33,11 +36,11 @@ func Build(out string, tags ...string) error {
 	return nil
 }
 
-// Sources returns the absolute paths of the files of this module that the program is built of, go.mod and go.sum among them.
-func Sources(tags ...string) ([]string, error) {
+// Sources returns the absolute paths of the files of this module that pkg is built of, go.mod and go.sum among them.
+func Sources(pkg string, tags ...string) ([]string, error) {
 	const files = `{{with .Module}}{{if .Main}}{{.GoMod}}{{"\n"}}{{.Dir}}/go.sum{{"\n"}}` +
 		`{{range $.GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{range $.EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}{{end}}`
-	out, err := run("list", "-deps", "-tags="+strings.Join(tags, ","), "-f", files, Program)
+	out, err := run("list", "-deps", "-tags="+strings.Join(tags, ","), "-f", files, pkg)
 	return strings.Fields(out), err
 }
 

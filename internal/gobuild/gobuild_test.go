@@ -8,11 +8,11 @@ import (
 
 // TestSources: what the program is built of is there, the files that it embeds and those of another tag too, tests and other modules' are not.
 func TestSources(t *testing.T) {
-	plain, err := Sources()
+	plain, err := Sources(Program)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tagged, err := Sources("crashpoints")
+	tagged, err := Sources(Program, "crashpoints")
 	if err != nil {
 		t.Fatal(err)
 	}

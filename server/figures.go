@@ -45,17 +45,20 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) ([]protoc
 }
 
 // keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none of them.
-type keyspaceCollector func() []protocol.KeyspaceStatus
+type keyspaceCollector struct {
+	figures  func() []protocol.KeyspaceStatus
+	findings func() []protocol.Finding // may be nil
+}
 
 // Describe implements prometheus.Collector.
 func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
 	example := func() []protocol.KeyspaceStatus { return []protocol.KeyspaceStatus{{Measured: true}} } // has every metric
-	prometheus.DescribeByCollect(keyspaceCollector(example), ch)
+	prometheus.DescribeByCollect(keyspaceCollector{figures: example}, ch)
 }
 
 // Collect implements prometheus.Collector.
-func (figures keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
-	list := figures()
+func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
+	list := c.figures()
 	if len(list) == 0 {
 		return
 	}
@@ -77,6 +80,11 @@ func (figures keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge("keyspaces_watches", "Watches that clients have open at this node.", float64(totals.Watches))
 	gauge("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
 	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.", fullest)
+	refused := 0.0
+	if c.findings != nil && slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool { return f.Code == "growth_refused" }) {
+		refused = 1
+	}
+	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
 		gauge("keyspace_watches", "Watches open at this node on one of the busiest keyspaces.", float64(k.Watches), k.Name)
 		if k.Measured {

@@ -2,11 +2,16 @@ package server
 
 import (
 	"context"
+	"fmt"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -32,6 +37,22 @@ func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 		t.Errorf("%s, %v", st.Verdict, st.Findings)
 	}
 	orFatal(t, s.Close(context.Background()))
+}
+
+// The largest keyspace is refused while gigabytes are still free, so no alert on free space stands in for this.
+func TestRefusedGrowthHasAMetric(t *testing.T) {
+	for want, code := range []string{"etcd_host", "growth_refused"} {
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(keyspaceCollector{
+			figures:  func() []protocol.KeyspaceStatus { return []protocol.KeyspaceStatus{{Name: "a"}} },
+			findings: func() []protocol.Finding { return []protocol.Finding{{Code: code}} },
+		})
+		page := httptest.NewRecorder()
+		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+		if !strings.Contains(page.Body.String(), fmt.Sprintln("\nflotilla_keyspaces_growth_refused", want)) {
+			t.Errorf("with the finding %s, want %d in:\n%s", code, want, page.Body)
+		}
+	}
 }
 
 func TestADiskFaultHasANextStep(t *testing.T) {

@@ -99,7 +99,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
 	})
 	if cfg.Registerer != nil && cfg.Keyspaces != nil {
-		cfg.Registerer.MustRegister(keyspaceCollector(cfg.Keyspaces))
+		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings})
 	}
 	s.handler = s.routes()
 	return s

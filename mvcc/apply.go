@@ -22,7 +22,8 @@ const (
 	smallAnswer     = 1 << 10
 )
 
-// Apply implements flotilla.StateMachine. It fails only for the disk's sake, and has then changed nothing.
+// Apply implements flotilla.StateMachine. The changes are in memory when it returns, and reach the file later. It fails only if
+// the file cannot be read or written, and has then changed nothing.
 func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.ApplyMetered(batch, nil)
 }
@@ -45,7 +46,7 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch publishes the view after batch. Only applyLarge may set large.
+// applyBatch applies batch to a draft, publishes that as the next view, and then tells the observers. Only applyLarge may set large.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
@@ -72,7 +73,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
 		return nil, err
 	}
-	m.store.tellApplied(m.group, before, d.Revision, d.notices)
+	m.store.tellApplied(m.group, before, d.Revision, d.notices) // wakes the watches; see Observer
 	return results, nil
 }
 
@@ -168,14 +169,7 @@ func (d *draft) command(c flotilla.Command) error {
 func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 	switch op {
 	case mvccwire.OpPut:
-		p, err := parsePut(message)
-		if err != nil {
-			return err
-		}
-		if err := cmp.Or(d.permitPut(&p), d.admit(p.cost()), d.checkPut(&p)); err != nil {
-			return err
-		}
-		return d.put(&p)
+		return d.applyPut(message)
 	case mvccwire.OpDeleteRange:
 		r, err := parseDelete(message)
 		if err != nil {

@@ -267,7 +267,7 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 	}
 }
 
-func TestOthersSeeThroughTheCaller(t *testing.T) {
+func TestGrowthAndClaimMarksAreReadBehindACaller(t *testing.T) {
 	keep := txn(&pb.PutRequest{Key: []byte("a"), IgnoreValue: true})
 	want, _ := mvcc.Growth(keep)
 	if size, kept := mvcc.Growth(as(ann, keep)); size != want || len(kept) != 1 {
@@ -323,7 +323,7 @@ func TestACheckThatNeedsTooManySeeksIsRefused(t *testing.T) {
 	for i := range 200 {
 		commands = append(commands, addRole(fmt.Sprint(i)), grantRole("ann", fmt.Sprint(i)))
 	}
-	for range 3000 { // in turns, so that each needs a seek in every role
+	for range 3000 { // alternating, so that each needs a seek in every role
 		deletes = append(deletes, &pb.DeleteRangeRequest{Key: []byte("a")}, &pb.DeleteRangeRequest{Key: []byte("c")})
 	}
 	r.apply(append(commands, allow("app", authpb.Permission_WRITE, "c", ""))...)
@@ -346,7 +346,7 @@ func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestUsersAreInTheHashTheFileAndABump(t *testing.T) {
+func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	r := start(t, mvcc.Options{}).guard()
 	hash := r.query(mvccwire.Request(mvccwire.OpHash, nil))
 	if r.apply(addUser("bob")); bytes.Equal(hash, r.query(mvccwire.Request(mvccwire.OpHash, nil))) {

@@ -81,7 +81,8 @@ type Slice struct {
 // scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if few changes are wanted.
 const scanFactor = 2
 
-// Slice is Tail within strict bounds of memory and time. One revision can delete millions of keys or gigabytes of values.
+// Slice is Tail within strict bounds of memory and time, because one revision can delete millions of keys or gigabytes of values.
+// It is what watches read their events with.
 func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	return m.readHistory(q.From, (*draft).unswept, func(d *draft, s *Slice, from, oldest int64) {
 		through := d.Revision

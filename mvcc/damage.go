@@ -11,7 +11,6 @@ import (
 	"flotilla"
 	"flotilla/internal/diskspace"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/state"
 )
 
 // A bad read is judged in two steps, so that a passing error costs no rebuild. The first only ends the machine, and leaves a doubt
@@ -19,7 +18,7 @@ import (
 // intact, the machine goes on from its file. If not, the file is set aside and the machine begins empty, so the node restores its
 // snapshot and applies its log.
 
-// fileError is an error of a file as others get it. It may reach a tenant, so its text has no path of the server.
+// fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no path of the server.
 type fileError struct {
 	text   string
 	causes []error
@@ -95,60 +94,4 @@ func (s *Store) doubt(g flotilla.GroupID) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.doubts[g]
-}
-
-// load makes the first view from the file's header. Without a file that is intact and its own, the machine begins empty. The caller
-// holds Store.making.
-func (m *Machine) load() error {
-	s, own := m.store, &name{m.store.cluster, m.group}
-	if err := removeFile(m.newPath()); err != nil {
-		return err
-	}
-	doubt := s.doubt(m.group)
-	v, err := m.readFile(*own, doubt)
-	foreign, isForeign := errors.AsType[*foreignError](err)
-	switch {
-	case isForeign:
-		err = s.setAsideForeign(foreign, v.applied)
-		v = nil
-	case errors.Is(err, syscall.EIO) && doubt == nil:
-		s.setDoubt(m.group, err) // the next attempt decides
-	case errors.Is(err, tree.ErrDamaged):
-		v, err = nil, s.setAsideDamaged(m.group, err)
-	case errors.Is(err, fs.ErrNotExist):
-		v, err = nil, nil
-	}
-	if err != nil {
-		return err
-	}
-	if v == nil {
-		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, name: own}}
-	}
-	// If the view has another name than m.stored, the next flush writes it. Attach has that done at once.
-	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (name{}).cluster {
-		v.name, m.nameless = own, true
-	}
-	m.view.Store(v)
-	s.setDoubt(m.group, nil)
-	return nil
-}
-
-// readFile returns the view that the file holds. With a *foreignError, it returns that of the foreign file.
-func (m *Machine) readFile(own name, doubt error) (*view, error) {
-	stored, note, err := m.store.pool.Load(m.path())
-	if err != nil {
-		return nil, err
-	}
-	stored.File.BeginRead = m.beginRead
-	v := &view{data: tree.Map{Stored: stored}}
-	if v.head, v.sweep, err = readNote(note); err != nil {
-		return nil, err
-	}
-	if err := v.name.check(m.path(), own); err != nil || doubt == nil {
-		return v, err
-	}
-	if err := tree.Recheck(m.path(), doubt); err != nil {
-		return nil, err
-	}
-	return v, m.store.syncDir(m.store.dir) // it may be this that has failed
 }

@@ -80,7 +80,7 @@ func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
 	}
 }
 
-func TestReadsOfTheFileAreMarked(t *testing.T) {
+func TestReadsOfTheFileAreReportedToTheEngine(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	for i := range 20 {
 		r.apply(put(i, 5000))

@@ -16,7 +16,8 @@ func (m *Machine) Flush() error {
 	return m.flush()
 }
 
-// flush writes the layers to the file while Apply goes on. Like all functions below, it needs m.filing.
+// flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
+// functions below, it needs m.filing.
 func (m *Machine) flush() error {
 	if m.sealed != nil { // an earlier flush has failed
 		if err := m.fileSealed(); err != nil {
@@ -40,8 +41,9 @@ func (m *Machine) unflushed() bool {
 	return v.applied != m.stored.applied || v.dirty() > 0 || m.unnamed()
 }
 
-// unnamed reports whether the file is due to get its name. A file that does not match the replica's log never is: it may be another
-// keyspace's, and would be refused under its right number.
+// unnamed reports whether the next flush must write the cluster and group into the file's header. That waits for Attach, which
+// says that the replica's log continues the file. Until then the file may be another keyspace's, and with this name in its header
+// it would be refused when it is put back where it belongs.
 func (m *Machine) unnamed() bool {
 	return m.view.Load().name != m.stored.name && m.attached.Load() != nil
 }
@@ -57,7 +59,7 @@ func (m *Machine) fileSealed() error {
 	})
 }
 
-// withFile is read for an f whose errors are those of the file.
+// withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine ends.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.progress.Add(1)
 	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
@@ -72,7 +74,8 @@ func (m *Machine) revise(change func(*view)) error {
 	return m.publish(&v)
 }
 
-// commit stores base with a layer on top, and puts the result under the view's layers.
+// commit merges l into base and makes the result durable, with h and s in its header. It then publishes a view that has this
+// version of the file under its layers. Without a file yet, it makes the first one.
 func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
@@ -136,7 +139,8 @@ func (m *Machine) discard(f *tree.File) {
 	f.Release()
 }
 
-// install commits a version of a new file, gives that the machine's path, and publishes the view that adopt makes.
+// install commits a version of a new file, renames that to the machine's path, and publishes the view that adopt makes. The commit
+// comes first, so after a crash the path has the old file or the new one, and either is complete.
 func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view)) error {
 	if err := commitWithNote(next, h, s); err != nil {
 		return err

@@ -16,16 +16,33 @@ import (
 var ErrClosed = errors.New("the keyspace is closed on this node")
 
 // Machine is one replica's state. The methods that are not flotilla.Durable's may be called at any time, from any goroutine.
+//
+// Three things use the state at once: Apply changes it, readers need it to hold still, and a flush writes it to the file. None of
+// them should wait for another, and a crash may come at any moment. So the state is a series of views that never change. A view is
+// a version of the file with two layers in memory on top: the sealed one, which a flush is writing, and the recent one, which Apply
+// adds to. A flush seals the recent layer, commits it to the file, and then publishes a view without it.
+//
+// The invariants:
+//
+//   - Every view is the state after a whole batch, or after a Restore.
+//   - The file's newest header describes the state after some batch too, together with that batch's index. stored is a copy of it.
+//     So the file is never ahead of the view, and never holds a part of a batch.
+//   - A layer leaves the view only after the commit that contains it is on disk. If the commit fails, the layer stays sealed and
+//     the next flush writes it first.
+//   - The file at the machine's path is complete. A new one is built under newPath, and renamed only after its first commit.
+//   - Once err is set, no further view is published.
+//
+// The package comment says what follows from these for a crash.
 type Machine struct {
-	store *Store
-	group flotilla.GroupID
-	view  atomic.Pointer[view]
-	// nameless says that the file lacked its name when the machine was made.
-	nameless bool
+	// Set when the machine is made.
+	store    *Store
+	group    flotilla.GroupID
+	nameless bool // the file lacked its name then
 
+	// Read without a lock.
+	view     atomic.Pointer[view]                // replaced only under mu
 	progress atomic.Uint64                       // see Progress
 	attached atomic.Pointer[func() (end func())] // what Attach was given
-
 	lastRead atomic.Pointer[readable]
 
 	// The locks, in the order in which they are taken.
@@ -33,13 +50,13 @@ type Machine struct {
 	writing sync.Mutex // held while the next view is made
 	mu      sync.Mutex // ties the view's file to its path
 
-	// Under filing.
-	stored  head     // what the file has
-	sealed  *head    // goes with the view's sealed layer
+	// Under filing: what the file has, and the work on it.
+	stored  head     // the head in the file's newest header
+	sealed  *head    // the head that goes with the view's sealed layer; nil without one
 	rewrite *rewrite // nil unless one is under way
 	plan    plan
 
-	// Under mu.
+	// Under mu: whether the machine serves, and whether it rests.
 	err    error // why the machine serves no more
 	used   int64 // the tick of the last use
 	active bool  // whether Tick visits it

@@ -46,7 +46,7 @@ func (d *draft) gather(bytes int64) bool {
 	return true
 }
 
-// require is gather for memory that decides the outcome. A command always gets it, because all replicas must come to the same.
+// require is gather for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
 func (d *draft) require(bytes int64) error {
 	if d.gather(bytes) {
 		return nil

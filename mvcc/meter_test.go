@@ -106,7 +106,7 @@ func TestQueryAsksForAllItsMemoryAtOnce(t *testing.T) {
 	}
 }
 
-func TestMeterEndsALongQueryAndNothingElse(t *testing.T) {
+func TestMeterEndsALongQueryAndLeavesTheMachineServing(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.scatter(5000)
 	gone, query := errors.New("the caller has left"), request(mvccwire.OpRange, everything(0))

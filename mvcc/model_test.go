@@ -25,7 +25,7 @@ import (
 
 var seeds = flag.Uint64("seeds", 6, "seeds of the random tests")
 
-func TestContract(t *testing.T) {
+func TestMachineKeepsTheContractOfADurable(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New:     func(t testing.TB) multiraft.Snapshotter { return start(t, mvcc.Options{FlushBytes: 4 << 10}) },
 		Command: func(rng *rand.Rand) []byte { return dice{rng, rng.Int64N(200)}.command() },

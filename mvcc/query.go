@@ -53,7 +53,7 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	if err := d.query(op, message); err != nil || d.skipped == 0 {
 		return err
 	}
-	return ErrNoMemory // for a sort
+	return ErrNoMemory // the answer had its buffer, but a sort found no memory
 }
 
 // answerLimit returns the size that a query's answer may have. A Range or Txn can lower it by mvccwire.Within.

@@ -95,7 +95,8 @@ type survey struct {
 
 func (s *survey) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
 
-// survey also counts all the work of the range, which must not depend on the memory that there is.
+// survey makes the first pass. It counts the work of the whole range here, because the count decides whether a command is refused,
+// and so must not depend on how much memory a replica has for later passes.
 func (d *draft) survey(r *rangeRequest, revision int64) survey {
 	s := survey{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {

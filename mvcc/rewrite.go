@@ -44,7 +44,7 @@ func (m *Machine) rewriteSlice() error {
 				return m.install(r.copy, m.stored, d.sweep, func(v *view) { v.data.Stored = r.copy })
 			}
 		}
-		return r.copy.File.Sync() // one sync of it all would hold up the log's
+		return r.copy.File.Sync() // one large sync at the end would delay the syncs of the log
 	})
 	if err != nil {
 		m.dropRewrite()

@@ -37,7 +37,8 @@ type readable struct {
 // maxReadable bounds the bytes of the keys in a readable.
 const maxReadable = 1 << 10
 
-// identify sets d.caller for a request, and refuses one whose caller may do nothing.
+// identify sets d.caller for a request. It refuses a caller who may do nothing, such as one whose login has ended with a new
+// password. The server has checked password and token before, and the permit functions below then check the rights.
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
 	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a caller that a client has written,
@@ -50,7 +51,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	case !found:
 		return nil
 	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire:
-		return mvccwire.ErrPermissionDenied // only the owner's
+		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !c.NeedsAuth:
 		return nil
 	case c.Login != 0 && (c.User == "" || !d.Auth.Enabled):
@@ -215,7 +216,7 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 	return nil
 }
 
-// permitOther checks a request whose message is the numbers n. What it does not name needs the role root.
+// permitOther checks a request whose message is the numbers n. An op that is not listed here needs the role root.
 func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	switch {
 	case !d.caller.limited:

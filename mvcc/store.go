@@ -57,27 +57,32 @@ type Options struct {
 
 // Store has the machines of one node and owns their directory. Its methods are safe for concurrent use.
 type Store struct {
-	dir       string
-	options   Options
+	// Set by Open.
+	dir          string
+	options      Options
+	batchAnswers int                // maxBatchAnswers, but for tests
+	syncDir      func(string) error // atomicfile.SyncDir, but for tests
+
+	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool
 	observers atomic.Pointer[[]Observer]
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
 
-	batchAnswers int                // maxBatchAnswers, but for tests
-	syncDir      func(string) error // atomicfile.SyncDir, but for tests
-
+	// ticking is held during a Tick.
 	ticking sync.Mutex
-	active  []*Machine // under ticking
+	active  []*Machine // those that Tick visits
 
-	making    sync.Mutex                // held while a machine is made, or the files without one are removed
-	closed    bool                      // under making
-	cluster   wire.ClusterID            // under making; zero before Identify
-	leftovers map[flotilla.GroupID]bool // under making; see Leftovers
-	listed    bool                      // under making: leftovers includes those of earlier processes
+	// making is held while a machine is made, or the files without one are removed. So no file is removed under a new machine.
+	making    sync.Mutex
+	closed    bool
+	cluster   wire.ClusterID            // zero before Identify
+	leftovers map[flotilla.GroupID]bool // see Leftovers
+	listed    bool                      // leftovers includes those of earlier processes
 
-	mu       sync.RWMutex // no other lock is taken under it
+	// mu guards the fields below. No other lock is taken under it.
+	mu       sync.RWMutex
 	machines map[flotilla.GroupID]*Machine
 	doubts   map[flotilla.GroupID]error // why a machine has ended whose file is yet to be checked
 	woken    []*Machine                 // active from the next Tick on

@@ -23,8 +23,8 @@ type plan struct {
 	flush, sweep int64
 	goal         int64 // of that sweep
 	owed         int64 // bytes that it must pass on top of its next slice
-	retry        int64 // nothing is tried before
-	retryRewrite int64 // likewise; a rewrite needs much more room than the rest
+	retry        int64 // after a failure, no chore is tried before this tick
+	retryRewrite int64 // likewise for a rewrite, which needs much more room than the rest
 }
 
 // Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes quiet ones. It waits for

@@ -6,7 +6,10 @@
 // No account has a fixed size. It may grow until it holds as much as stays free, so one keyspace gets half of the budget, a second
 // one half of the rest, and something is always left for the next. Small holds may go further, so that a keyspace's large answers
 // do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
-// docs/adr/0015-memory-budget.md gives the reasons.
+//
+// Hold.fits is that rule, and so decides whether a request gets memory now. What happens if it does not is the caller's choice:
+// Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
+// request does which. docs/adr/0015-memory-budget.md gives the reasons.
 package budget
 
 import (
@@ -63,9 +66,9 @@ type Account struct {
 	used   int64
 	// overdrawn is the part of used that was granted beyond the rule.
 	overdrawn int64
-	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never get its turn.
+	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never be served.
 	queued int
-	// blocked says that grant has passed over one of those.
+	// blocked says that the running call of grant has found no room for one of those.
 	blocked bool
 }
 
@@ -106,7 +109,8 @@ func (h *Hold) fits(n int64) bool {
 	return own <= free
 }
 
-// mayOverdraw applies the rule to the overdraft alone, and caps that and the account. The caller holds the lock.
+// mayOverdraw reports whether a may take n bytes beyond its share. The rule of the package then applies to the overdrawn bytes
+// alone, as if they were an account of their own. Both they and the whole account have an upper limit. The caller holds the lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {

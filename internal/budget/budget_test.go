@@ -17,7 +17,7 @@ func fill(a *Account, size int64) (holds []*Hold) {
 	return holds
 }
 
-func TestSomethingIsAlwaysLeft(t *testing.T) {
+func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 	b := New(512 * mib)
 	first, second := b.Account(), b.Account()
 	if large, half := len(fill(first, mib)), len(fill(second, mib)); large != 224 || half != 112 {
@@ -60,7 +60,7 @@ func TestLargeHoldsWaitInOrder(t *testing.T) {
 	})
 }
 
-func TestRefusals(t *testing.T) {
+func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a, other := b.Account(), b.Account()

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// overdrawPause is how long TakeOrOverdraw waits for its turn before it tries to overdraw again.
+// overdrawPause is how long TakeOrOverdraw waits in line before it tries to overdraw again.
 const overdrawPause = 250 * time.Millisecond
 
 // Hold is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
@@ -95,8 +95,8 @@ func (h *Hold) takeNow(n int64) bool {
 
 func (h *Hold) refusal(n int64) *Error { return &Error{Needed: h.size + n, Most: h.account.Most()} }
 
-// Take adds n bytes to h, and waits for room until ctx ends. It returns an *Error if ctx has ended, and at once if there can never
-// be enough.
+// Take adds n bytes to h, and waits for room until ctx ends. It is the only place where anything waits for the budget, and fits has
+// the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
 func (h *Hold) Take(ctx context.Context, n int64) error {
 	b := h.account.budget
 	b.mu.Lock()

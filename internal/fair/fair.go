@@ -92,7 +92,7 @@ func (s *Scheduler) adjust(since time.Duration) {
 // Share has the lanes of one keyspace. Requests of one kind do not wait behind those of another.
 type Share struct {
 	Writes, Reads, StaleReads, Lists Lane
-	// long is the lane of Turns.
+	// long is the lane of Slots.
 	long      Lane
 	scheduler *Scheduler
 }

@@ -63,7 +63,7 @@ func TestOnlyContentionHoldsBack(t *testing.T) {
 }
 
 func TestLongWorkRestsUnderContention(t *testing.T) {
-	for short, want := range map[bool]int64{false: 4000, true: 1000 / (1 + turnRest)} {
+	for short, want := range map[bool]int64{false: 4000, true: 1000 / (1 + slotRest)} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(2, func() bool { return short })
 			busy, quiet := s.Share(), s.Share()
@@ -72,7 +72,7 @@ func TestLongWorkRestsUnderContention(t *testing.T) {
 			var slices atomic.Int64
 			for range 4 {
 				scans.Go(func() {
-					for turn := busy.Turn(); turn.Yield(ctx) == nil; slices.Add(1) {
+					for slot := busy.Slot(); slot.Yield(ctx) == nil; slices.Add(1) {
 						time.Sleep(slice)
 					}
 				})

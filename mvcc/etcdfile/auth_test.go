@@ -61,7 +61,7 @@ func TestAnEtcdWithoutUsersGivesTheOldFormat(t *testing.T) {
 	}
 }
 
-func TestUsersThatCannotBeCarriedAreNamed(t *testing.T) {
+func TestImportSaysWhyItRefusesUsers(t *testing.T) {
 	for want, value := range map[string][]byte{
 		`user "root" is too large`: encoded(&authpb.User{Name: []byte("root"), Password: make([]byte, state.MaxUser)}),
 		"no user root":             encoded(&authpb.User{Name: []byte("root")}),

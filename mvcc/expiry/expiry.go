@@ -47,14 +47,14 @@ func (b Batch) Command(l Lease) []byte {
 type Queue struct {
 	groups map[wire.GroupID]*group    // only groups with leases
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
-	// turns orders the groups that this node leads and that have no Batch under way.
-	turns *btree.BTreeG[slot[wire.GroupID]]
+	// agenda orders the groups that this node leads and that have no Batch under way.
+	agenda *btree.BTreeG[entry[wire.GroupID]]
 }
 
 type group struct {
 	leases    map[int64]timed
-	deadlines *btree.BTreeG[slot[int64]]
-	turn      time.Duration // its place in Queue.turns
+	deadlines *btree.BTreeG[entry[int64]]
+	due       time.Duration // its place in Queue.agenda
 	notBefore time.Duration
 	busy      bool // a Batch is under way
 }
@@ -64,20 +64,20 @@ type timed struct {
 	deadline time.Duration
 }
 
-// slot is a place in a schedule.
-type slot[ID cmp.Ordered] struct {
+// entry is an id and its time in a schedule.
+type entry[ID cmp.Ordered] struct {
 	at time.Duration
 	id ID
 }
 
-func newSchedule[ID cmp.Ordered]() *btree.BTreeG[slot[ID]] {
-	less := func(a, b slot[ID]) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
+func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
+	less := func(a, b entry[ID]) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
 // New returns an empty queue.
 func New() *Queue {
-	return &Queue{groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, turns: newSchedule[wire.GroupID]()}
+	return &Queue{groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID]()}
 }
 
 // Renew gives a lease its full time. Call it when a grant or a renewal was applied.
@@ -142,14 +142,14 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 
 // Due returns leases whose expiry this node should propose, if there are any. Their group yields no further Batch until Done.
 func (q *Queue) Due(now time.Duration) (Batch, bool) {
-	turn, found := q.turns.Min()
-	if !found || turn.at > now {
+	first, found := q.agenda.Min()
+	if !found || first.at > now {
 		return Batch{}, false
 	}
-	g := q.groups[turn.id]
+	g := q.groups[first.id]
 	g.busy = true
-	q.schedule(turn.id, g)
-	return Batch{Group: turn.id, Term: q.terms[turn.id], Leases: g.dueBy(now, MaxBatch), from: g}, true
+	q.schedule(first.id, g)
+	return Batch{Group: first.id, Term: q.terms[first.id], Leases: g.dueBy(now, MaxBatch), from: g}, true
 }
 
 // Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0.
@@ -171,35 +171,35 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	q.schedule(b.Group, g)
 }
 
-// schedule gives g its place among the turns after any change.
+// schedule gives g its place in the agenda after any change.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
-	q.turns.Delete(slot[wire.GroupID]{g.turn, id})
+	q.agenda.Delete(entry[wire.GroupID]{g.due, id})
 	switch {
 	case len(g.leases) == 0:
 		delete(q.groups, id)
 	case q.terms[id] != 0 && !g.busy:
 		first, _ := g.deadlines.Min()
-		g.turn = max(first.at, g.notBefore)
-		q.turns.Set(slot[wire.GroupID]{g.turn, id})
+		g.due = max(first.at, g.notBefore)
+		q.agenda.Set(entry[wire.GroupID]{g.due, id})
 	}
 }
 
 func (g *group) set(l Lease, deadline time.Duration) {
 	g.remove(l.ID)
 	g.leases[l.ID] = timed{l, deadline}
-	g.deadlines.Set(slot[int64]{deadline, l.ID})
+	g.deadlines.Set(entry[int64]{deadline, l.ID})
 }
 
 func (g *group) remove(lease int64) {
 	if l, known := g.leases[lease]; known {
-		g.deadlines.Delete(slot[int64]{l.deadline, lease})
+		g.deadlines.Delete(entry[int64]{l.deadline, lease})
 		delete(g.leases, lease)
 	}
 }
 
 // dueBy returns up to limit leases whose deadline is not after t, the earliest first.
 func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
-	g.deadlines.Scan(func(s slot[int64]) bool {
+	g.deadlines.Scan(func(s entry[int64]) bool {
 		if s.at > t {
 			return false
 		}

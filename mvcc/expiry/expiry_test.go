@@ -68,7 +68,7 @@ func TestAFailedExpiryIsRepeated(t *testing.T) {
 		q.Done(dueAt(t, q, now, l), appliedIn, now)
 		now += retryPause
 	}
-	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.turns.Len() > 0 {
+	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.agenda.Len() > 0 {
 		t.Errorf("an empty queue keeps %v and %v", q.groups, q.terms)
 	}
 }

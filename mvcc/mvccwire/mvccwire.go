@@ -67,7 +67,7 @@ const WithinField = 15
 func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
 
 // Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
-// The caller may append a term as field 3. The command then counts only in an entry of that term.
+// The caller may append a term as field 3 (ownfield.ExpireTerm). The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
 	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id), ownfield.ExpireStamp, int64(stamp))
 }

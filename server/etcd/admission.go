@@ -73,7 +73,7 @@ func (c *conn) cutAt(t time.Time) {
 	context.AfterFunc(c.life, func() { timer.Stop() })
 }
 
-// seat moves c to p, if the limits leave room. l.mu is held.
+// seat makes c count at p in place of where it has counted so far, if the limits leave room. l.mu is held.
 func (l *listener) seat(c *conn, p place) (err error) {
 	was, seated := l.admitted[c]
 	switch limits := l.cfg.Limits; {

@@ -70,7 +70,7 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 
 // requireUpgraded fails while the cluster may have a node of version 0.2, which would skip a command of the Auth service.
 func (c *call) requireUpgraded() error {
-	_, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
+	_, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, upgrade.RequireUpgraded(ctx, c.server.host)
 	})
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {

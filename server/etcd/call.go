@@ -30,8 +30,10 @@ type transport interface {
 	send(message encoded, gone func()) error
 }
 
-// call is one request or stream of a client, over gRPC or JSON.
+// call is one request or stream of a client, over gRPC or JSON. The transport makes it, and serve admits it and runs its handler.
 type call struct {
+	// What the transport knows when the call arrives.
+
 	// ctx ends when the client leaves. If the method lasts, it also ends with the keyspace, the server and a required leader.
 	ctx       context.Context
 	server    *Server
@@ -45,8 +47,7 @@ type call struct {
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
 
-	// abort ends a method that lasts with an error, even while its send or recv is blocked.
-	abort context.CancelCauseFunc
+	// For which keyspace, and as whom. serve settles this before the handler runs, so no handler reaches a keyspace unchecked.
 
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
@@ -55,27 +56,38 @@ type call struct {
 	hostKeyspace string
 	// tokenDigest is that of a token with a proof.
 	tokenDigest tokenDigest
-	readOnly    bool
-	// takesTurns says that the method's writes line up in the keyspace's lane.
-	takesTurns bool
+	// readOnly says that the client's certificate allows no writes.
+	readOnly bool
+
+	// How the method is served.
+
+	// abort ends a method that lasts with an error, even while its send or recv is blocked.
+	abort context.CancelCauseFunc
+	// needsSlot says that the call's writes wait for a slot; see proposeInSlot.
+	needsSlot bool
 	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
 	diagnoses bool
-	// received is the size of the request that recvRequest has counted.
-	received int
+
+	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on
+	// with an answer.
+
 	// memory has the call itself and the client's current message. answer has what the latest read or write has returned.
 	memory *budget.Hold
 	answer atomic.Pointer[budget.Hold]
+	// received is the size of the request that recvRequest has counted.
+	received int
 	// unmarked is the memory of the messages that send has not counted yet.
 	unmarked int
-	// lists says that the call has read many keys.
+	// lists says that the call has read many keys, so its answer counts in usage.unreadLists.
 	lists atomic.Bool
 }
 
-// under returns a call for requests that c makes under another context. The caller must call its dropAnswer.
+// under returns a copy of c with another context, for requests that the server makes on behalf of the same client.
+// The caller must call its dropAnswer.
 func (c *call) under(ctx context.Context) *call {
 	return &call{
 		ctx: ctx, server: c.server, conn: c.conn, authority: c.authority, needsLeader: c.needsLeader,
-		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, takesTurns: c.takesTurns, memory: c.memory,
+		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, needsSlot: c.needsSlot, memory: c.memory,
 	}
 }
 
@@ -89,7 +101,7 @@ func (c *call) recv() ([]byte, error) {
 	if c.tokenDigest != (tokenDigest{}) { // a client that only renews its lease still uses its token
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
-	return c.transport.recv(func(_ int, memory int64) error { return c.take(memory) })
+	return c.transport.recv(func(_ int, memory int64) error { return c.awaitMemory(memory) })
 }
 
 // recvRequest returns the only message of a client. The message counts until the method returns.
@@ -141,7 +153,7 @@ func (c *call) serve(m *method) (err error) {
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
-	c.takesTurns = m.takesTurns
+	c.needsSlot = m.needsSlot
 	if m.lasts() {
 		return statusOf(c.serveLasting(m))
 	}
@@ -164,7 +176,7 @@ func (c *call) run(m *method) error {
 	if m.lasts() {
 		memory = streamMemory
 	}
-	if err := c.memory.TryTake(memory); err != nil { // waiting would take as much
+	if err := c.memory.TryTake(memory); err != nil { // a call that waited would use this memory meanwhile
 		return err
 	}
 	if m.stream != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -32,8 +31,8 @@ var (
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
 
-// unprovenLogin is the caller of a token that is foreign, has ended or has no proof. As in etcd, that matters only while Auth is on.
-// The client is then told to log in again.
+// unprovenLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As in etcd, the keyspace ignores such
+// a token while Auth is off. While Auth is on, it tells the client to log in again.
 var unprovenLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
@@ -49,7 +48,7 @@ func (c *call) choose() (*keyspace, error) {
 	}
 	proven := false
 	if t.proof != "" {
-		if proven, err = c.proves(k, t, shown.digest); err != nil {
+		if proven, err = c.checkToken(k, t, shown.digest); err != nil {
 			return nil, err
 		}
 	}
@@ -170,48 +169,6 @@ func (c *call) admittedTo(k *keyspace) bool {
 	return !c.conn.isStranger() || c.conn.entersOpen(k.id)
 }
 
-// proves reports whether t is a token for k that has not ended.
-func (c *call) proves(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
-	s := c.server
-	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
-		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
-			k.tokens.forget(digest)
-			return false, nil
-		}
-		return true, nil
-	}
-	if time.Since(t.issued).Abs() > tokenLife {
-		return false, nil
-	}
-	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
-	if err != nil {
-		return false, err
-	}
-	defer q.leave()
-	if err := c.window.open(c.conn.account.Load()); err != nil {
-		return false, statusOf(err)
-	}
-	err = c.compute(q, func() {
-		now := time.Now()
-		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
-			k.tokens.add(digest, now)
-		}
-	})
-	return proven, err
-}
-
-// hasEnded reports whether k refuses the login of t. It does so with every request anyway. But a former user could keep a token in
-// use for ever, and with it take a share of the keyspace's connections and limits.
-func (c *call) hasEnded(k *keyspace, t token) bool {
-	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
-	defer cancel()
-	as := c.under(ctx)
-	defer as.dropAnswer()
-	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
-	_, err := as.permit(mvccwire.NeedUser, nil, nil)
-	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
-}
-
 // known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
 func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
 	if last := c.conn.chosen.Load(); last != nil && last.id == id {
@@ -241,7 +198,7 @@ func (c *call) find(name string) (*keyspace, error) {
 			return nil, statusOf(err)
 		}
 	}
-	g, err := persist(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })
+	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })
 	switch {
 	case errors.Is(err, flotilla.ErrNoKeyspace):
 		return nil, noSuchKeyspace(name)

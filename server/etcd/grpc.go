@@ -22,7 +22,7 @@ import (
 
 const (
 	// streamWorkers keep their grown stacks between requests. If all are busy, a request gets a new goroutine.
-	// More do not help: they take turns, so the collector shrinks their stacks between requests.
+	// More do not help: each is then used less often, so the collector shrinks their stacks between requests.
 	streamWorkers = 128
 	// Fixed windows spare the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10

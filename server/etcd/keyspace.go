@@ -14,23 +14,31 @@ import (
 
 // keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that is another keyspace.
 type keyspace struct {
+	// Which keyspace it is. These never change. group is nil in the stand-in that noKeyspace returns.
+
 	name      string
 	id        flotilla.GroupID
 	group     *flotilla.Group
 	clusterID uint64
-	// written is the highest revision with which this node has answered a write.
-	written atomic.Int64
 	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
-	life    context.Context
-	end     context.CancelCauseFunc
-	led     leaderCheck
+	life context.Context
+	end  context.CancelCauseFunc
+
+	// What all its clients at this node share, so that more connections gain them nothing. Each is safe for concurrent use.
+
+	usage
 	tenant  *keyspaces.Tenant
 	traffic traffic
 	tokens  tokensInUse
-	// informed ends when the node is found stranded, and is then nil until the next stream. It is under Server.mu.
+	led     leaderCheck
+	// written is the highest revision with which this node has answered a write.
+	written atomic.Int64
+
+	// Under Server.mu.
+
+	// informed ends, by a call of strand, when the node is found stranded. It is then nil until the next stream.
 	informed context.Context
 	strand   context.CancelFunc
-	usage
 }
 
 // keyspaceOf returns the keyspace that the catalog has under this name and id.

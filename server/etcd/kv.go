@@ -6,31 +6,47 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// checked returns the handler that checks a request and passes it to the machine, as a query if it changes nothing.
-func checked(op mvccwire.Op) func(*call, []byte) (encoded, error) {
-	return func(c *call, message []byte) (encoded, error) {
-		if op == mvccwire.OpTxn && len(message) > minCounted {
-			if err := c.take(countParts(message, 0) * partMemory); err != nil {
-				return nil, err
-			}
-		}
-		request := mvccwire.Request(op, message)
-		traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
-		switch {
-		case err != nil:
-			return nil, err
-		case !traits.ReadOnly:
-			return c.reply(answerOf(c.write(request)))
-		case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
-			return c.reply(answerOf(c.scan(request, traits.Serializable)))
-		}
-		return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
-	}
+// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment has the
+// whole way.
+func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
+
+// kvRange serves etcd's Range.
+func (c *call) kvRange(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpRange, request) }
+
+// kvDeleteRange serves etcd's DeleteRange.
+func (c *call) kvDeleteRange(request []byte) (encoded, error) {
+	return c.serveOp(mvccwire.OpDeleteRange, request)
 }
 
-// txn drops the claim marks that a client has written. Replicas believe a mark whatever the rights of its caller.
-func (c *call) txn(message []byte) (encoded, error) {
-	return checked(mvccwire.OpTxn)(c, mvccwire.WithoutMarks(message))
+// kvTxn serves etcd's Txn. It drops the claim marks that a client has written, because replicas believe a mark whatever the rights
+// of its caller.
+func (c *call) kvTxn(request []byte) (encoded, error) {
+	return c.serveOp(mvccwire.OpTxn, mvccwire.WithoutMarks(request))
+}
+
+// kvCompact serves etcd's Compact.
+func (c *call) kvCompact(request []byte) (encoded, error) {
+	return c.serveOp(mvccwire.OpCompact, request)
+}
+
+// serveOp checks a request and passes it to the keyspace's machine: through the log if it may change something, and else as a query.
+func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
+	if op == mvccwire.OpTxn && len(message) > minCounted {
+		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {
+			return nil, err
+		}
+	}
+	request := mvccwire.Request(op, message)
+	traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
+	switch {
+	case err != nil:
+		return nil, err
+	case !traits.ReadOnly:
+		return c.reply(answerOf(c.write(request)))
+	case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
+		return c.reply(answerOf(c.scan(request, traits.Serializable)))
+	}
+	return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
 }
 
 func hasRangeEnd(rangeRequest []byte) bool {

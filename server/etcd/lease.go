@@ -67,7 +67,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 		return nil, err
 	}
 	if r.TTL > 0 {
-		left, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
+		left, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
 			return c.server.node.TimeToLive(ctx, c.keyspace.id, r.ID, time.Duration(r.GrantedTTL)*time.Second)
 		})
 		if err != nil {

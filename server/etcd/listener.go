@@ -51,6 +51,7 @@ type listener struct {
 	catchUps *rate.Limiter
 	trust    trust
 
+	// mu guards the places of all connections. Each is in greeting, admitted or strangers, and in only one of them.
 	mu sync.Mutex
 	// greeting are the connections that are not yet admitted, oldest first.
 	greeting []net.Conn
@@ -154,9 +155,15 @@ type conn struct {
 	net.Conn
 	// raw is the connection below TLS.
 	raw net.Conn
-	// unread are the bytes that greet has taken.
-	unread     []byte
-	listener   *listener
+	// unread are the bytes that greet has taken, and that Read has yet to return.
+	unread   []byte
+	listener *listener
+	// life ends with the connection. Calling cut closes it, and frees its place in the limits.
+	life context.Context
+	cut  context.CancelFunc
+
+	// What the client has shown. greet sets these fields before any request is read, and they never change.
+
 	credential credential
 	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
 	rights pki.Rights
@@ -165,24 +172,32 @@ type conn struct {
 	serverName string
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
-	life    context.Context
-	cut     context.CancelFunc
-	// chosen is the keyspace of the latest request, and named what its host name has said.
+
+	// What the latest request has looked up. The next one uses it only if it asks the same, so concurrent calls may overwrite it.
+
 	chosen atomic.Pointer[keyspace]
 	named  atomic.Pointer[hostChoice]
-	// shown is the token of the latest request that had one.
-	shown atomic.Pointer[shownToken]
+	shown  atomic.Pointer[shownToken]
+
+	// What all calls of the connection count together.
+
+	usage usage
 	// unassigned counts the calls under way that count for no keyspace.
 	unassigned atomic.Int32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
-	usage usage
+
+	// Changed under listener.mu, together with the connection's place in the limits.
+
 	// account is where the connection's memory counts. settled says that it has moved to its keyspace.
 	account atomic.Pointer[budget.Account]
 	settled atomic.Bool
 
-	// mu is held to replace verdict, and guards entered, the keyspaces that have let the client in by being open.
-	mu      sync.Mutex
+	// The keyspaces that have let the client in without a password. If one of them takes that back, the connection is cut.
+
+	// mu is held to replace verdict, and guards entered.
+	mu sync.Mutex
+	// verdict has those that trust its foreign certificate, and entered those that are open to all.
 	verdict atomic.Pointer[verdict]
 	entered []flotilla.GroupID
 }

@@ -94,7 +94,7 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 	own, holder := made.found[0], made.found[1]
 	cl.created, revision, err = own.CreateRevision, made.revision, context.Cause(c.ctx)
 	if err == nil && holder.CreateRevision != cl.created {
-		revision, err = c.awaitTurn(cl)
+		revision, err = c.awaitOldest(cl)
 	}
 	if err != nil {
 		detached.withdraw(cl, own)
@@ -107,7 +107,7 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.life))
 	detached := c.under(ctx)
-	detached.needsLeader, detached.takesTurns = false, false
+	detached.needsLeader, detached.needsSlot = false, false
 	stop := context.AfterFunc(c.keyspace.life, func() {
 		_ = pause.For(ctx, c.server.cfg.ElectionTimeout)
 		cancel()
@@ -124,8 +124,8 @@ func claimOutcome(err error) error {
 	return err
 }
 
-// awaitTurn returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.
-func (c *call) awaitTurn(cl claim) (int64, error) {
+// awaitOldest returns a revision at which cl is the oldest claim. It watches only the claim before cl, so a release wakes one waiter.
+func (c *call) awaitOldest(cl claim) (int64, error) {
 	previous := oldestClaim(cl.name)
 	previous.SortOrder, previous.MaxCreateRevision = pb.RangeRequest_DESCEND, cl.created-1
 	for {

@@ -1,6 +1,8 @@
 package etcd
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -26,7 +28,8 @@ const (
 
 var errCostlyHash = status.Errorf(codes.InvalidArgument, "flotilla: the password's hash has a bcrypt cost above %d: set the password anew", maxCost)
 
-// authenticate serves a login. Only its message says which keyspace it is for, so c.keyspace stands for none.
+// authenticate serves etcd's Authenticate: it checks the password and answers with a token. The keyspace may be named in the
+// message itself, so the call begins without one, and c.keyspace only holds the limits of such calls.
 func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	var r pb.AuthenticateRequest
 	if err := decode(message, &r); err != nil {
@@ -144,4 +147,48 @@ func (c *call) checkPassword(q *workQueue, user mvccwire.Credentials, password s
 		return rpctypes.ErrGRPCAuthFailed
 	}
 	return nil
+}
+
+// checkToken reports whether a node has issued t for k, and t has not ended. It verifies the signature only when this node first
+// sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
+func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
+	s := c.server
+	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
+		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
+			k.tokens.forget(digest)
+			return false, nil
+		}
+		return true, nil
+	}
+	if time.Since(t.issued).Abs() > tokenLife {
+		return false, nil
+	}
+	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
+	if err != nil {
+		return false, err
+	}
+	defer q.leave()
+	if err := c.window.open(c.conn.account.Load()); err != nil {
+		return false, statusOf(err)
+	}
+	err = c.compute(q, func() {
+		now := time.Now()
+		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
+			k.tokens.add(digest, now)
+		}
+	})
+	return proven, err
+}
+
+// hasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with
+// such a token anyway. But without this check a former user could keep the token in use for ever, and with it take a share of the
+// keyspace's connections and limits.
+func (c *call) hasEnded(k *keyspace, t token) bool {
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
+	defer cancel()
+	as := c.under(ctx)
+	defer as.dropAnswer()
+	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
+	_, err := as.permit(mvccwire.NeedUser, nil, nil)
+	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
 }

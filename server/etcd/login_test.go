@@ -206,7 +206,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 	}
 }
 
-func TestAnAuthorityThatIsMoreThanAHost(t *testing.T) {
+func TestKeyspaceIsFoundInAnAuthorityThatIsAURLOrAList(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})
 	for _, name := range []string{"default", "a"} {

@@ -11,6 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
+// alarm serves etcd's Alarm.
+func (c *call) alarm(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpAlarm, request) }
+
 // hashed returns the handler that hashes this node's replica. It catches up first, so that the nodes of a resting keyspace agree.
 func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
@@ -29,7 +32,7 @@ func (c *call) status([]byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	position, err := persist(c, c.server.cfg.requestTimeout(), c.keyspace.group.Position)
+	position, err := retry(c, c.server.cfg.requestTimeout(), c.keyspace.group.Position)
 	if err != nil {
 		return nil, err
 	}

@@ -38,8 +38,9 @@ const (
 // that will take.
 type admitFunc = func(size int, memory int64) error
 
-// take waits a while for memory for the client's current message.
-func (c *call) take(memory int64) error {
+// awaitMemory takes memory for the client's current message from the keyspace's account. If the budget has no room, the request
+// waits here for half of a request's timeout, and is then refused. A small message is covered by what its call has paid.
+func (c *call) awaitMemory(memory int64) error {
 	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
 	}
@@ -54,7 +55,7 @@ func (c *call) admitRequest(size int, memory int64) error {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	c.received += size
-	return c.take(memory)
+	return c.awaitMemory(memory)
 }
 
 // countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is allowed.
@@ -99,9 +100,10 @@ func (c *call) deliver(message encoded, unread account) error {
 
 // send sends a message of a stream, and blocks while the client is behind. Only one goroutine may send at a time.
 //
-// gRPC queues 64 KiB of a stream, and one more message of any size. To follow each message would cost more than a small one does.
-// But they are written in order, so one in every markBytes pays for itself and those before it. If there is no memory for that,
-// send waits until it is written, and whatever its caller holds goes on paying.
+// gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be counted. Tracking every message until
+// it is written would cost more than a small message does. But messages are written in order, so after every markBytes one message
+// is tracked, and holds the memory for itself and for those before it. If the budget has no room for that, send waits until the
+// message is written, so that the memory which its caller holds covers it meanwhile.
 func (c *call) send(message encoded) error {
 	if c.unmarked += message.size() + queuedMemory; c.unmarked < markBytes || c.window == nil {
 		return c.transport.send(message, nil)
@@ -140,8 +142,9 @@ func (c *call) sendHeld(message encoded, hold *budget.Hold, gone func()) error {
 	}))
 }
 
-// cutIfCrowding closes the connection if, after patience and before stop is called, a smaller keyspace waits for memory.
-// Nothing else takes an answer back from gRPC, and a client that never reads would keep its memory for ever.
+// cutIfCrowding guards against a client that does not read a large answer, and so would keep its memory for ever. Once patience has
+// passed without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing
+// else takes an answer back from gRPC.
 func (c *conn) cutIfCrowding(memory *budget.Account, patience time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.life)
 	go func() {

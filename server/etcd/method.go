@@ -32,8 +32,9 @@ type method struct {
 	converses bool
 	// writes refuses the method to read-only certificates.
 	writes bool
-	// takesTurns subjects its writes to fair shares and Limits.KeyspaceWrites. Leases, locks and compactions must not wait behind a flood of puts.
-	takesTurns bool
+	// needsSlot makes each write wait for a slot within the keyspace's fair share and Limits.KeyspaceWrites. Leases, locks and
+	// compactions need none, because they must not wait behind a flood of puts.
+	needsSlot bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool
 	// ofNode marks a method that needs no keyspace, or finds its own.
@@ -48,12 +49,12 @@ const clusterMatter = "members are a matter of the whole cluster: "
 
 // api and authAPI have every method that is served.
 var api = []method{
-	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: checked(mvccwire.OpRange)},
+	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: (*call).kvRange},
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
-	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: checked(mvccwire.OpPut), writes: true, takesTurns: true},
-	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: checked(mvccwire.OpDeleteRange), writes: true, takesTurns: true},
-	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).txn, takesTurns: true},
-	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: checked(mvccwire.OpCompact), writes: true, messages: "Compaction"},
+	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: (*call).kvPut, writes: true, needsSlot: true},
+	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: (*call).kvDeleteRange, writes: true, needsSlot: true},
+	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).kvTxn, needsSlot: true},
+	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: (*call).kvCompact, writes: true, messages: "Compaction"},
 
 	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true},
 
@@ -73,7 +74,7 @@ var api = []method{
 	{name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"}, stream: (*call).observe, messages: "Leader"},
 
 	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status},
-	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: checked(mvccwire.OpAlarm)},
+	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: (*call).alarm},
 	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashed(mvccwire.OpHash)},
 	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashed(mvccwire.OpHashKV)},
 	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: forAdmins(succeed), writes: true},
@@ -156,4 +157,19 @@ func decode(b []byte, m proto.Message) error {
 
 func malformed(err error) error {
 	return status.Errorf(codes.InvalidArgument, "flotilla: malformed message: %v", err)
+}
+
+// reply puts the header before an answer.
+func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
+	if err != nil {
+		return nil, err
+	}
+	return encoded{c.appendHeader(make([]byte, 0, maxResponseHeader), answer.Revision), answer.Message}, nil
+}
+
+func answerOf(b []byte, err error) (answer mvccwire.Answer, _ error) {
+	if err == nil {
+		answer, err = mvccwire.ReadAnswer(b)
+	}
+	return answer, statusOf(err)
 }

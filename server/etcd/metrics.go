@@ -54,7 +54,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	c.caller = nil
 	var all series
 	c.addReplica(&all)
-	if err := c.take(scrapeMemory); err != nil {
+	if err := c.awaitMemory(scrapeMemory); err != nil {
 		return err
 	}
 	lane := &c.keyspace.tenant.Share.Lists // a tenant that scrapes in a loop gets no more of the processors than one that lists

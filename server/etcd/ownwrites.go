@@ -18,7 +18,7 @@ import (
 // noteWritten records the answer to a write.
 func (c *call) noteWritten(reply []byte) {
 	c.conn.wrote.Store(true)
-	answer, _ := mvccwire.ReadAnswer(reply) // the caller sees to a refusal
+	answer, _ := mvccwire.ReadAnswer(reply) // the caller reports a refusal
 	highest.Raise(&c.keyspace.written, answer.Revision)
 }
 

@@ -27,15 +27,16 @@ func (c *call) loginIsUnknown(answer []byte) bool {
 	return errors.Is(err, mvccwire.ErrInvalidAuthToken)
 }
 
-// asOwner returns a call for what the port itself must know of k. The caller must call its dropAnswer.
+// asOwner returns a call that has all rights in k, for what the server itself must read there.
+// The caller must call its dropAnswer.
 func (c *call) asOwner(k *keyspace) *call {
 	owner := c.under(c.ctx)
 	owner.keyspace, owner.caller = k, nil
 	return owner
 }
 
-// permit fails unless the keyspace allows the caller what the port is about to do without it. key and end count for NeedRead.
-// checked is false if the caller would be allowed anything.
+// permit asks the keyspace whether the caller has a right. It is for calls that the server carries out itself, such as a watch, and
+// that the keyspace would otherwise never see. key and end count for NeedRead. checked is false if the caller may do anything.
 //
 // As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a refusal is put to the leader, since
 // the replica may not have heard of the user or the right yet.
@@ -54,7 +55,8 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	return state.Enabled, err
 }
 
-// permitLatest is permit by the keyspace's latest state, for what gives away or changes much.
+// permitLatest is permit with a linearizable read. It is for calls that must never be allowed by a right that was just revoked,
+// such as a snapshot.
 func (c *call) permitLatest(need mvccwire.Need) error {
 	if c.caller == nil {
 		return nil

@@ -21,37 +21,43 @@ import (
 
 // Server serves etcd's API at one node. Its methods are safe for concurrent use.
 type Server struct {
+	// Set by Serve, and never changed.
+
 	cfg  Config
 	host *flotilla.Host
 	node *keyspaces.Node
 	// propose is node.Propose. Tests wrap it to lose outcomes and to delay commands.
-	propose func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
-
+	propose  func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
 	listener *listener
 	grpc     *grpc.Server
 	http     *http.Server
 	// methods are found by their gRPC name.
 	methods map[string]*method
+
+	// The limits that all keyspaces share. Each is safe for concurrent use.
+
 	// usage is the sum over all keyspaces.
 	usage      usage
 	unassigned unassignedCalls
 	// passwords hashes and checks passwords, and signatures checks the proofs of tokens.
 	passwords, signatures *slowWork
 
-	// life ends when Close begins.
+	// The server's lifetime. Close ends life under mu, so enter admits no request that Close would not wait for.
+
 	life context.Context
 	stop context.CancelCauseFunc
 	// running counts the goroutines that Close waits for.
 	running sync.WaitGroup
 	closed  sync.Once
 
-	// stuck says that the node stays behind the cluster's epoch.
+	// stuck says that the node stays behind the cluster's epoch. Only followEpoch writes it.
 	stuck atomic.Bool
 
+	// mu guards the fields below, and informed and strand of each keyspace.
 	mu sync.RWMutex
 	// administrable is host.Administrable. Tests replace it to put the node behind.
 	administrable func() error
-	// keyspaces are those that were asked for here.
+	// keyspaces are those that were asked for here. followDeletions removes each when it is deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
 	// roles hold the limits of calls that need no keyspace.
 	roles map[pki.Rights]*keyspace

@@ -14,7 +14,7 @@ import (
 // slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of
 // signatures. They must not take the node's processors, and one keyspace's flood must not hold up another's login.
 //
-// So there are few slots, and a queue may hold half of them at most. Queues get the free slots in turn. Where the slots are more
+// So there are few slots, and a queue may hold half of them at most. Free slots go round the queues. Where the slots are more
 // than the processors that the work may use, a slot rests after each computation.
 //
 // One processor is always left free. Go looks at its sockets only every 10 ms while all processors are busy, and each step of
@@ -42,8 +42,8 @@ type queueName struct {
 type workQueue struct {
 	work *slowWork
 	name queueName
-	// turns has an element for each call that has a slot or is next to get one.
-	turns chan struct{}
+	// permits has an element for each call that has a slot or is next to get one. Its capacity is the queue's half of the slots.
+	permits chan struct{}
 	// users counts the calls and the resting slots. It is under slowWork.mu.
 	users int
 }
@@ -64,7 +64,7 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 	defer w.mu.Unlock()
 	q := w.queues[name]
 	if q == nil {
-		q = &workQueue{work: w, name: name, turns: make(chan struct{}, cap(w.slots)/2)}
+		q = &workQueue{work: w, name: name, permits: make(chan struct{}, cap(w.slots)/2)}
 		w.queues[name] = q
 	}
 	if q.users >= w.places {
@@ -84,17 +84,17 @@ func (q *workQueue) count(n int) {
 	}
 }
 
-// run calls compute when its turn has come. It reports false if ctx has ended before.
+// run calls compute once it has a slot. It reports false if ctx has ended before.
 func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	select {
-	case q.turns <- struct{}{}:
+	case q.permits <- struct{}{}:
 	case <-ctx.Done():
 		return false
 	}
 	select {
 	case q.work.slots <- struct{}{}:
 	case <-ctx.Done():
-		<-q.turns
+		<-q.permits
 		return false
 	}
 	q.work.computing <- struct{}{} // waits for one computation at most
@@ -104,13 +104,13 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	q.count(1)
 	time.AfterFunc(time.Duration(q.work.rest*float64(time.Since(began))), func() {
 		<-q.work.slots
-		<-q.turns
+		<-q.permits
 		q.leave()
 	})
 	return true
 }
 
-// compute runs f in q, unless its turn does not come in the time of a request.
+// compute runs f in q, unless it gets no slot in the time of a request.
 func (c *call) compute(q *workQueue, f func()) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
 	defer cancel()

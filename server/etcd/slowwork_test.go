@@ -14,7 +14,7 @@ import (
 	"flotilla"
 )
 
-func TestSlowWorkKeepsToItsShareAndTakesTurns(t *testing.T) {
+func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 	const hash, period = 60 * time.Millisecond, time.Minute
 	for _, x := range []struct {
 		processors int
@@ -70,7 +70,7 @@ func TestSlowWorkLeavesAProcessorFree(t *testing.T) {
 	})
 }
 
-func TestAFullQueueRefusesOnlyItsOwn(t *testing.T) {
+func TestAFullPasswordQueueRefusesNoOtherKeyspace(t *testing.T) {
 	w := newSlowWork(0.5, 2, 1)
 	_, first := w.join(queueName{keyspace: 1})
 	_, second := w.join(queueName{keyspace: 1})

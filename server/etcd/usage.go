@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// modestPart is the fraction of its limit that a keyspace may hold once the node is half full. So a few cannot shut out the rest.
+	// Once the node is half full, a keyspace gets more only while it holds at most 1/modestPart of its own limit. So a few busy
+	// keyspaces cannot shut out the rest.
 	modestPart = 64
 	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than a stream.
 	watchesPerCall = 8

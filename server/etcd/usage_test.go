@@ -152,7 +152,7 @@ func holdMachine(n *etcdtest.Node, id flotilla.GroupID) (held chan struct{}, res
 	return held, sync.OnceFunc(func() { close(release) })
 }
 
-func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
+func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: oneWriteAtATime})
 	id := c.Create("busy")
@@ -168,7 +168,7 @@ func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
 	case err := <-done:
 		t.Fatalf("the first write ended early: %v", err)
 	}
-	leave() // its write goes on, and keeps the turn
+	leave() // its write goes on, and keeps the slot
 	wantCode(t, <-done, codes.Canceled, "")
 
 	commit := func() flotilla.Index { r, _ := c.Node(1).Host.Replica(id); return r.Commit }
@@ -176,7 +176,7 @@ func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
 	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
 	if err := tryPut(short, conn, "impatient", "v"); err == nil || commit() != before {
-		t.Fatalf("a write out of turn took the log from %d to %d: %v", before, commit(), err)
+		t.Fatalf("a write without a slot took the log from %d to %d: %v", before, commit(), err)
 	}
 	wantError(t, tryPut(ctx, other, "k", "v"), nil)
 	for i, unqueued := range []func() error{
@@ -194,7 +194,7 @@ func TestWritesOfAKeyspaceTakeTurns(t *testing.T) {
 	wantError(t, errors.Join(<-done, <-done, <-done, <-done), nil)
 }
 
-func TestWritesWaitForALeaderOutOfTurn(t *testing.T) {
+func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) {
 		oneWriteAtATime(c)

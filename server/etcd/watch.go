@@ -53,6 +53,7 @@ type watchCall struct {
 	uncheckedAt time.Time
 }
 
+// watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them and calls watchCall.wake.
 func (c *call) watch() error {
 	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)
 	if err != nil {
@@ -152,7 +153,7 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 // mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
 // off, watches that are resumed share one check, as they share their position.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionLife { // a negative start is refused for that
+	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionLife { // Stream.Create refuses a negative start
 		return nil
 	}
 	if len(r.Key) == 0 {
@@ -204,7 +205,7 @@ func (w *watchCall) run() error {
 	}
 }
 
-// flush sends the queue. If a watch is behind, it then reads one batch of history and asks for another turn.
+// flush sends the queue. If a watch is behind, it then reads one batch of history and has run call flush again.
 func (w *watchCall) flush() error {
 	from, behind, err := w.drain(w.encoder.Encode)
 	if err != nil || !behind {

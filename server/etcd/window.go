@@ -13,7 +13,7 @@ import (
 // windowPatience is how long an admitted stream waits for the memory of its window.
 const windowPatience = 5 * time.Second
 
-// window pays for what gRPC may have buffered of a client's stream. gRPC takes up to streamWindow bytes whether anybody reads them
+// window holds budget memory for what gRPC may have buffered of a client's stream. gRPC takes up to streamWindow bytes, read
 // or not, and does not tell how many it has. But it has none while the server waits for the next message, or once it has seen the
 // stream's end. So a stream pays for its whole window at all other times, and an idle one pays nothing.
 //

@@ -114,7 +114,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 }
 
 // Committed commands of other keyspaces can take the node beyond its budget for a moment.
-func TestStreamOutlastsTheDebtOfANeighbour(t *testing.T) {
+func TestStreamSurvivesWhileANeighbourExceedsTheBudget(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
 	c.Create("default")

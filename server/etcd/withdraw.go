@@ -26,8 +26,9 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
 }
 
-// withdraw deletes the claim that a failed request is known to have written. A later request has changed the key. An earlier one
-// may have won if the claim is the oldest. In these cases the key goes only if the other requests were given up as well.
+// withdraw deletes the claim that a failed request is known to have written. It must spare the key in two cases: a later request
+// has written it again, or an earlier request has written it too and it is the oldest claim, so that request may hold the lock.
+// The key then goes only if those other requests were given up as well.
 func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
 	op := deleteOp(cl.key)
 	if written.Version > 1 {

@@ -44,21 +44,28 @@ type feeds struct {
 // All watch streams of the keyspace share it and its one goroutine. Its methods are safe for concurrent use.
 type Feed struct {
 	*source
+	memory *budget.Account
+	// replicas is a monotonic handle, so it learns the term from the reads for asked.
+	replicas *flotilla.Group
+
+	// The goroutine that runs follow lives for as long as the feed has users.
+
 	users   int // under feeds.mu
 	stop    context.CancelFunc
 	running sync.WaitGroup
-	memory  *budget.Account
-	shared  sharedBatches
-	asked   sharedPosition
-	// replicas is a monotonic handle, so it learns the term from the reads for asked.
-	replicas *flotilla.Group
+
+	// What the streams share, so that many of them cost few reads. Each is safe for concurrent use.
+
+	shared   sharedBatches
+	asked    sharedPosition
 	catchUps *semaphore.Weighted
-	// watches and wantsPrev mirror the hub.
+
+	// mu guards the hub and all its streams, and only Do takes it. Do also copies watches and wantsPrev from the hub, so that
+	// they can be read without the lock.
+	mu        sync.Mutex
+	hub       *watch.Hub
 	watches   atomic.Int64
 	wantsPrev atomic.Bool
-
-	mu  sync.Mutex
-	hub *watch.Hub
 }
 
 // Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call Release.
@@ -78,7 +85,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	if f == nil {
 		life, stop := context.WithCancel(context.Background())
 		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
-		f.memory, f.shared.of, f.asked.turn = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
+		f.memory, f.shared.of, f.asked.asking = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
 		f.replicas = n.Host().Group(g).Monotonic()
 		f.running.Go(func() { f.follow(life, now.Revision) })
 		n.feeds.of[g] = f
@@ -122,11 +129,12 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 	f.wantsPrev.Store(f.hub.WantsPrev())
 }
 
-// follow publishes the history after revision until ctx ends.
+// follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
+// Node.awaitChange for the next Apply, or at another node if no replica serves here.
 func (f *Feed) follow(ctx context.Context, revision int64) {
 	hold := f.memory.Hold()
 	defer hold.Close()
-	hold.Count(feedMemory) // the first stream has paid more, and might have been refused
+	hold.Count(feedMemory) // never refused: the first stream has just been granted more than this
 	read := func(ctx context.Context, q historyRequest, _ *budget.Hold) (history, error) { return f.read(ctx, q) }
 	for backlog := false; ctx.Err() == nil; {
 		_ = f.withBatch(ctx, revision+1, backlog, read, func(b history) { // fails only with ctx
@@ -173,7 +181,7 @@ type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Hold) (
 // needs no memory of its own, and pays for more only if revision from does not fit. With a backlog it begins with a whole batch,
 // if there is room for that now.
 func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read readFunc, use func(history)) error {
-	return f.persist(ctx, from, func() (again bool, err error) {
+	return f.retry(ctx, from, func() (again bool, err error) {
 		q, hold := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: leastBatch}, f.memory.Hold()
 		defer hold.Close()
 		if backlog && hold.TrySpare(batchCopies*historyBytes) {
@@ -198,8 +206,9 @@ func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read rea
 	})
 }
 
-// persist repeats try, which reads the history at a revision, until that neither fails nor asks for it. It fails only if ctx ends.
-func (f *Feed) persist(ctx context.Context, revision int64, try func() (again bool, err error)) error {
+// retry calls try, which reads the history at a revision, until it succeeds and does not ask to be called again. It pauses after
+// each error, and fails only if ctx ends.
+func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool, err error)) error {
 	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
 		switch again, err := try(); {
 		case err != nil:

@@ -75,7 +75,7 @@ func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m := ms.byGroup[g]; m != nil && revision > m.revision {
-		*m.turn(time.Since(ms.born)) += uint32(revision - m.revision)
+		*m.rotate(time.Since(ms.born)) += uint32(revision - m.revision)
 		m.revision = revision
 	}
 }
@@ -88,15 +88,15 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	if m == nil {
 		return 0
 	}
-	sum := -int64(*m.turn(time.Since(ms.born)))
+	sum := -int64(*m.rotate(time.Since(ms.born)))
 	for _, n := range m.counts {
 		sum += int64(n)
 	}
 	return float64(sum) / rateSeconds
 }
 
-// turn clears the seconds that have begun since the last call, and returns the count of the one under way.
-func (m *meter) turn(age time.Duration) *uint32 {
+// rotate clears the seconds that have begun since the last call, and returns the count of the one under way.
+func (m *meter) rotate(age time.Duration) *uint32 {
 	now, size := int64(age/time.Second), int64(len(m.counts))
 	for s := max(m.second, now-size) + 1; s <= now; s++ {
 		m.counts[s%size] = 0

@@ -2,7 +2,6 @@ package keyspaces
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"flotilla"
@@ -17,41 +16,11 @@ const (
 	historyService = "keyspace.history"
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up, and takes a turn at the processors.
+	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot.
 	liveLag = 1024
 	// historyWait is how long the call of another node waits for a revision.
 	historyWait = 2 * time.Second
 )
-
-// changeSignals wakes those who wait for a machine to change.
-type changeSignals struct {
-	mu sync.Mutex
-	of map[flotilla.GroupID]chan struct{}
-}
-
-// next returns a channel that the next change closes.
-func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.of[g] == nil {
-		s.of[g] = make(chan struct{})
-	}
-	return s.of[g]
-}
-
-func (s *changeSignals) raise(g flotilla.GroupID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if c := s.of[g]; c != nil {
-		close(c)
-		delete(s.of, g)
-	}
-}
-
-func (s *changeSignals) observe(store *mvcc.Store) {
-	s.of = map[flotilla.GroupID]chan struct{}{}
-	store.Observe(mvcc.Observer{Advanced: func(g flotilla.GroupID, _ int64) { s.raise(g) }, Replaced: s.raise, Ended: s.raise})
-}
 
 // serving returns the machine of the replica here, and whether that knows a leader.
 // It returns nil unless the replica applies what its group commits.
@@ -65,41 +34,6 @@ func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
 
 func notServing(g flotilla.GroupID) error {
 	return &flotilla.Error{Code: flotilla.CodeUnreachable, Group: g, Detail: "no replica serves the keyspace's history"}
-}
-
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
-func (n *Node) signalOutages() {
-	select {
-	case <-n.used:
-	case <-n.life.Done():
-		return
-	}
-	replicas := n.Host().Follow()
-	defer replicas.Close()
-	for n.life.Err() == nil {
-		for _, g := range replicas.Take() {
-			if _, led := n.serving(g); !led {
-				n.changes.raise(g)
-			}
-		}
-		select {
-		case <-replicas.Changed():
-		case <-n.life.Done():
-		}
-	}
-}
-
-// awaitChange waits for a change or the end of ctx, if the replica here serves and has yet to reach the revision of q.
-func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
-	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
-		changed := n.changes.next(q.group)
-		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-			}
-		}
-	}
 }
 
 // readHistory answers q from the replica here. It does not wake the group, and opens no file while there is nothing new.
@@ -128,11 +62,11 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	h.NoPrev = q.noPrev
 	changes, err := n.abandonable(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		if q.skip > 0 || q.from < now.Revision-liveLag {
-			turn := n.Tenant(q.group).Share.Turn()
-			if err := turn.Yield(ctx); err != nil {
+			slot := n.Tenant(q.group).Share.Slot()
+			if err := slot.Yield(ctx); err != nil {
 				return mvcc.Slice{}, err
 			}
-			defer turn.End(ctx)
+			defer slot.End(ctx)
 		}
 		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
 		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants})
@@ -142,7 +76,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		h.Compacted = changes.Compacted
 		return h, err
 	}
-	h.Compacted = m.Summary().Compacted // not the earlier one: a sliceWalk must hear of any compaction that has thinned these events
+	h.Compacted = m.Summary().Compacted // read again, because a sliceWalk must hear of a compaction that ran during the read
 	h.Through, h.revision, h.Events = changes.Through, changes.Revision, make([]watch.Event, len(changes.Events))
 	for i, e := range changes.Events {
 		h.Events[i] = watch.Event(e)

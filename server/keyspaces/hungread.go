@@ -33,9 +33,11 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// abandonable returns the outcome of read, which uses the file of m and takes about that many bytes. Nothing interrupts a read
-// of a disk that hangs, so it runs in a goroutine of its own. It is left behind if ctx ends, or if it takes long while m does not
-// serve. Its memory then counts until it returns. A sick replica gets no further read until then, so that they do not pile up.
+// abandonable returns the outcome of read, which uses the file of m and takes about that many bytes of memory.
+//
+// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own. abandonable stops waiting for it if ctx
+// ends, or if it takes long while m does not serve. The memory of such a read counts until it returns. A replica that does not
+// serve gets no further read until then, so that hanging reads do not pile up.
 func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine, bytes int, read func() (mvcc.Slice, error)) (mvcc.Slice, error) {
 	if n.hung.add(m, 0) > 0 {
 		return mvcc.Slice{}, notServing(g)

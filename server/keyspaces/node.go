@@ -1,11 +1,3 @@
-// Package keyspaces is what every node runs to host keyspaces, whether or not it serves etcd's API: their store, its clock and
-// the expiry of leases. It needs no gRPC. Package server/etcd serves clients on top of it.
-//
-//	node, err := keyspaces.Open(&cfg, mvcc.Options{})
-//	host, err := flotilla.Open(ctx, cfg)
-//	node.Start(host)
-//	...
-//	err = errors.Join(host.Close(ctx), node.Close())
 package keyspaces
 
 import (
@@ -25,6 +17,7 @@ import (
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
 )
 
 // MaxCommand is the size of the largest command of a keyspace.
@@ -32,33 +25,45 @@ const MaxCommand = flotilla.MaxKeyspaceCommand
 
 // Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
 type Node struct {
+	// Set by Open, and never changed.
+
 	store   *mvcc.Store
-	host    *flotilla.Host
 	log     *slog.Logger
 	files   *files
 	leases  *leases
 	meters  *meters
 	tenants *tenants
-	claims  claims
-	// nextUpgrade is when a put may next try to pass the upgrade gate; nil before the first failure.
-	nextUpgrade atomic.Pointer[time.Time]
 
+	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs. Code that can run that
+	// early must look at hosted or wait for started before it uses host.
+
+	host   *flotilla.Host
+	hosted atomic.Bool
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
-	// hosted says that host is set. Replicas may end before.
-	hosted atomic.Bool
-	// used is closed when the first replica of a keyspace is made here. Until then no timer runs.
+
+	// The background work. None of it runs before used is closed, and none after Close or Abandon has returned.
+
+	// used is closed when the first replica of a keyspace is made here.
 	used chan struct{}
 	// life ends with Close or Abandon, which wait for tasks.
 	life  context.Context
 	end   context.CancelFunc
 	tasks sync.WaitGroup
 
+	// What brings history to watches. Each has its own lock or needs none.
+
 	feeds   feeds
 	changes changeSignals
 	polls   atomic.Int32 // calls that wait at other nodes for a revision
 	hung    hungReads
 	slice   func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error) // Machine.Slice, but for tests
+
+	// What proposals consult. Likewise safe for concurrent use.
+
+	claims claims
+	// nextUpgrade is when a put may next try to pass the upgrade gate; nil before the first failure.
+	nextUpgrade atomic.Pointer[time.Time]
 }
 
 // Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
@@ -96,7 +101,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.meters.observe(n.store)
 	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
 	n.register(cfg)
-	n.changes.observe(n.store)
+	n.changes.observe(n.store) // the link from Apply to the watches
 	return n, nil
 }
 
@@ -148,6 +153,23 @@ func (n *Node) every(interval time.Duration, do func()) {
 			}
 		}
 	})
+}
+
+var _ flotilla.KeyspaceFiles = (*Node)(nil)
+
+// Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that were set aside.
+func (n *Node) Identify(cluster wire.ClusterID) {
+	n.store.Identify(cluster)
+	started := n.started
+	n.started = sync.OnceFunc(func() {
+		started()
+		n.every(leftoversEvery, n.dropLeftovers)
+	})
+}
+
+// Scrub implements flotilla.KeyspaceFiles.
+func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
+	return n.store.Scrub(wait)
 }
 
 // Store returns the machines of this node's replicas.

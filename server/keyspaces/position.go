@@ -21,10 +21,10 @@ const (
 // sharedPosition lets the streams of a keyspace share linearizable reads. One read is under way at a time. It may miss a write that
 // was acknowledged after it began, so those who come meanwhile wait, and share the next.
 type sharedPosition struct {
-	turn  *semaphore.Weighted
-	begun atomic.Uint64 // counts the reads
+	asking *semaphore.Weighted // a lock that can be waited for with a context; held during a read
+	begun  atomic.Uint64       // counts the reads
 
-	// Under turn.
+	// Under asking.
 	answered uint64 // the number of the read that gave answer
 	answer   watch.Position
 	noQuorum time.Time // when a read last waited in vain
@@ -33,10 +33,10 @@ type sharedPosition struct {
 // get returns the answer of a call of ask that began after get did, and whether there is one.
 func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (watch.Position, error)) (_ watch.Position, ok bool) {
 	tooOld := p.begun.Load()
-	if p.turn.Acquire(ctx, 1) != nil {
+	if p.asking.Acquire(ctx, 1) != nil {
 		return watch.Position{}, false
 	}
-	defer p.turn.Release(1)
+	defer p.asking.Release(1)
 	if p.answered > tooOld {
 		return p.answer, true
 	}

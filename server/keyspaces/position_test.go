@@ -14,7 +14,7 @@ import (
 
 func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, reads := sharedPosition{turn: semaphore.NewWeighted(1)}, int64(0)
+		p, reads := sharedPosition{asking: semaphore.NewWeighted(1)}, int64(0)
 		ask := func(context.Context) (watch.Position, error) {
 			reads++
 			time.Sleep(time.Second)

@@ -13,8 +13,9 @@ import (
 // Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
 // grow while too few of its voters have room on their disks, and what would exceed the quota by the values that it stores again.
 //
-// Both are judged before the log, so that replicas of all versions still compute the same from it. That misses concurrent commands,
-// and a node without a replica cannot weigh values. So once all nodes know how, the machine is told to weigh them as well.
+// Both checks come before the log, so that replicas of all versions compute the same state from it. But a check here misses
+// concurrent commands, and a node without a replica cannot weigh values. So once all nodes are upgraded, the command also tells
+// the machine to weigh them (mvccwire.Exact).
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	size, kept := mvcc.Growth(command)
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {

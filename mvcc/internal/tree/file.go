@@ -14,7 +14,7 @@ import (
 	"flotilla/internal/writeback"
 )
 
-// A file begins with two headers, which commits write in turn. Each has a page to itself, so that a torn write spares the other.
+// A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write spares the other.
 // A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
@@ -28,6 +28,15 @@ const (
 var ErrDamaged = errors.New("damaged file")
 
 // File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
+//
+// A crash may lose any write that was not synced, and may tear the page that was being written. The file must still open at a
+// commit, without repair. These invariants see to that:
+//
+//   - Nodes are only appended, and the first after a commit begins a new page. So no write touches a page of a committed node.
+//   - A header is written only after the nodes that it refers to are synced, and it is synced before Commit returns.
+//   - A commit overwrites the older of the two headers. If that write is torn, its checksum fails and the other header remains.
+//
+// So Load finds the last commit that returned, or the one that was under way. Nodes after that are garbage, which nothing refers to.
 type File struct {
 	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is set before the file is shared.
 	BeginRead func() (end func())

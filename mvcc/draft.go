@@ -12,25 +12,27 @@ import (
 // draft is one goroutine's copy of a view, to read or to make the next view from. After a failed read its methods find nothing,
 // and data.Err says why. So its user checks once, at the end.
 type draft struct {
+	// The state, as copied from a view. Nobody else sees a change before the draft is published.
 	head
 	data  tree.Reader
 	sweep sweep
 
-	changes int64       // made by the current command
-	undo    []tree.Undo // of the current command
-	exact   bool        // whether the current command is one of mvccwire.Exact
-	notices []notice
-	caller  caller // of the current request
-	// lastRead is the machine's during a query, and otherwise nil.
-	lastRead *atomic.Pointer[readable]
+	// The current request. A command that is refused takes back its changes by undo, so it has all of its effect or none.
+	caller  caller
+	exact   bool  // whether it is one of mvccwire.Exact
+	changes int64 // how many it has made
+	undo    []tree.Undo
+	work    int64 // in steps; see maxTxnSteps
+
+	// The whole batch or query.
 	answers
 	metering
-
-	work     int64 // of the current request, in steps
 	overflow overflow
-	progress *atomic.Uint64 // the machine's while the draft applies commands, else nil
+	notices  []notice                  // for the observers, once the draft is published
+	progress *atomic.Uint64            // the machine's while the draft applies commands, else nil
+	lastRead *atomic.Pointer[readable] // the machine's during a query, else nil
 
-	// Scratch.
+	// Scratch, which any method may overwrite.
 	key, value, pair []byte
 	hits             []hit
 }

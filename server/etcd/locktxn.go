@@ -49,7 +49,7 @@ func (c *call) transactMarked(mark []byte, t *pb.TxnRequest) (txnOutcome, error)
 	if err != nil {
 		return txnOutcome{}, err
 	}
-	response, err := checked(mvccwire.OpTxn)(c, request)
+	response, err := c.serveOp(mvccwire.OpTxn, request)
 	if err != nil {
 		return txnOutcome{}, err
 	}
@@ -65,7 +65,7 @@ func (c *call) transactMarked(mark []byte, t *pb.TxnRequest) (txnOutcome, error)
 // watchUntil passes the events of a watch to handle until that is done or fails. r.Start must follow a revision that was read.
 // If the events are compacted, watchUntil returns nil too, so the caller must read the keys again.
 func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, err error)) error {
-	feed, err := persist(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
+	feed, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
 		return c.server.node.Feed(ctx, c.keyspace.id)
 	})
 	if err != nil {

@@ -21,7 +21,7 @@ func TestTheLargestAreRefusedFirst(t *testing.T) {
 	}
 }
 
-func TestAnOfferListsTheLargest(t *testing.T) {
+func TestAnOfferListsOnlyTheLargestKeyspaces(t *testing.T) {
 	sizes := map[flotilla.GroupID]int64{}
 	for g := range flotilla.GroupID(1000) {
 		sizes[g] = int64(g) << 20

@@ -1,12 +1,25 @@
 package mvcc
 
 import (
-	"slices"
+	"cmp"
 
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
+// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in that order.
+func (d *draft) applyPut(message []byte) error {
+	p, err := parsePut(message)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(d.permitPut(&p), d.admit(p.cost()), d.checkPut(&p)); err != nil {
+		return err
+	}
+	return d.put(&p)
+}
+
+// checkPut refuses a put that names an unknown lease, or that keeps the value or lease of a key which does not exist.
 func (d *draft) checkPut(p *putRequest) error {
 	if p.lease != 0 {
 		if _, found := d.lease(p.lease); !found {
@@ -22,8 +35,8 @@ func (d *draft) checkPut(p *putRequest) error {
 // busyBytes is the size of recent changes from which a keyspace counts as busy.
 const busyBytes = 512 << 10
 
-// replaced is latest for a put. If the cache is full, only a busy keyspace caches the leaf: those of many quiet ones would push
-// the branches out.
+// replaced returns the version of key that a put replaces. If the cache is full, only a busy keyspace keeps the tree's leaf there,
+// because the leaves of many quiet keyspaces would push the branches out.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasRoom() {
 		return d.latest(key)
@@ -55,51 +68,5 @@ func (d *draft) put(p *putRequest) error {
 	if d.exact && d.head.room() < 0 {
 		return mvccwire.ErrNoSpace
 	}
-	return nil
-}
-
-// deleteSlice is how many keys a DeleteRange gathers at a time.
-const deleteSlice = 4096
-
-func (d *draft) deleteRange(r *deleteRequest) error {
-	var hits []hit
-	start, count := len(d.out), 0
-	for rest, more := r.span, true; more; count += len(hits) {
-		hits, more = hits[:0], false
-		d.eachKey(rest, d.now(), func(key []byte, v version) bool {
-			if more = len(hits) == deleteSlice; more {
-				rest.key = key
-			} else {
-				hits = append(hits, hit{key, v})
-			}
-			return !more
-		})
-		if r.withPrev {
-			if err := d.answerPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
-				return err
-			}
-		}
-		for _, h := range hits {
-			d.change(h.version, mvccwire.KeyValue{Key: h.key})
-		}
-	}
-	d.value = mvccwire.AppendInt(d.value[:0], etcdfield.DeleteRangeResponseDeleted, int64(count))
-	d.out = slices.Insert(d.out, start, d.value...)
-	return nil
-}
-
-// compact hides the history before revision and takes it off the size, with one lookup. The sweep removes it later.
-func (d *draft) compact(revision int64) error {
-	if revision == d.Compacted {
-		return mvccwire.ErrCompacted
-	}
-	if err := d.checkRevision(revision); err != nil {
-		return err
-	}
-	d.Compacted, d.reclaimed = revision, d.obsolete
-	d.eachRecord(position{revision + 1, 0}, d.Revision, func(r record) bool {
-		d.reclaimed = r.obsolete
-		return false
-	})
 	return nil
 }

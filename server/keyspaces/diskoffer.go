@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// A keyspace leaves its smaller neighbours as much room as it is large, up to neighbourRoom, and 1/neighbourShare of its size
-	// besides. The second part keeps large keyspaces in the order of their sizes too.
+	// A keyspace must leave room for its smaller neighbours: its own size, up to neighbourRoom, plus 1/neighbourShare of its size.
+	// The second part makes sure that, among large keyspaces too, the largest is refused first.
 	neighbourRoom  = 32 << 20
 	neighbourShare = 8
 	// An offer has the sizes of the maxListed largest keyspaces that have minListed bytes or more. Any other counts as empty, so it

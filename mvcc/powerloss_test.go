@@ -99,8 +99,8 @@ func (k *disk) losePower() {
 	}
 }
 
-// persist repeats f while syncs fail.
-func (k *disk) persist(f func() error) {
+// retry repeats f while syncs fail.
+func (k *disk) retry(f func() error) {
 	err := f()
 	for errors.Is(err, flotilla.ErrNoSpace) {
 		err = f()
@@ -122,13 +122,13 @@ func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 					k.states, k.revision = append(k.states, calm.state()), calm.Summary().Revision
 				}
 				if k.one(15) {
-					k.persist(func() error { return r.Restore(calm.index, bytes.NewReader(calm.state())) })
+					k.retry(func() error { return r.Restore(calm.index, bytes.NewReader(calm.state())) })
 					r.index, k.promised = calm.index, calm.index
 				} else {
-					k.persist(func() error { _, err := r.try(batch...); return err })
+					k.retry(func() error { _, err := r.try(batch...); return err })
 				}
 				if r.tick(k.IntN(20)); k.one(4) {
-					k.persist(r.Flush)
+					k.retry(r.Flush)
 					k.promised = r.index
 				}
 				k.losePower()

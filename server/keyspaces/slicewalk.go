@@ -63,7 +63,7 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 		return !ok, failed
 	}
 	for !w.done && err == nil {
-		if ended := w.feed.persist(ctx, w.x.Revision(), step); ended != nil {
+		if ended := w.feed.retry(ctx, w.x.Revision(), step); ended != nil {
 			return ended
 		}
 	}

@@ -28,8 +28,8 @@ const (
 type source struct {
 	node  *Node
 	group flotilla.GroupID
-	// turn picks the member to ask. It moves on when that member fails or has no news, so one that lags holds nobody up.
-	turn      atomic.Uint32
+	// cursor picks the member to ask. It moves on when that member fails or has no news, so a member that lags holds nobody up.
+	cursor    atomic.Uint32
 	doublings atomic.Int32
 	// term is the highest that another member has answered with.
 	term atomic.Uint64
@@ -84,10 +84,10 @@ func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, e
 	members = slices.DeleteFunc(slices.Compact(members), func(id flotilla.NodeID) bool { return id == host.NodeID() })
 	err = notServing(s.group)
 	for range members {
-		turn := s.turn.Load()
-		h, err = s.ask(ctx, members[(uint64(turn)+uint64(s.group))%uint64(len(members))], q)
+		cursor := s.cursor.Load()
+		h, err = s.ask(ctx, members[(uint64(cursor)+uint64(s.group))%uint64(len(members))], q)
 		if err != nil || h.Empty() {
-			s.turn.CompareAndSwap(turn, turn+1)
+			s.cursor.CompareAndSwap(cursor, cursor+1)
 		}
 		if err == nil || ctx.Err() != nil {
 			break

@@ -1,6 +1,25 @@
 package mvcc
 
-import "flotilla/mvcc/internal/tree"
+import (
+	"flotilla/mvcc/internal/tree"
+	"flotilla/mvcc/mvccwire"
+)
+
+// compact hides the history before revision and takes it off the size, with one lookup. The sweep removes it later.
+func (d *draft) compact(revision int64) error {
+	if revision == d.Compacted {
+		return mvccwire.ErrCompacted
+	}
+	if err := d.checkRevision(revision); err != nil {
+		return err
+	}
+	d.Compacted, d.reclaimed = revision, d.obsolete
+	d.eachRecord(position{revision + 1, 0}, d.Revision, func(r record) bool {
+		d.reclaimed = r.obsolete
+		return false
+	})
+	return nil
+}
 
 // sweep says how far compacted history has been removed from the file. It differs between replicas, and shows in no answer.
 type sweep struct {

@@ -46,8 +46,10 @@ const (
 	makeRoom = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
 
-// room refuses growth while the disks can still take what frees space. A node's room is its free space without the reserves and
-// without what the remedy needs (roomLeft). Each node asks the others for theirs while it has writes, and spends only its share
+// room keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
+// refused while those still fit. A node's room is its free space without the reserves and without what those writes need (roomLeft).
+//
+// Each node asks the others for theirs while it has writes, and spends only its share
 // between two surveys. A keyspace must leave the more room the larger it is (offer.roomFor), so the largest are refused first.
 //
 // A keyspace grows as long as a majority of its voters has room: one small or clogged disk is a sick replica, which holds nobody
@@ -65,8 +67,9 @@ type room struct {
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
-// enough reports whether voters can go on if only those store more of keyspace g for whose room has is true. A voter that has not
-// answered is down or of an earlier version. It holds nobody back, but does not stand in for one that lacks room.
+// enough reports whether keyspace g may grow on voters, where has says whether one voter's room suffices. That is so if a majority
+// has room, or if no voter is known to lack it. A voter without an offer is down or of an earlier version. It holds nobody back,
+// but does not count towards the majority.
 func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, voters []flotilla.NodeID, has func(room int64) bool) bool {
 	with, without := 0, 0
 	for _, id := range voters {

@@ -11,8 +11,9 @@ import (
 // errOverflow ends the attempt to apply a batch in memory.
 var errOverflow = errors.New("the changes of a batch do not fit in memory")
 
-// overflow bounds the memory of a batch. Its length says nothing about that: a few bytes delete a million keys, or repeat a large
-// value with ignore_value.
+// overflow bounds the memory that the changes of a batch take. The length of its commands says nothing about that: a few bytes
+// delete a million keys, or repeat a large value with ignore_value. A batch that outgrows the limit is dropped and applied again
+// by applyLarge, which writes its changes to the file as it goes.
 type overflow struct {
 	limit   int64     // of the draft's layer
 	to      *Store    // nil unless the draft may write its file
@@ -92,7 +93,7 @@ func (d *draft) spillLayer() {
 	}
 	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
-		err = stored.File.Sync() // one sync of it all would hold up the log's
+		err = stored.File.Sync() // one large sync at the end would delay the syncs of the log
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
 	o.base, o.staged, o.short = 0, 0, false

@@ -21,7 +21,7 @@ func TestGrowthNeedsAMajorityWithRoom(t *testing.T) {
 	}
 }
 
-func TestRoomIsKeptForTheLargestAlone(t *testing.T) {
+func TestRoomIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
 		free int64
@@ -40,7 +40,7 @@ func TestRoomIsKeptForTheLargestAlone(t *testing.T) {
 }
 
 // A voter that has fallen behind the log gets its snapshot even if all growth that was admitted has arrived.
-func TestAVoterAtTheMarkCanReceiveASnapshot(t *testing.T) {
+func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
 			mark := -v.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size})

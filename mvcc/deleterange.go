@@ -1,0 +1,38 @@
+package mvcc
+
+import (
+	"slices"
+
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
+)
+
+// deleteSlice is how many keys a DeleteRange gathers at a time.
+const deleteSlice = 4096
+
+func (d *draft) deleteRange(r *deleteRequest) error {
+	var hits []hit
+	start, count := len(d.out), 0
+	for rest, more := r.span, true; more; count += len(hits) {
+		hits, more = hits[:0], false
+		d.eachKey(rest, d.now(), func(key []byte, v version) bool {
+			if more = len(hits) == deleteSlice; more {
+				rest.key = key
+			} else {
+				hits = append(hits, hit{key, v})
+			}
+			return !more
+		})
+		if r.withPrev {
+			if err := d.answerPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
+				return err
+			}
+		}
+		for _, h := range hits {
+			d.change(h.version, mvccwire.KeyValue{Key: h.key})
+		}
+	}
+	d.value = mvccwire.AppendInt(d.value[:0], etcdfield.DeleteRangeResponseDeleted, int64(count))
+	d.out = slices.Insert(d.out, start, d.value...)
+	return nil
+}

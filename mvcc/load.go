@@ -1,0 +1,67 @@
+package mvcc
+
+import (
+	"errors"
+	"io/fs"
+	"syscall"
+
+	"flotilla/mvcc/internal/tree"
+	"flotilla/mvcc/state"
+)
+
+// load makes the first view, after a clean stop and after a crash alike. It removes a new file that was never installed, and takes
+// the state from the newest intact header. If the file is missing, the machine begins empty. If it is damaged or another keyspace's,
+// it is set aside first. The caller holds Store.making.
+func (m *Machine) load() error {
+	s, own := m.store, &name{m.store.cluster, m.group}
+	if err := removeFile(m.newPath()); err != nil {
+		return err
+	}
+	doubt := s.doubt(m.group)
+	v, err := m.readFile(*own, doubt)
+	foreign, isForeign := errors.AsType[*foreignError](err)
+	switch {
+	case isForeign:
+		err = s.setAsideForeign(foreign, v.applied)
+		v = nil
+	case errors.Is(err, syscall.EIO) && doubt == nil:
+		s.setDoubt(m.group, err) // the next attempt decides
+	case errors.Is(err, tree.ErrDamaged):
+		v, err = nil, s.setAsideDamaged(m.group, err)
+	case errors.Is(err, fs.ErrNotExist):
+		v, err = nil, nil
+	}
+	if err != nil {
+		return err
+	}
+	if v == nil {
+		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, name: own}}
+	}
+	// If the view has another name than m.stored, the next flush writes it. Attach has that done at once.
+	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (name{}).cluster {
+		v.name, m.nameless = own, true
+	}
+	m.view.Store(v)
+	s.setDoubt(m.group, nil)
+	return nil
+}
+
+// readFile returns the view that the file holds. With a *foreignError, it returns that of the foreign file.
+func (m *Machine) readFile(own name, doubt error) (*view, error) {
+	stored, note, err := m.store.pool.Load(m.path())
+	if err != nil {
+		return nil, err
+	}
+	stored.File.BeginRead = m.beginRead
+	v := &view{data: tree.Map{Stored: stored}}
+	if v.head, v.sweep, err = readNote(note); err != nil {
+		return nil, err
+	}
+	if err := v.name.check(m.path(), own); err != nil || doubt == nil {
+		return v, err
+	}
+	if err := tree.Recheck(m.path(), doubt); err != nil {
+		return nil, err
+	}
+	return v, m.store.syncDir(m.store.dir) // it may be this that has failed
+}

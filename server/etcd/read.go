@@ -1,0 +1,66 @@
+package etcd
+
+import (
+	"context"
+	"time"
+
+	"flotilla/internal/fair"
+)
+
+const (
+	// maxScans bounds a keyspace's reads of many keys. It leaves half of the machine's concurrent queries to reads of one key.
+	maxScans = 16
+	// scanTimeout is the extra time of a query that may read a whole keyspace.
+	scanTimeout = 2 * time.Minute
+)
+
+// read runs a short query, with extra time beyond that of a request. If stale is set, the state may be old.
+func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
+	lane := &c.keyspace.tenant.Share.Reads
+	if stale { // these need no leader, so they must not wait behind reads that do
+		lane = &c.keyspace.tenant.Share.StaleReads
+	}
+	return c.query(lane, query, stale, extra)
+}
+
+// query is read in a given lane.
+func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
+	query := c.withCaller(bare)
+	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
+	if stale {
+		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }
+	}
+	if stale && c.needsLeader {
+		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
+			return nil, err
+		}
+	}
+	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
+		weight := fair.Weight(len(query))
+		if lane.Enter(ctx, weight) != nil {
+			return nil, c.waitedTooLong()
+		}
+		defer lane.Leave(weight)
+		return c.holdingAnswer(ctx, ask)
+	})
+	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
+		if lane == &c.keyspace.tenant.Share.StaleReads {
+			return c.read(bare, false, extra)
+		}
+		return c.query(lane, bare, false, extra)
+	}
+	return answer, readError(err)
+}
+
+// scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download holds up only further lists.
+func (c *call) scan(query []byte, stale bool) ([]byte, error) {
+	c.lists.Store(true)
+	if err := c.awaitReaders(c.unreadLists()); err != nil {
+		return nil, err
+	}
+	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
+		return nil, err
+	}
+	defer c.keyspace.scans.Release(1)
+	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
+}

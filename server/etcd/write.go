@@ -1,0 +1,79 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/fair"
+	"flotilla/mvcc/mvccwire"
+)
+
+// propose has the keyspace apply a command, at most once. Errors are gRPC statuses.
+func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
+	return answerOf(c.write(mvccwire.Request(op, message)))
+}
+
+// write is the only way from a client into a keyspace's log. It proposes command on behalf of the caller, at most once with effect,
+// and returns the machine's answer when a majority has the command on disk and it has been applied.
+func (c *call) write(command []byte) ([]byte, error) {
+	switch {
+	case c.readOnly:
+		return nil, rpctypes.ErrGRPCPermissionDenied
+	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
+		return nil, rpctypes.ErrGRPCRequestTooLarge
+	}
+	command = c.withCaller(command)
+	began, timeout := time.Now(), c.server.cfg.requestTimeout()
+	c.keyspace.traffic.proposing.Add(1)
+	answer, err := retry(c, timeout, func(ctx context.Context) ([]byte, error) {
+		if c.needsSlot {
+			return c.proposeInSlot(ctx, command, began.Add(timeout))
+		}
+		return c.proposeNow(ctx, command)
+	})
+	c.keyspace.traffic.proposed(err)
+	if wrote := c.server.cfg.Wrote; wrote != nil {
+		wrote(began, err)
+	}
+	return answer, err
+}
+
+// proposeNow hands command to keyspaces.Node.Propose, which is what Server.propose holds.
+func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
+	return c.holdingAnswer(ctx, func(ctx context.Context) ([]byte, error) {
+		result, err := c.server.propose(ctx, c.keyspace.group, command)
+		if err == nil {
+			c.noteWritten(result.Value)
+		}
+		return result.Value, err
+	})
+}
+
+// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its slot.
+// A proposal goes on after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the
+// end of the connection.
+func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
+	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
+	if lane.Enter(ctx, weight) != nil {
+		return nil, c.waitedTooLong()
+	}
+	defer lane.Leave(weight)
+	if writes := c.keyspace.writes; writes != nil {
+		if writes.Acquire(ctx, 1) != nil {
+			return nil, c.waitedTooLong()
+		}
+		defer writes.Release(1)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(c.conn.life, deadline)
+		defer cancel()
+	}
+	return c.proposeNow(ctx, command)
+}
+
+// waitedTooLong is the error of a request that has got no slot in time.
+func (c *call) waitedTooLong() error {
+	return cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
+}

@@ -1,0 +1,81 @@
+package keyspaces
+
+import (
+	"context"
+	"sync"
+
+	"flotilla"
+	"flotilla/mvcc"
+)
+
+// changeSignals is the link from a machine's Apply to the watches. A Feed that has read all of the history waits in
+// Node.awaitChange, and Apply wakes it through applied. A signal carries no events: the Feed reads them from the machine itself, so
+// no watch can delay a write.
+type changeSignals struct {
+	mu sync.Mutex
+	of map[flotilla.GroupID]chan struct{}
+}
+
+// next returns a channel that the next change closes.
+func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.of[g] == nil {
+		s.of[g] = make(chan struct{})
+	}
+	return s.of[g]
+}
+
+// raise wakes all who wait for g.
+func (s *changeSignals) raise(g flotilla.GroupID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.of[g]; c != nil {
+		close(c)
+		delete(s.of, g)
+	}
+}
+
+// applied is the mvcc.Observer.Advanced of the watches. Machine.Apply calls it after each batch that has made a revision.
+func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.raise(g) }
+
+// observe has the machines of store raise the signals.
+func (s *changeSignals) observe(store *mvcc.Store) {
+	s.of = map[flotilla.GroupID]chan struct{}{}
+	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.raise, Ended: s.raise})
+}
+
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
+func (n *Node) signalOutages() {
+	select {
+	case <-n.used:
+	case <-n.life.Done():
+		return
+	}
+	replicas := n.Host().Follow()
+	defer replicas.Close()
+	for n.life.Err() == nil {
+		for _, g := range replicas.Take() {
+			if _, led := n.serving(g); !led {
+				n.changes.raise(g)
+			}
+		}
+		select {
+		case <-replicas.Changed():
+		case <-n.life.Done():
+		}
+	}
+}
+
+// awaitChange waits for a change or the end of ctx, if the replica here serves and has yet to reach the revision of q.
+func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
+	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
+		changed := n.changes.next(q.group)
+		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	}
+}

@@ -5,4 +5,92 @@
 //
 // A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in a file. Each Apply publishes
 // an immutable view of both, so readers and snapshots delay no write. docs/adr/0013-keyspace-storage.md gives the reasons.
+//
+// # A Put
+//
+// Machine.Apply (apply.go) copies the current view into a draft, and draft.applyPut (put.go) changes that. Machine.applyBatch
+// publishes the draft as the next view and tells the Observers (observer.go), which is how watches hear of it. Nothing has been
+// written to the keyspace's file at this point. Store.Tick (tick.go) later has Machine.flush (flush.go) do that. The package comment
+// of server/etcd tells the whole way, from the client on.
+//
+// # What a crash does to a keyspace's file
+//
+// A crash loses no acknowledged write, because the Raft log makes writes durable, and not this file. The file only spares the
+// replica from applying its whole log at each start, and from holding its keys in memory.
+//
+//  1. The file goes back to its last commit. That is the state after some whole batch, stored with that batch's index. A commit
+//     appends the tree's new nodes, syncs them, overwrites the older of two headers, and syncs again. Opening the file takes the
+//     newer header whose checksum is right, so a commit that was cut off counts entirely or not at all (internal/tree/file.go).
+//  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds, or sooner once the keyspace has
+//     Options.FlushBytes of them. While the disk is full, they stay in memory for longer.
+//  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed only after its commit. So the
+//     old file stays whole until the new one is. Machine.load (load.go) removes a .new file that a crash has left.
+//  4. The node applies the log again, from the index that Machine.Applied reports. The log reaches back that far, because it is
+//     shortened only after a snapshot, and Machine.Freeze flushes before each snapshot. If the crash came while a snapshot from
+//     the leader was being installed, the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
+//  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone does not cause that. load sets
+//     such a file aside as GROUP.tree.damaged, and the machine begins empty, as it does if the file is missing. The node then
+//     restores its newest snapshot and applies the log after it. Only if those do not suffice is the replica filled from its peers.
+//
+// Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same rebuild (damage.go).
+// The comments on Machine and on tree.File state the invariants behind this rule.
+// TestPowerLossAndFailedSyncsLeaveAnEarlierState tests it.
+//
+// # Files
+//
+// The state and its owners:
+//
+//	store.go        Store: the machines of a node, their directory and their shared limits
+//	machine.go      Machine: its views, its locks and its invariants
+//	layout.go       the tables of the ordered map, and how their keys and values are encoded
+//	draft.go        a working copy of a view: looking up keys, records and leases, and storing a change
+//	observer.go     telling others of new revisions, leases and machines
+//
+// Requests:
+//
+//	request.go      decoding and checking requests without the state: Check, Vet
+//	txnrequest.go   the same for transactions
+//	apply.go        Apply: from a batch of commands to the next view
+//	query.go        Query: which query goes where
+//	put.go          Put
+//	deleterange.go  DeleteRange
+//	range.go        Range
+//	sort.go         ranges in another order than that of the keys
+//	rangestream.go  RangeStream, as a series of queries
+//	txn.go          Txn, and the bound on its work
+//	lease.go        granting, renewing, revoking and listing leases
+//	compaction.go   Compact, and the sweep that later removes the history from the file
+//	hash.go         Hash and HashKV
+//	changes.go      reading the history, for watches
+//	quota.go        the size of a keyspace, its quota and its alarms
+//	growth.go       how much a command would add, judged before it is proposed
+//
+// Users and rights:
+//
+//	auth.go         the calls of etcd's Auth service
+//	authtables.go   how users, roles and permissions are stored
+//	rights.go       whether a login still counts, and whether its user may make a request
+//
+// Memory:
+//
+//	meter.go        Meter: asking the owner before an allocation
+//	answer.go       building an answer, or only measuring it if there is no memory
+//	largebatch.go   a batch whose changes do not fit in memory
+//
+// The file:
+//
+//	tick.go         Tick: when a machine flushes, sweeps, rewrites and closes its file
+//	flush.go        writing changes to the file; installing a new file
+//	load.go         opening the file when a machine is made
+//	rewrite.go      copying a file that is mostly garbage
+//	snapshot.go     Freeze: writing the state as a snapshot
+//	restore.go      Restore: building a file from a snapshot
+//	ownership.go    the cluster and group in a file's header, which keep one tenant's file from serving another
+//	damage.go       what follows when a read or a write of the file fails
+//	scrub.go        reading all files in the background, to find damage early
+//	setaside.go     keeping a damaged or foreign file until it is no longer needed
+//	offline.go      reading the files of a node that is stopped
+//
+// Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry the deadlines of leases, and
+// etcdfile converts from and to etcd's snapshots.
 package mvcc

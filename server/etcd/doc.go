@@ -3,4 +3,128 @@
 // A connection is authenticated and handed to gRPC or HTTP (listener.go). Either one finds the request's method (method.go) and
 // keyspace (choose.go), and begins a call within that keyspace's limits (call.go). The method's handler takes and returns protobuf
 // bytes, whatever the transport. The keyspace's machine does too, so an answer reaches a gRPC client without being decoded.
+//
+// # The way of a Put
+//
+// To the disk and back to the client:
+//
+//  1. Server.serveGRPC (grpc.go) or Server.serveJSON (gateway.go) finds the method. call.serve (call.go) chooses the keyspace and the
+//     caller, and applies the limits.
+//  2. The handler, call.kvPut (kv.go), checks the request with mvcc.Check. call.write (write.go) adds the caller and waits for a slot.
+//  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have room, and calls flotilla.Group.Propose. A node that does
+//     not lead the keyspace forwards the command to the leader.
+//  4. The leader's worker appends it to the Raft log (worker.propose in raft/multiraft/turn.go), and each replica's node syncs it
+//     (logWriter.commit in raft/multiraft/logwriter.go). It is committed once a majority of the voters has it on disk
+//     (advanceCommit in raft/commit.go). From here on it is durable.
+//  5. Every replica applies it in memory: machine.Apply (server/keyspaces/machine.go), Machine.applyBatch (mvcc/apply.go),
+//     draft.applyPut (mvcc/put.go). The leader's answer returns through call.write, and the client has it.
+//  6. Later, as a rule within 90 seconds, Store.Tick (mvcc/tick.go) has Machine.flush (mvcc/flush.go) write it to the keyspace's own
+//     file. The package comment of mvcc says what a crash does before that.
+//
+// To a watcher, from step 5 on and at any node:
+//
+//  7. Machine.applyBatch calls Store.tellApplied (mvcc/observer.go), and that calls changeSignals.applied
+//     (server/keyspaces/changesignals.go). The signal carries no events, so no watcher can delay a write.
+//  8. The keyspace's Feed.follow (server/keyspaces/feed.go) wakes up, and reads the new events with Machine.Slice (mvcc/changes.go).
+//     At a node without a replica it gets them from another node.
+//  9. Hub.Publish (mvcc/watch/hub.go) queues them on each stream with a matching watch, and wakes that stream.
+//  10. watchCall.flush (watch.go) encodes the queue and sends it.
+//
+// # Where a login is checked
+//
+// The password is checked once, by call.checkPassword (login.go), at the node that gets the Authenticate call. That node reads the
+// user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS key (token.go).
+//
+// The token is checked with each later call, by call.checkToken (login.go), which call.choose (choose.go) calls. Any node can verify
+// the signature. The result is a mvccwire.Caller, which goes to the keyspace with every command and query. A client certificate
+// takes the place of password and token, and is checked during the handshake, by conn.identify (credential.go).
+//
+// The rights are checked by the keyspace itself, in mvcc/rights.go, on the same state that the request then reads or changes.
+// draft.identify refuses a login that has ended, as it does with a new password, and draft.permit checks the user's roles. For a
+// call that this package carries out itself, such as a watch, call.permit (permit.go) asks the keyspace first.
+//
+// # Who decides that a request waits for memory
+//
+// Each keyspace has an account in the node's memory budget. Hold.fits (internal/budget/budget.go) decides whether it gets more
+// memory now, and Hold.Take is where a request waits if not. Whether it waits at all depends on what the memory is for:
+//
+//   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
+//   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
+//   - A query waits for the memory of its answer at the replica that builds it, in allowance.await (server/keyspaces/allowance.go),
+//     for five seconds at a time.
+//   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and
+//     may go a little beyond its keyspace's share.
+//   - A committed command never waits for the budget. If its answer finds no memory, it takes effect and the answer is dropped.
+//
+// # Files
+//
+// The server and its connections:
+//
+//	server.go         Server: Serve and Close
+//	config.go         Config, Limits and their defaults
+//	listener.go       accepting connections, and handing each to gRPC or HTTP
+//	admission.go      the limits on connections; the room for those that belong to nobody yet
+//	certificate.go    which certificate a client is shown
+//	credential.go     the TLS handshake, and what a client's certificate is worth
+//	trust.go          which keyspaces accept a certificate of a foreign authority
+//	refuser.go        telling a client why its connection is refused
+//
+// Transports:
+//
+//	grpc.go           gRPC, without decoding its messages
+//	compressed.go     requests that arrive compressed
+//	http.go           the routes of HTTP
+//	gateway.go        the JSON gateway
+//	jsonslices.go     writing a large message as JSON in little memory
+//	websocket.go      the gateway over a WebSocket
+//
+// A call:
+//
+//	method.go         the table of methods and their handlers
+//	call.go           one request or stream, from its admission to its end
+//	choose.go         which keyspace a call is for, and as whom
+//	hostname.go       the keyspace that a host name selects
+//	keyspace.go       what the server keeps of each keyspace
+//	write.go          proposing a command
+//	read.go           running a query
+//	retry.go          trying again after a failure that has had no effect
+//	ownwrites.go      letting a client read what it has written at the same node
+//	requireleader.go  clients that prefer an error to a node without a leader
+//	stranded.go       sending clients away from a node that has fallen behind the cluster
+//	header.go         the header of a response
+//	errors.go         our errors as etcd's status codes
+//
+// Limits:
+//
+//	usage.go          counting requests, streams and bytes for each connection and keyspace
+//	unassigned.go     the limit on calls that have no keyspace yet
+//	memory.go         counting requests and answers in the memory budget
+//	window.go         counting what gRPC buffers of a client's stream
+//	watchqueue.go     counting the events that wait for a watcher
+//	slowwork.go       sharing the processors among checks of passwords and signatures
+//
+// etcd's services:
+//
+//	kv.go             Put, Range, DeleteRange, Txn, Compact, RangeStream
+//	watch.go          Watch
+//	lease.go          granting, renewing and revoking leases
+//	auth.go           users and roles
+//	login.go          Authenticate; checking passwords and tokens
+//	token.go          the format and signature of a token; the tokens in use
+//	permit.go         asking the keyspace for a caller's rights
+//	lock.go           Lock and Unlock; the queue of claims
+//	election.go       Campaign, Proclaim, Resign, Leader, Observe
+//	locktxn.go        the transactions and watches that locks and elections are built on
+//	lockmessages.go   their protobuf messages
+//	withdraw.go       taking back the claim of a request that has failed
+//	cluster.go        MemberList
+//	maintenance.go    Status, Alarm, Hash
+//	snapshot.go       Snapshot
+//
+// Monitoring:
+//
+//	health.go         /health and gRPC's health service
+//	livez.go          /livez and /readyz
+//	metrics.go        /metrics of one keyspace, under etcd's names
+//	traffic.go        the counters of calls behind it
 package etcd

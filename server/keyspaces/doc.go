@@ -1,0 +1,77 @@
+// Package keyspaces is what every node runs to host keyspaces, whether or not it serves etcd's API: their store and its clock, the
+// expiry of leases, the history for watches, and the shares of disk, memory and processors. It needs no gRPC. Package server/etcd
+// serves clients on top of it.
+//
+//	node, err := keyspaces.Open(&cfg, mvcc.Options{})
+//	host, err := flotilla.Open(ctx, cfg)
+//	node.Start(host)
+//	...
+//	err = errors.Join(host.Close(ctx), node.Close())
+//
+// # A Put
+//
+// A Put passes through this package three times. The package comment of server/etcd tells the whole way.
+//
+// Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have room on their disks, and otherwise
+// calls flotilla.Group.Propose.
+//
+// After the commit, the engine calls machine.Apply (machine.go) at every replica. That counts the memory of the batch, and calls
+// mvcc.Machine.ApplyMetered.
+//
+// On the way to a watcher, the machine pushes no events. It only gives a signal, and the keyspace's Feed pulls the events from the
+// history. So no watcher can delay a write:
+//
+//  1. Open has registered changeSignals.applied (changesignals.go) as an mvcc.Observer. The machine calls it after each batch that
+//     has made a revision, and it wakes those who wait in Node.awaitChange.
+//  2. One of them is Feed.follow (feed.go), the one goroutine that a keyspace with watches has at this node. It waits there by way of
+//     source.read (historysource.go), and now reads the new events with Node.readHistory (history.go) and mvcc.Machine.Slice.
+//  3. follow passes them to watch.Hub.Publish. That queues them on each stream with a matching watch, and wakes the stream's
+//     goroutine in server/etcd.
+//
+// If no replica serves at this node, source.read asks another node, where Node.serveHistory waits for the same signal. A watch that
+// starts in the past, or whose queue was full, reads the history by itself with Feed.CatchUp until it has reached the others.
+//
+// # Files
+//
+// The node and its replicas:
+//
+//	node.go           Node: Open, Start, Close, and the background work
+//	machine.go        a replica as the engine sees it
+//	tenant.go         a keyspace's account in the memory budget, and its share of the processors
+//	allowance.go      taking memory for one query or batch; where a query waits for it
+//	leftovers.go      removing damaged files once they are replaced
+//	figures.go        sizes and write rates for status
+//
+// Writes, and room on the disks:
+//
+//	propose.go        Propose: the checks before the log
+//	diskroom.go       measuring the room here, asking the other nodes, and admitting growth
+//	diskoffer.go      what a node says of its room, and how much of that a keyspace may use
+//	diskshortage.go   reporting that growth is refused
+//	compaction.go     automatic compaction
+//
+// Watches:
+//
+//	feed.go           Feed: supplying the watches of one keyspace
+//	changesignals.go  the link from Apply to the feeds
+//	historysource.go  choosing the replica that a feed reads from
+//	history.go        reading history from the replica here, for a feed or for another node
+//	historywire.go    the request for history between nodes, and its answer
+//	hungread.go       giving up a read of a disk that hangs
+//	position.go       the revision at which a new watch begins
+//	sharedbatch.go    streams that need the same history read it once
+//	largerevision.go  sending a revision that is too large for one batch
+//	slicewalk.go      reading such a revision slice by slice
+//
+// Leases and locks:
+//
+//	leases.go         keeping deadlines, and proposing expiries
+//	timetolive.go     asking the leader how long a lease has left
+//	claims.go         which request has written the key of a lock
+//
+// Snapshots of etcd:
+//
+//	import.go         making a keyspace from one
+//	export.go         fetching one from a node with a replica
+//	files.go          making one at that node, and holding it until it is read
+package keyspaces

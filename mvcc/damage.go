@@ -18,7 +18,8 @@ import (
 // intact, the machine goes on from its file. If not, the file is set aside and the machine begins empty, so the node restores its
 // snapshot and applies its log.
 
-// fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no path of the server.
+// fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no
+// path of the server.
 type fileError struct {
 	text   string
 	causes []error

@@ -47,7 +47,10 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 		mvccwire.ErrCompacted:      {compact(3), txn(putB, everything(2))},
 		mvccwire.ErrFutureRevision: {compact(99), txn(putB, everything(69))},
 		mvccwire.ErrLeaseExists:    {grant(1)},
-		mvccwire.ErrLeaseNotFound:  {txn(putB, &pb.PutRequest{Key: a, Lease: 2}), mvccwire.Expire(1, 2), mvccwire.AppendInt(mvccwire.Expire(1, 1), ownfield.ExpireTerm, 2)},
+		mvccwire.ErrLeaseNotFound: {
+			txn(putB, &pb.PutRequest{Key: a, Lease: 2}), mvccwire.Expire(1, 2),
+			mvccwire.AppendInt(mvccwire.Expire(1, 1), ownfield.ExpireTerm, 2),
+		},
 		mvccwire.ErrKeyNotFound:    {txn(putB, &pb.DeleteRangeRequest{Key: a, RangeEnd: []byte{0}}, &pb.PutRequest{Key: a, IgnoreValue: true})},
 		mvccwire.ErrAnswerTooLarge: {txn(append([]proto.Message{putB}, slices.Repeat([]proto.Message{everything(0)}, 1024)...)...)},
 	} {

@@ -84,7 +84,8 @@ func readCampaign(message []byte) (campaignRequest, error) {
 	var blobs [etcdfield.CampaignRequestValue + 1][]byte
 	err := mvccwire.Decode(message, ints[:], blobs[:])
 	return campaignRequest{
-		name: blobs[etcdfield.CampaignRequestName], lease: ints[etcdfield.CampaignRequestLease], value: blobs[etcdfield.CampaignRequestValue],
+		name: blobs[etcdfield.CampaignRequestName], lease: ints[etcdfield.CampaignRequestLease],
+		value: blobs[etcdfield.CampaignRequestValue],
 	}, err
 }
 

@@ -61,7 +61,9 @@ func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	meter := &allowance{ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx)}
+	meter := &allowance{
+		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
+	}
 	if meter.hold == nil {
 		defer func() { meter.hold.Close() }()
 	}

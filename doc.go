@@ -40,4 +40,48 @@
 //
 // Package server opens a node that also has a status page, metrics and backups, and that the flotilla command can administer.
 // [Restore] makes a new cluster from a backup. Package integration/clustertest runs a cluster inside a test.
+//
+// # Files
+//
+// For those who read the source. A node's life:
+//
+//	config.go        Config and its defaults
+//	host.go          Host; the steps of Open and Close
+//	identity.go      founding a cluster, joining one, or recognising it again
+//	certificate.go   where the node's certificate comes from; its renewal and expiry
+//	splitbrain.go    noticing that a cluster was founded over an earlier one
+//	readiness.go     when the node serves, and when it is ready
+//	upgrade.go       telling which nodes are later than version 0.2
+//
+// Groups and machines:
+//
+//	machine.go       StateMachine and its kin; making a group's machine
+//	group.go         Group: proposals and queries, here or at another member
+//	leader.go        waiting for a leader, and working while this node is one
+//	condition.go     reads that avoid a sick replica
+//	monotonic.go     handles that read their own writes
+//	call.go          requests to a service of another node
+//	metadata.go      the machine of group 0
+//	keyspace.go      what is special about groups that are keyspaces
+//	etcdaddr.go      where other nodes serve etcd's API
+//	types.go         aliases and errors
+//
+// Administration, disks and repair:
+//
+//	admin.go         Admin
+//	steward.go       what the steward, which carries out placement, may do to this node
+//	closegroup.go    closing a group before it is deleted
+//	snapshots.go     the snapshot store and courier; Export
+//	restore.go       a new cluster from a backup
+//	restorenotes.go  remembering which snapshot a machine was restored from
+//	repair.go        damaged replicas, and directories that went back in time
+//	reopen.go        making a machine anew after a failure that may pass
+//	room.go          refusing and freeing when the disk is nearly full
+//
+// Reporting:
+//
+//	status.go        Status and Stats
+//	health.go        what is wrong with the node
+//	events.go        events, and the log lines made of them
+//	diskusage.go     the size of the data directory
 package flotilla

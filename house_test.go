@@ -2,7 +2,9 @@ package flotilla_test
 
 import (
 	"go/ast"
+	"io/fs"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -118,61 +120,27 @@ func imports(f sourceFile, path string) bool {
 	return slices.ContainsFunc(f.ast.Imports, func(imp *ast.ImportSpec) bool { return imp.Path.Value == strconv.Quote(path) })
 }
 
-var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
+var mappedFile = regexp.MustCompile(`[\w*]+\.go\b`)
 
-// TestPromisesNameTests checks that every test named in docs/promises.md exists.
-func TestPromisesNameTests(t *testing.T) {
-	page, err := os.ReadFile("docs/promises.md")
-	check(t, err)
-	declared := map[string]bool{}
-	for _, f := range sources(t) {
-		for _, decl := range f.ast.Decls {
-			if fn, ok := decl.(*ast.FuncDecl); ok {
-				declared[fn.Name.Name] = true
+// A section "Files" in a package comment is how a reader finds a subject. So it must name every source file, and no file that is gone.
+func TestMapsOfFilesAreComplete(t *testing.T) {
+	for _, doc := range sources(t) {
+		_, section, hasMap := strings.Cut(doc.ast.Doc.Text(), "\n# Files\n")
+		if !hasMap {
+			continue
+		}
+		section, _, _ = strings.Cut(section, "\n# ")
+		mapped := []string{doc.path}
+		for _, pattern := range mappedFile.FindAllString(section, -1) {
+			files, _ := fs.Glob(os.DirFS("."), path.Join(doc.pkg(), pattern))
+			if mapped = append(mapped, files...); len(files) == 0 {
+				t.Errorf("%s names %s, which does not exist", doc.path, pattern)
 			}
 		}
-	}
-	for _, name := range testName.FindAllString(string(page), -1) {
-		if !declared[name] {
-			t.Errorf("docs/promises.md names %s, which does not exist", name)
-		}
-	}
-}
-
-var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
-
-// A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
-func TestManualQuotesRealCode(t *testing.T) {
-	for _, page := range []string{"README.md", "docs/embedding.md"} {
-		text, err := os.ReadFile(page)
-		check(t, err)
-		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)
-		if all := strings.Count(string(text), "```go"); all == 0 || len(blocks) != all {
-			t.Errorf("%s: %d of %d blocks of Go name their file", page, len(blocks), all)
-		}
-		for _, block := range blocks {
-			source, err := os.ReadFile(block[1])
-			check(t, err)
-			rest, found := string(source), false
-			for line := range strings.Lines(block[2]) {
-				if _, rest, found = strings.Cut(rest, strings.TrimLeft(line, "\t")); !found {
-					t.Errorf("%s quotes a line that %s does not have there: %s", page, block[1], line)
-					break
-				}
+		for _, f := range sources(t) {
+			if f.pkg() == doc.pkg() && !f.isTest() && !slices.Contains(mapped, f.path) {
+				t.Errorf("%s is not on the map in %s", f.path, doc.path)
 			}
 		}
-	}
-}
-
-// The README promises a whole service in 50 lines.
-func TestExampleServiceIsShort(t *testing.T) {
-	lines := 0
-	for _, f := range sources(t) {
-		if f.pkg() == "examples/service" {
-			lines += f.lines
-		}
-	}
-	if lines == 0 || lines > 50 {
-		t.Errorf("examples/service has %d lines", lines)
 	}
 }

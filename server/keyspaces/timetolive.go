@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -52,17 +53,16 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request
 		return wire.AppendUint(nil, uint64(left)), nil
 	}
 	// The lease has just ended, its time does not run yet, or the queue has yet to hear of it.
-	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, 1, lease)))
+	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease)))
 	if err != nil {
 		return nil, err
 	}
 	answer, err := mvccwire.ReadAnswer(reply)
-	const fieldTTL = 3
-	var fields [fieldTTL + 1]int64
+	var fields [etcdfield.LeaseTimeToLiveResponseTTL + 1]int64
 	if err == nil {
 		err = mvccwire.Decode(answer.Message, fields[:], nil)
 	}
-	if fields[fieldTTL] < 0 {
+	if fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0 {
 		return wire.AppendUint(nil, 0), nil
 	}
 	return nil, err

@@ -33,7 +33,8 @@ func certCommand(sh *shell) *cli.Command {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
 					ca, cmdline.Text("node-id", "", "the node's `ID`"),
-					cmdline.Text("host", "", "`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
+					cmdline.Text("host", "",
+						"`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
 					cluster, validity, out, outputFlag(),
 				},
 				Action: cmdline.Action(sh.certNode),

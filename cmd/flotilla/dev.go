@@ -37,7 +37,8 @@ func devCommand(sh *shell) *cli.Command {
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
 			cmdline.Text("groups", "4", "`N` data groups"),
 			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
-			cmdline.Text("etcd-port", "", "node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
+			cmdline.Text("etcd-port", "",
+				"node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
 			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
 			cmdline.Text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
 			cmdline.Text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
@@ -82,7 +83,8 @@ type devCluster struct {
 	etcd         *devEtcd
 	control      *devControl
 
-	// Once the cluster is up, only the goroutine of live uses these. nodes are those that run, killed the ids of those that can be restarted.
+	// Once the cluster is up, only the goroutine of live uses these.
+	// nodes are those that run, and killed has the ids of those that can be restarted.
 	nodes  []*node
 	killed []int
 	screen liveScreen

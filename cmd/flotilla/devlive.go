@@ -31,8 +31,8 @@ func (d *devCluster) welcome(holder int) {
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
 	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
-	for _, name := range []string{cmdline.EnvName("config"), cmdline.EnvName("tls-dir"), cmdline.EnvName("etcd-endpoints"), cmdline.EnvName("endpoints")} {
-		if os.Getenv(name) != "" {
+	for _, flag := range []string{"config", "tls-dir", "etcd-endpoints", "endpoints"} {
+		if name := cmdline.EnvName(flag); os.Getenv(name) != "" {
 			where, suffix = name+" may lead to another cluster; for this one:", flags
 		}
 	}

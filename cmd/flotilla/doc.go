@@ -47,7 +47,7 @@
 //
 // # Adding a keyspace command
 //
-// A command that manages keyspaces, such as "keyspace quota", travels as a protocol.KeyspaceRequest:
+// A command that manages keyspaces, such as "keyspace quota", travels as a protocol.Keyspace:
 //
 //  1. client/protocol/keyspace.go: give the operation the next number. List that in docs/format.md.
 //  2. server/keyspace.go: add a case that calls the host. If it changes nothing, allow it to read-only certificates in

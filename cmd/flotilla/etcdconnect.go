@@ -49,8 +49,10 @@ const untilBegun = "how long to try to begin, a `DURATION`; after that it looks 
 func etcdClientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
 		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
-		cmdline.Text("etcd-endpoints", "", "etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
-		cmdline.Text("endpoints", "", "nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
+		cmdline.Text("etcd-endpoints", "",
+			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
+		cmdline.Text("endpoints", "",
+			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
 		cmdline.Text("etcd-port", strconv.Itoa(standardEtcdPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 		cmdline.Text("etcd-ca", "", "`FILE` with the authority of the certificate that nodes show if they run with --etcd-cert"),

@@ -34,7 +34,8 @@ func groupCommand(sh *shell) *cli.Command {
 				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
 				Flags: clientFlags(
 					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
-					cmdline.Text("voters", "", "`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
+					cmdline.Text("voters", "",
+						"`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
 				),
 				Action: cmdline.Action(sh.groupCreate),
 			},

@@ -38,7 +38,10 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
 				Flags: patientFlags(each, quota), Action: cmdline.Action(sh.keyspaceCreate),
 			},
-			{Name: "list", Usage: "list the keyspaces with size, quota and revision", Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceList)},
+			{
+				Name: "list", Usage: "list the keyspaces with size, quota and revision",
+				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceList),
+			},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
 				Flags:  patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion)),

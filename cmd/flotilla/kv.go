@@ -15,13 +15,20 @@ import (
 )
 
 func kvCommand(sh *shell) *cli.Command {
-	expect := cmdline.Text("expect-revision", "", "only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
+	expect := cmdline.Text("expect-revision", "",
+		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
 	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
 		Name: "kv", Usage: "write and read the keys of the plain store, which has no watches and shares no keys with keyspaces",
 		Subcommands: []*cli.Command{
-			{Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE", Flags: clientFlags(expect), Action: cmdline.Action(sh.kvPut)},
-			{Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY", Flags: clientFlags(consistency), Action: cmdline.Action(sh.kvGet)},
+			{
+				Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE",
+				Flags: clientFlags(expect), Action: cmdline.Action(sh.kvPut),
+			},
+			{
+				Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY",
+				Flags: clientFlags(consistency), Action: cmdline.Action(sh.kvGet),
+			},
 			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: clientFlags(expect), Action: cmdline.Action(sh.kvDel)},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",

@@ -21,13 +21,16 @@ import (
 func etcdFlags() []cli.Flag {
 	d := etcd.DefaultLimits()
 	return []cli.Flag{
-		cmdline.Text("etcd-listen", "", "TCP `HOST:PORT` that serves keyspaces over etcd's API; off loopback with TLS and client certificates"),
+		cmdline.Text("etcd-listen", "",
+			"TCP `HOST:PORT` that serves keyspaces over etcd's API; off loopback with TLS and client certificates"),
 		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
-		cmdline.Toggle("etcd-passwords", "use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
+		cmdline.Toggle("etcd-passwords",
+			"use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
 		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it anew"),
 		cmdline.Text("etcd-key", "", "`FILE` with the key of --etcd-cert"),
 		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
-		cmdline.Text("etcd-advertise", "", "`HOST:PORT` that etcd clients dial (default: --etcd-listen, with the node's host for a wildcard)"),
+		cmdline.Text("etcd-advertise", "",
+			"`HOST:PORT` that etcd clients dial (default: --etcd-listen, with the node's host for a wildcard)"),
 		cmdline.Text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
 		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
 		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
@@ -38,10 +41,12 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
 		cmdline.Text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
 		cmdline.Text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
-		cmdline.Text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(), "`DURATION` between progress notifications to an idle watch"),
+		cmdline.Text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(),
+			"`DURATION` between progress notifications to an idle watch"),
 		cmdline.Text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
 		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
-		cmdline.Text("etcd-auto-compaction-retention", "0", "`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; set it on every node"),
+		cmdline.Text("etcd-auto-compaction-retention", "0",
+			"`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; set it on every node"),
 	}
 }
 

@@ -52,6 +52,7 @@ func (s *Settings) Addresses(name string) []string {
 	return list
 }
 
+// CheckAddress returns an error unless a has the form HOST:PORT. It looks no name up.
 func CheckAddress(a string) error {
 	if scheme, _, isURL := strings.Cut(a, "://"); isURL {
 		return fmt.Errorf("%q is not HOST:PORT: leave out %s://", a, scheme)

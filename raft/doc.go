@@ -38,6 +38,7 @@
 // # Files
 //
 //	core.go         the state, New, Tick, changes of role
+//	config.go       Config; limits.go has the bounds, errors.go the errors, status.go Status
 //	ready.go        HasReady, Ready
 //	step.go         which message goes to which handler; terms
 //	follower.go     appends, heartbeats, votes given
@@ -50,6 +51,7 @@
 //	anew.go         a replica that returns empty under a former id
 //	change.go       changes of the membership
 //	transfer.go     leadership transfer
+//	unfit.go        a replica that avoids the leadership
 //	snapshot.go     followers that need a snapshot, and how it gets there
 //	install.go      receiving a snapshot
 //	compact.go      describing a snapshot, discarding the log

@@ -13,7 +13,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/quic-go/quic-go"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -23,7 +22,6 @@ import (
 	"flotilla/server"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
-	"flotilla/server/metrics"
 )
 
 // node is one running node with its listeners: what serve runs once and dev several times.
@@ -121,36 +119,25 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	// Connections of clients can come before there is a server; they are refused until then.
-	var clients atomic.Pointer[server.Server]
 	c := o.node
 	c.HTTPAddr, c.Logger, c.Version = n.httpAddr, log, versionInfo().Version
 	c.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 	c.Vet = kv.Vet
 	c.NoGoexit = true
-	c.RestrictedClients = true
-	c.ClientConn = func(conn *quic.Conn) {
-		if s := clients.Load(); s != nil {
-			s.ServeClientConn(conn)
-			return
-		}
-		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
-	}
 	if n.keyspaces, err = keyspaces.Open(&c, mvcc.Options{Logger: log, Memory: o.memory.bytes}); err != nil {
 		return err
 	}
-	if n.host, err = flotilla.Open(ctx, c); err != nil {
-		return errors.Join(err, n.keyspaces.Close())
-	}
-	n.keyspaces.Start(n.host)
-	n.keyspaces.AutoCompact(o.etcd.retention)
-	registry.MustRegister(metrics.New(n.host))
-	n.clients = server.New(n.host, server.Config{
+	service, err := server.Open(ctx, c, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
-		LeaderWait: 3 * c.ElectionTimeout, Keyspaces: n.keyspaces.Figures, Findings: n.findings,
+		Keyspaces: n.keyspaces.Figures, Findings: n.findings,
 	})
-	clients.Store(n.clients)
+	if err != nil {
+		return errors.Join(err, n.keyspaces.Close())
+	}
+	n.host, n.clients = service.Host, service.Server
+	n.keyspaces.Start(n.host)
+	n.keyspaces.AutoCompact(o.etcd.retention)
 	return nil
 }
 

@@ -15,6 +15,9 @@ const rateSeconds = 10
 // Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is meant for server.Config.Keyspaces.
 // It wakes no group and opens no file.
 func (n *Node) Figures() []protocol.KeyspaceStatus {
+	if !n.hosted.Load() { // server.Open answers clients before Start can be called
+		return nil
+	}
 	all := n.host.View().Keyspaces()
 	list := make([]protocol.KeyspaceStatus, len(all))
 	for i, named := range all {

@@ -83,3 +83,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A keyspace takes no puts; flotilla status names it. Delete keys and compact, or raise the quota.
+      - alert: FlotillaKeyspaceGrowthRefused
+        expr: max without (instance) (flotilla_keyspaces_growth_refused) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Disks are nearly full, so a keyspace takes no puts; flotilla status names both. Make room, or delete keys and compact.

@@ -116,7 +116,9 @@ tests:
       - {series: 'flotilla_keyspaces_fullest_ratio{cluster="good",instance="3"}', values: 0.7+0x30}
       - {series: 'flotilla_keyspaces_alarms{cluster="bad",instance="1"}', values: 1+0x30}
       - {series: 'flotilla_keyspaces_alarms{cluster="good",instance="3"}', values: 0+0x30}
+      - {series: 'flotilla_keyspaces_growth_refused{cluster="bad",instance="1"}', values: 1+0x30}
+      - {series: 'flotilla_keyspaces_growth_refused{cluster="good",instance="3"}', values: 0+0x30}
     promql_expr_test:
-      - expr: count by (cluster) (ALERTS{alertname=~"FlotillaKeyspace(Filling|Full)",alertstate="firing"})
+      - expr: count by (cluster) (ALERTS{alertname=~"FlotillaKeyspace(Filling|Full|GrowthRefused)",alertstate="firing"})
         eval_time: 30m
-        exp_samples: [{labels: '{cluster="bad"}', value: 2}]
+        exp_samples: [{labels: '{cluster="bad"}', value: 3}]

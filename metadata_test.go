@@ -73,8 +73,7 @@ func TestMetadataByAnotherWay(t *testing.T) {
 }
 
 // TestCatalogWithoutSpace: a node whose disk has no room for what group 0 agreed on keeps serving its data groups, says
-// nothing wrong and fences nothing; when there is room it is where the others are, without a restart (reliability.md,
-// ENOSPC).
+// nothing wrong and halts nothing; when there is room it is where the others are, without a restart.
 func TestCatalogWithoutSpace(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool

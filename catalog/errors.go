@@ -56,7 +56,7 @@ type FormatError struct {
 func (e *FormatError) Error() string {
 	if e.Found < e.Known {
 		return fmt.Sprintf("%s has format %d from before the first release, this version of flotilla reads format %d: "+
-			"start release 9afe1c3 on it once, which converts it", e.Path, e.Found, e.Known)
+			"start version 0.1 on it once, which converts it", e.Path, e.Found, e.Known)
 	}
 	return fmt.Sprintf("%s has format %d, this version of flotilla knows formats up to %d: start the newer version that wrote it, or a newer one",
 		e.Path, e.Found, e.Known)

@@ -11,7 +11,7 @@ import (
 )
 
 // TestNoSpaceHeals: without room every change is refused by name and nothing is attempted; what there is can be read, and
-// the same changes are taken when there is room (reliability.md, ENOSPC).
+// the same changes are taken when there is room.
 func TestNoSpaceHeals(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	free, fault := int64(1<<40), error(nil)

@@ -107,7 +107,7 @@ check_smoke() {
 	says '^hello$' $program kv get greeting -o raw "${client[@]}"
 }
 
-# by_replace, by_workspace and by_git are the commands of the README.
+# by_replace, by_workspace and by_git are the commands of docs/embedding.md.
 by_replace() { go mod edit -replace "flotilla=$root" && go mod tidy; }
 by_workspace() { go work init . "$root"; }
 by_git() {

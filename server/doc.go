@@ -24,7 +24,7 @@
 // A new method goes into catalog/steward/admin.go, whose Admin is that of the host. A new kind of change to the catalog needs a
 // Change in catalog/command.go. A shorthand in client/admin.go is optional.
 // List the command in docs/INTERFACES.md and its number in docs/format.md.
-// Commands that name a keyspace have a request of their own: see keyspace.go in these packages.
+// Commands that name a keyspace have a request of their own: see keyspace.go in these packages, and the recipe in cmd/flotilla/doc.go.
 //
 // The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.
 // A new operation or route is forbidden to restricted certificates until server/rights.go lists it.

@@ -34,6 +34,7 @@
 //	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
 //
 // The rest works on files (cert.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
+// version.go names the release, and latencies.go keeps the times that bench prints.
 //
 // # Adding a command
 //

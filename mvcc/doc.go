@@ -20,7 +20,7 @@
 //
 //  1. The file goes back to its last commit. That is the state after some whole batch, stored with that batch's index. A commit
 //     appends the tree's new nodes, syncs them, overwrites the older of two headers, and syncs again. Opening the file takes the
-//     newer header whose checksum is right, so a commit that was cut off counts entirely or not at all (internal/tree/file.go).
+//     newer header whose checksum is right, so a commit that was cut off counts entirely or not at all (mvcc/internal/tree/file.go).
 //  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds, or sooner once the keyspace has
 //     Options.FlushBytes of them. While the disk is full, they stay in memory for longer.
 //  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed only after its commit. So the

@@ -3,11 +3,12 @@
 //
 // A node has one Budget, each keyspace an Account in it, and each request a Hold on its keyspace's account.
 //
-// No account has a fixed size. It may grow until it holds as much as stays free, so one keyspace gets half of the budget, a second
-// one half of the rest, and something is always left for the next. Small holds may go further, so that a keyspace's large answers
+// No account has a fixed size. It may grow until it holds as much as is still free after that. So one keyspace gets half of the
+// budget, a second one half of the rest, and something is always left for the next. Small holds may go further, so that a keyspace's large answers
 // do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
 //
-// Hold.fits is that rule, and so decides whether a request gets memory now. What happens if it does not is the caller's choice:
+// Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
+// (Hold.takeNow). What happens otherwise is the caller's choice:
 // Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
 // request does which. docs/adr/0015-memory-budget.md gives the reasons.
 package budget

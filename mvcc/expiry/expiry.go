@@ -124,7 +124,7 @@ func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	}
 	if g := q.groups[id]; g != nil {
 		if term != 0 {
-			g.spare(now)
+			g.grantGrace(now)
 		}
 		q.schedule(id, g)
 	}
@@ -209,8 +209,8 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 	return due
 }
 
-// spare gives every lease its Grace.
-func (g *group) spare(now time.Duration) {
+// grantGrace gives every lease its Grace.
+func (g *group) grantGrace(now time.Duration) {
 	for _, l := range g.dueBy(now+Grace, len(g.leases)) {
 		g.set(l, min(fullTime(l, now), now+Grace))
 	}

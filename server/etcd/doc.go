@@ -32,8 +32,8 @@
 //
 // # Where a login is checked
 //
-// The password is checked once, by call.checkPassword (login.go), at the node that gets the Authenticate call. That node reads the
-// user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS key (token.go).
+// The password is checked by call.checkPassword (login.go), at the node that gets the Authenticate call or a scrape of /metrics.
+// That node reads the user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS key (token.go).
 //
 // The token is checked with each later call, by call.checkToken (login.go), which call.choose (choose.go) calls. Any node can verify
 // the signature. The result is a mvccwire.Caller, which goes to the keyspace with every command and query. A client certificate
@@ -46,7 +46,8 @@
 // # Who decides that a request waits for memory
 //
 // Each keyspace has an account in the node's memory budget. Hold.fits (internal/budget/budget.go) decides whether it gets more
-// memory now, and Hold.Take is where a request waits if not. Whether it waits at all depends on what the memory is for:
+// memory now, and Hold.Take is where a request waits if not; a large one also waits behind earlier ones of its keyspace.
+// Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.

@@ -2,8 +2,10 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	"flotilla"
 	"flotilla/internal/fair"
 )
 
@@ -63,4 +65,18 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	}
 	defer c.keyspace.scans.Release(1)
 	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
+}
+
+// readLatest is a linearizable read. A stranded replica can still answer if it has missed no write, so it gets a short try.
+func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
+	if c.stranded() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.server.cfg.ElectionTimeout/4)
+		defer cancel()
+	}
+	answer, err := c.keyspace.group.Query(ctx, query)
+	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Retryable() && c.stranded() {
+		return nil, c.whyStranded()
+	}
+	return answer, err
 }

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla"
 	"flotilla/epoch"
 	"flotilla/internal/pause"
 )
@@ -69,20 +68,6 @@ func (c *call) stranded() bool {
 		return false
 	}
 	return c.keyspace == nil || c.keyspace.group == nil || !c.keyspace.group.Condition().Serves()
-}
-
-// readLatest is a linearizable read. A stranded replica can still answer if it has missed no write, so it gets a short try.
-func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
-	if c.stranded() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.server.cfg.ElectionTimeout/4)
-		defer cancel()
-	}
-	answer, err := c.keyspace.group.Query(ctx, query)
-	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Retryable() && c.stranded() {
-		return nil, c.whyStranded()
-	}
-	return answer, err
 }
 
 // whyStranded is the error of a read or a stream at a stranded node.

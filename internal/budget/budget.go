@@ -4,8 +4,9 @@
 // A node has one Budget, each keyspace an Account in it, and each request a Hold on its keyspace's account.
 //
 // No account has a fixed size. It may grow until it holds as much as is still free after that. So one keyspace gets half of the
-// budget, a second one half of the rest, and something is always left for the next. Small holds may go further, so that a keyspace's large answers
-// do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
+// budget, a second one half of the rest, and something is always left for the next. Small holds may go further, so that a
+// keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
+// nothing.
 //
 // Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
 // (Hold.takeNow). What happens otherwise is the caller's choice:

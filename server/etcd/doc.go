@@ -10,7 +10,8 @@
 //
 //  1. Server.serveGRPC (grpc.go) or Server.serveJSON (gateway.go) finds the method. call.serve (call.go) chooses the keyspace and the
 //     caller, and applies the limits.
-//  2. The handler, call.kvPut (kv.go), checks the request with mvcc.Check. call.write (write.go) adds the caller and waits for a slot.
+//  2. The handler is call.kvPut (kv.go). Its call.serveOp checks the request with mvcc.Check, and call.write (write.go) adds the
+//     caller and waits for a slot.
 //  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have room, and calls flotilla.Group.Propose. A node that does
 //     not lead the keyspace forwards the command to the leader.
 //  4. The leader's worker appends it to the Raft log (worker.propose in raft/multiraft/turn.go), and each replica's node syncs it
@@ -33,7 +34,8 @@
 // # Where a login is checked
 //
 // The password is checked by call.checkPassword (login.go), at the node that gets the Authenticate call or a scrape of /metrics.
-// That node reads the user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS key (token.go).
+// That node reads the user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS
+// key (token.go).
 //
 // The token is checked with each later call, by call.checkToken (login.go), which call.choose (choose.go) calls. Any node can verify
 // the signature. The result is a mvccwire.Caller, which goes to the keyspace with every command and query. A client certificate
@@ -46,8 +48,8 @@
 // # Who decides that a request waits for memory
 //
 // Each keyspace has an account in the node's memory budget. Hold.fits (internal/budget/budget.go) decides whether it gets more
-// memory now, and Hold.Take is where a request waits if not; a large one also waits behind earlier ones of its keyspace.
-// Whether it waits at all depends on what the memory is for:
+// memory now, and Hold.Take (hold.go) is where a request waits if not; a large one also waits behind earlier ones of its
+// keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
@@ -121,7 +123,7 @@
 //	withdraw.go       taking back the claim of a request that has failed
 //	cluster.go        MemberList
 //	maintenance.go    Status, Alarm, Hash
-//	snapshot.go       Snapshot
+//	snapshot.go       Snapshot; the file is made in server/keyspaces/exportfile.go
 //
 // Monitoring:
 //

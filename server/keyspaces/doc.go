@@ -73,5 +73,5 @@
 //
 //	import.go         making a keyspace from one
 //	export.go         fetching one from a node with a replica
-//	files.go          making one at that node, and holding it until it is read
+//	exportfile.go     making one at that node, and holding it until it is read
 package keyspaces

@@ -1,10 +1,12 @@
 package flotilla_test
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,6 +57,21 @@ func TestOnlyAFounderMakesAnAuthority(t *testing.T) {
 		}
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the authority's directory: %v", err)
+		}
+	})
+}
+
+func TestFoundersWithDifferentAuthoritiesAreToldSo(t *testing.T) {
+	simulated(t, 2, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, cfg.Dir+"-ca" }
+		c.open(2)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		err := c.open(1).WaitReady(ctx)
+		for _, want := range []string{"same list and authority", "empty that node's data directory", "node 2: ", "not signed by this CA"} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("want %q in: %v", want, err)
+			}
 		}
 	})
 }

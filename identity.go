@@ -112,6 +112,9 @@ func (h *Host) bear(ctx context.Context) error {
 // foundingReminder is how often a newborn node logs which nodes it waits for.
 const foundingReminder = 5 * time.Second
 
+// correctFirstStart is the advice for nodes that were born with different lists or authorities, from which a cluster's id is derived.
+const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
+
 // HandleMessages keeps Raft messages from the engine while the node waits for listed nodes.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if !in.host.founding.Load() {
@@ -145,7 +148,7 @@ func (h *Host) awaitFounders() {
 		case <-look.C:
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.unmet(),
-				"next", "start them with the same list; to enter a cluster that has run before, join it instead")
+				"next", "start them with the same list and authority; "+correctFirstStart+"; to enter a cluster that has run before, join it instead")
 		case <-h.life.Done():
 			return
 		}

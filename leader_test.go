@@ -107,6 +107,19 @@ func TestProposeWaitRepeatsNothingThatMayBeApplied(t *testing.T) {
 	})
 }
 
+func TestAnUnknownOutcomeNamesItsGroup(t *testing.T) {
+	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
+		leader := c.Leader(1)
+		follower := c.Node(leader%3 + 1)
+		add(t, follower, 1, 1)
+		c.Partition(leader)
+		_, err := follower.Group(1).Propose(t.Context(), []byte("1"))
+		if e, ok := errors.AsType[*flotilla.Error](err); !ok || !e.Ambiguous() || e.Group != 1 {
+			t.Errorf("a command that was forwarded into a partition: %v", err)
+		}
+	})
+}
+
 func TestWaitsEndWithTheNode(t *testing.T) {
 	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Partition(1)

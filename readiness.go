@@ -107,7 +107,13 @@ func (h *Host) whyUnready() string {
 	case health.Disk != nil:
 		return health.Disk.Error()
 	case len(health.Awaited) > 0:
-		return fmt.Sprintf("the first start waits for nodes %v of the initial cluster, which need the same list and authority", health.Awaited)
+		why := fmt.Sprintf("the first start waits for nodes %v, which need the same list and authority (%s)", health.Awaited, correctFirstStart)
+		for _, p := range h.transport.Peers() {
+			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {
+				why += fmt.Sprintf("; node %d: %v", p.ID, p.LastError)
+			}
+		}
+		return why
 	case len(health.Rebuilding) > 0:
 		return fmt.Sprintf("its replicas of %d groups do not vote yet", len(health.Rebuilding))
 	}

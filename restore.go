@@ -8,7 +8,8 @@ import (
 )
 
 type (
-	// RestoreConfig names the archive, the new cluster and the node to restore.
+	// RestoreConfig names the archive, the new cluster and the node to restore. It needs Archive, Dir, NodeID, Nodes and a
+	// certificate or CADir. For all fields, run: go doc flotilla/catalog/restore Config.
 	RestoreConfig = restore.Config
 	// Restored describes the result of a Restore.
 	Restored = restore.Restored
@@ -23,7 +24,7 @@ var ErrUnfinished = restore.ErrUnfinished
 // archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
 // each node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
-	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir); err != nil {
+	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err
 	}
 	return restore.Run(ctx, cfg)

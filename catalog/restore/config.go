@@ -32,6 +32,8 @@ type Config struct {
 	// id.
 	TLS    *pki.Source
 	TLSDir string
+	// CADir replaces both, as in flotilla.Config. It is made if it does not exist, and all nodes need the same.
+	CADir string
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the same at each node. Default: the
 	// archive's plus EpochMargin.
 	Epoch epoch.Epoch
@@ -52,6 +54,7 @@ func (c *Config) Validate() error {
 	faults.If(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
 	faults.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
 	faults.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
+	faults.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
 	err := pki.ValidateCluster(c.Cluster)
 	faults.If(c.Cluster != "" && err != nil, "%v", err)
 	faults = append(faults, birth.CheckNodes(c.Nodes)...)
@@ -63,17 +66,27 @@ func (c *Config) Validate() error {
 
 // credentials are the node's, of the cluster called name.
 func (c *Config) credentials(name string) (*pki.Credentials, error) {
-	source := c.TLS
-	if source == nil {
-		var err error
-		if source, err = pki.OpenNode(cmp.Or(c.TLSDir, filepath.Join(c.Dir, "tls")), name, c.NodeID); err != nil {
-			return nil, err
-		}
+	source, err := c.source(name)
+	if err != nil {
+		return nil, err
 	}
 	if got, want := source.Current().Name, pki.NodeName(name, c.NodeID); got != want {
 		return nil, &birth.ConfigError{Text: fmt.Sprintf("the certificate names %s, this node is %s", got, want)}
 	}
 	return source.Current(), nil
+}
+
+func (c *Config) source(cluster string) (*pki.Source, error) {
+	switch {
+	case c.TLS != nil:
+		return c.TLS, nil
+	case c.CADir == "":
+		return pki.OpenNode(cmp.Or(c.TLSDir, filepath.Join(c.Dir, "tls")), cluster, c.NodeID)
+	}
+	if err := pki.EnsureCA(c.CADir, cluster); err != nil {
+		return nil, err
+	}
+	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
 }
 
 // above is the epoch that the new cluster begins with: more than last, the highest of the archive.

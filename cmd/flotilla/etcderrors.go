@@ -93,7 +93,7 @@ func allDistrusted(reasons []error) bool {
 
 // noNodeAnswers is the error of a call that had no effect. reasons has the last failure of each node that was tried.
 func (k *keyspaceClient) noNodeAnswers(reasons []error) error {
-	lines := []error{fmt.Errorf("no node has answered for keyspace %s", k.name)}
+	lines := []error{fmt.Errorf("no node could serve keyspace %s; the request has had no effect", k.name)}
 	for i, err := range reasons {
 		if err != nil {
 			lines = append(lines, fmt.Errorf("%s: %s", k.nodes[i].addr, etcdMessage(err)))

@@ -11,7 +11,6 @@ import (
 
 	"flotilla"
 	"flotilla/examples/counter"
-	"flotilla/quictransport/pki"
 	"flotilla/server"
 )
 
@@ -35,10 +34,8 @@ func main() {
 	// With several nodes, each runs Restore with the same file and list.
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(err)
-	certificate, err := pki.SelfIssued(caDir, "flotilla", 1)
-	must(err)
 	_, err = flotilla.Restore(ctx, flotilla.RestoreConfig{
-		Archive: file, Dir: filepath.Join(dir, "new"), NodeID: 1, TLS: certificate,
+		Archive: file, Dir: filepath.Join(dir, "new"), NodeID: 1, CADir: caDir,
 		Nodes: map[flotilla.NodeID]string{1: socket.LocalAddr().String()},
 	})
 	must(err)

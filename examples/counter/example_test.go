@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"log/slog"
 
 	"flotilla"
 	"flotilla/examples/counter"
@@ -13,7 +14,7 @@ import (
 func Example() {
 	run := func(ctx context.Context) error {
 		node, err := flotilla.Open(ctx, flotilla.Config{
-			NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: counter.New,
+			NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: counter.New, Logger: slog.Default(),
 			InitialCluster: map[flotilla.NodeID]string{1: "10.0.0.1:7400", 2: "10.0.0.2:7400", 3: "10.0.0.3:7400"},
 		})
 		if err != nil {
@@ -41,4 +42,3 @@ func Example() {
 		log.Fatal(err)
 	}
 }
-

@@ -52,6 +52,9 @@ func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source
 	}
 	s := &Source{reload: func() (*Credentials, error) {
 		ca, err := LoadCA(caDir)
+		if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMissing {
+			e.next = "the first founder of a cluster makes this directory: start that node first, and on another machine copy the directory from there"
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -208,7 +208,12 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 // endForward turns the transport's reply or error into the outcome of a forwarded request.
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
-		return Result{}, e.failed(typed(id, err, wire.CodeUnknownOutcome))
+		failure := typed(id, err, wire.CodeUnknownOutcome)
+		if failure.Group != id { // the transport knows no groups, and may give one error to many requests
+			named := *failure
+			named.Group, failure = id, &named
+		}
+		return Result{}, e.failed(failure)
 	}
 	res, err := readForwardReply(reply)
 	if err != nil {

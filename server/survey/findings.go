@@ -23,7 +23,7 @@ const NodeFailed = "node_failed"
 func Foreign(id wire.NodeID) protocol.Finding {
 	return protocol.Finding{
 		Level: protocol.LevelFault, Code: "node_foreign", Text: fmt.Sprintf("node %d runs, but belongs to another cluster", id),
-		Next: "after a restore, stop every node of the old cluster; at a first start, give all nodes the same list",
+		Next: "after a restore, stop every node of the old cluster; at a first start, give all nodes the same list and authority, and empty data directories",
 	}
 }
 

@@ -63,6 +63,34 @@ func TestSickLeaderHandsOver(t *testing.T) {
 	}
 }
 
+// If idleness counted as recovery, the node would take its leaderships back, be slow again, and hand them over, for ever.
+func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
+	for _, takes := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
+		inBubble(t, func(t *testing.T) {
+			c := newCluster(t, 3, wire.MetadataGroup, 1)
+			c.startAll()
+			defer c.killAll()
+			leader := c.leader(1)
+			sick := c.other(leader)
+			sick.log.hook(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
+			for range 200 {
+				_, _ = leader.engine.Propose(within(time.Second), 1, nil)
+				time.Sleep(100 * time.Millisecond)
+			}
+			for second := range 60 {
+				if !sick.engine.DiskSlow() {
+					t.Fatalf("writes take %v, and the disk counts as fast after %d idle seconds", takes, second)
+				}
+				time.Sleep(time.Second)
+			}
+			sick.log.hook(func([]wire.LogUpdate) error { return nil })
+			if time.Sleep(15 * time.Second); sick.engine.DiskSlow() {
+				t.Error("the disk is fast again and still counts as slow")
+			}
+		})
+	}
+}
+
 func TestHandOverFailsNoCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

@@ -89,7 +89,7 @@ func (e *Engine) Err() error {
 // timeouts until the score is back at zero.
 //
 // With the default timeouts, one write of 700 ms after another makes the log slow in about three seconds, and it stays so for eight
-// seconds after the last. A single write never does: beyond an election timeout it counts as a hang.
+// seconds after the last slow one. A single write never does: beyond an election timeout it counts as a hang.
 const (
 	slowShare     = 5
 	slowWeight    = 4
@@ -117,6 +117,14 @@ func (e *Engine) watchSlowness() {
 		e.emit(DiskSlow{})
 	case p.score == 0 && p.slow.Swap(false):
 		e.emit(DiskRecovered{})
+	}
+}
+
+// probeSlowDisk keeps a slow log busy, by having group 0 store its commit index again. An idle disk would otherwise pass for a fast
+// one. The node would get its leaderships back, be slow at their first writes, and hand them over again.
+func (w *worker) probeSlowDisk(g *group) {
+	if g.id == wire.MetadataGroup && g.ailment() == Slow && !w.e.log.inStore.Load() {
+		g.core.StoreCommit()
 	}
 }
 

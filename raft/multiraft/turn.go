@@ -72,6 +72,7 @@ func (w *worker) tick() {
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
 	w.heedCondition(g)
+	w.probeSlowDisk(g)
 	w.tickSleep(g)
 	g.core.Tick()
 	g.campaignEarly(g.core)

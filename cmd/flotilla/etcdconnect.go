@@ -73,9 +73,14 @@ func withKeyspace(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c
 	if err == nil && len(k.nodes) == 0 {
 		k.nodes, err = etcdNodesOfDev()
 	}
-	if err == nil && slices.ContainsFunc(k.nodes, func(n *etcdNode) bool { return !n.plain }) {
-		err = k.loadCertificates(s.Text("tls-dir"), s.Text("etcd-ca"))
-	}
+	switch dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca"); {
+	case err != nil:
+	case slices.ContainsFunc(k.nodes, func(n *etcdNode) bool { return !n.plain }):
+		err = k.loadCertificates(dir, caFile)
+	case s.Find("tls-dir").Origin == cmdline.FromFlag && k.name == "" || s.Find("etcd-ca").Origin == cmdline.FromFlag:
+		// A tenant's certificate would not choose its keyspace, and the write would go to the default one.
+		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
+			"these nodes are reached without TLS, so the certificates would be ignored")
 	if err != nil {
 		return err
 	}

@@ -3,13 +3,18 @@ package flotilla
 import (
 	"cmp"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"flotilla/catalog/birth"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 )
@@ -51,6 +56,18 @@ func (c *Config) hosts() (hosts []string) {
 		}
 	}
 	return hosts
+}
+
+// resetKey returns the secret with which a restarted node tells peers and clients at once that their connections are gone. It must
+// be the same at each start, which the key of a certificate from CADir is not.
+func (h *Host) resetKey() ([32]byte, error) {
+	if h.cfg.CADir == "" {
+		return birth.ResetKey(h.tls.Current())
+	}
+	secret, err := os.ReadFile(filepath.Join(h.cfg.CADir, pki.CAKeyFile))
+	mac := hmac.New(sha256.New, secret)
+	fmt.Fprint(mac, "reset key of ", h.tls.Current().Name)
+	return [32]byte(mac.Sum(nil)), err
 }
 
 // TLS returns the node's certificates. Call Reload on them when the files have changed.

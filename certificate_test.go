@@ -75,3 +75,19 @@ func TestFoundersWithDifferentAuthoritiesAreToldSo(t *testing.T) {
 		}
 	})
 }
+
+func TestResetKeyOutlivesASelfIssuedCertificate(t *testing.T) {
+	simulated(t, 2, func(t *testing.T, c *testCluster) {
+		withCADir(c)
+		key := func(node *flotilla.Host) [32]byte {
+			key, err := node.ResetKey()
+			check(t, err)
+			return key
+		}
+		first, other := key(c.open(1)), key(c.open(2))
+		c.close(1)
+		if again := key(c.open(1)); again != first || other == first {
+			t.Errorf("node 1 has %x, then %x; node 2 has %x", first, again, other)
+		}
+	})
+}

@@ -33,3 +33,6 @@ func (h *Host) CreateReplica(ctx context.Context, id GroupID) error {
 	g, _ := h.View().FindGroup(id)
 	return stewardHost{h}.Create(ctx, &g)
 }
+
+// ResetKey returns the secret of the node's stateless resets.
+func (h *Host) ResetKey() ([32]byte, error) { return h.resetKey() }

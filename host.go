@@ -301,7 +301,7 @@ func (h *Host) incarnate(context.Context) (err error) {
 
 func (h *Host) openTransport(context.Context) (err error) {
 	h.meta = &metadata{host: h}
-	resetKey, err := birth.ResetKey(h.tls.Current())
+	resetKey, err := h.resetKey()
 	if err != nil {
 		return err
 	}

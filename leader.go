@@ -44,7 +44,8 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 
 // WhileLeader calls work each time that this node becomes the group's leader, and cancels work's context within a heartbeat after
 // the node learns that it no longer is. work is called once for each term, so it usually loops until its context ends. The calls
-// do not overlap, and run in the caller's goroutine. WhileLeader returns when ctx ends or the node stops. It keeps no group awake.
+// do not overlap, and run in the caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails.
+// It keeps no group awake.
 //
 // This is not a lock. A leader that is cut off learns of it only after an election timeout or two, and a paused process later
 // still, so two nodes can be at work at once. If that would do harm, have work propose a command, and let the machine decide.
@@ -52,6 +53,7 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.host.life, cancel)()
+	defer context.AfterFunc(g.host.health, cancel)()
 	for served := Term(0); ctx.Err() == nil; _ = pause.For(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {
 			served = term
@@ -63,7 +65,7 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 // ledTerm returns the term in which this node leads the group, or 0 if it does not.
 func (g *Group) ledTerm() Term {
 	s, here := g.host.engine.GroupStatus(g.id)
-	if !here || s.Err != nil || s.Leader != g.host.identity.NodeID || g.host.Err() != nil {
+	if !here || s.Err != nil || s.Leader != g.host.identity.NodeID {
 		return 0
 	}
 	return s.Term

@@ -150,7 +150,7 @@ func TestWaitReadyReturnsTheFailure(t *testing.T) {
 	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
 		joined := c.Node(c.Join())
 		check(t, c.Node(c.Leader(0)).Admin().RemoveNode(t.Context(), joined.NodeID(), flotilla.Gently))
-		<-joined.Failed()
+		joined.Group(1).WhileLeader(t.Context(), func(ctx context.Context) { <-ctx.Done() }) // returns when the node fails
 		if err := joined.WaitReady(t.Context()); !errors.Is(err, flotilla.ErrRemoved) {
 			t.Errorf("a node that was removed: %v", err)
 		}

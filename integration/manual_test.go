@@ -13,6 +13,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -211,8 +212,9 @@ func (r *reader) command(ctx context.Context, words []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
 	cmd.Dir, cmd.SysProcAttr = r.dir, endWithParent
 	port := strconv.Itoa(r.port)
-	// A reader has a terminal, and so gets tables.
-	cmd.Env = append(os.Environ(), "TMPDIR="+r.dir, "FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT="+port, "FLOTILLA_ETCD_PORT="+port)
+	// The developer's own settings could name a real cluster. A reader has a terminal, and so gets tables.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "FLOTILLA_") })
+	cmd.Env = append(cmd.Env, "TMPDIR="+r.dir, "FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT="+port, "FLOTILLA_ETCD_PORT="+port)
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,10 +27,40 @@ type Service struct {
 	*flotilla.Host
 	// Server serves the node's clients.
 	Server *Server
+
+	registered *registrations
 }
 
-// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The node's metrics go to cfg.Registerer,
-// or into a registry of their own if cfg has neither that nor Metrics.
+// registrations is a Registerer that remembers its collectors, so that a node can be opened again with the same Registerer.
+type registrations struct {
+	prometheus.Registerer
+	collectors []prometheus.Collector
+	undone     sync.Once
+}
+
+func (r *registrations) Register(c prometheus.Collector) error {
+	err := r.Registerer.Register(c)
+	if err == nil {
+		r.collectors = append(r.collectors, c)
+	}
+	return err
+}
+
+func (r *registrations) MustRegister(collectors ...prometheus.Collector) {
+	r.Registerer.MustRegister(collectors...)
+	r.collectors = append(r.collectors, collectors...)
+}
+
+func (r *registrations) undo() {
+	r.undone.Do(func() {
+		for _, c := range r.collectors {
+			r.Unregister(c)
+		}
+	})
+}
+
+// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The node's metrics go to cfg.Registerer
+// until it is closed, or into a registry of their own if cfg has neither that nor Metrics.
 func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, error) {
 	// The node takes connections before there is a Server for them.
 	var serving atomic.Pointer[Server]
@@ -49,19 +80,22 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 		registry := prometheus.NewRegistry()
 		cfg.Registerer, cfg.Metrics = registry, registry
 	}
+	registered := &registrations{Registerer: cfg.Registerer}
 	if cfg.Registerer != nil {
+		cfg.Registerer = registered
 		if err := cfg.Registerer.Register(hostmetrics.New(host)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register the node's metrics: %w", err), host.Close(ctx))
 		}
 	}
 	cfg.Version.Version = cmp.Or(cfg.Version.Version, node.Version)
 	cfg.LeaderWait = cmp.Or(cfg.LeaderWait, 3*node.ElectionTimeout)
-	s := &Service{Host: host, Server: New(host, cfg)}
+	s := &Service{Host: host, Server: New(host, cfg), registered: registered}
 	serving.Store(s.Server)
 	return s, nil
 }
 
 // Handler returns the node's HTTP side: the status page, /v1/status, /livez, /readyz and /metrics. Mount it at "/", beside your own routes.
+// If the machines are those of package kv, it also reads and writes their keys. So off loopback, set Config.Token or ClientCerts.
 func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 
 // Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot restore`. It has every write that
@@ -99,10 +133,12 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 
 // Close stops the node as Host.Close does. The Server closes after it, so that the requests that the node finishes are answered.
 func (s *Service) Close(ctx context.Context) error {
+	defer s.registered.undo()
 	return errors.Join(s.Host.Close(ctx), s.Server.Close(ctx))
 }
 
 // Kill stops the node as Host.Kill does, and then the Server.
 func (s *Service) Kill() error {
+	defer s.registered.undo()
 	return errors.Join(s.Host.Kill(), s.Server.Close(context.Background()))
 }

@@ -53,7 +53,7 @@ func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source
 	s := &Source{reload: func() (*Credentials, error) {
 		ca, err := LoadCA(caDir)
 		if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMissing {
-			e.next = "the first founder of a cluster makes this directory: start that node first, and on another machine copy the directory from there"
+			e.next = "a founder makes this directory if it does not exist, and so does `flotilla cert init`; on other machines, copy it from there"
 		}
 		if err != nil {
 			return nil, err

@@ -81,6 +81,7 @@ func withKeyspace(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c
 		// A tenant's certificate would not choose its keyspace, and the write would go to the default one.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
 			"these nodes are reached without TLS, so the certificates would be ignored")
+	}
 	if err != nil {
 		return err
 	}

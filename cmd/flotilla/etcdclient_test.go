@@ -69,7 +69,8 @@ func (f *fakeEtcd) start(t *testing.T) (addr string) {
 	return l.Addr().String()
 }
 
-// runEtcd runs "flotilla etcd" with these words against the given ports.
+// runEtcd runs "flotilla etcd" with these words against the given ports. Its callers must not be parallel, because urfave/cli
+// keeps its help flag in a global variable.
 func runEtcd(words string, addrs ...string) (code int, output string) {
 	var out strings.Builder
 	line := "flotilla etcd " + words + " --timeout 1m --etcd-endpoints http://" + strings.Join(addrs, ",http://")
@@ -77,7 +78,6 @@ func runEtcd(words string, addrs ...string) (code int, output string) {
 }
 
 func TestWriteGoesToAnotherNodeOnlyIfItWasNotApplied(t *testing.T) {
-	t.Parallel()
 	for _, c := range []struct {
 		err          error
 		code, resent int
@@ -100,7 +100,6 @@ func TestWriteGoesToAnotherNodeOnlyIfItWasNotApplied(t *testing.T) {
 }
 
 func TestWritePassesOverASilentNode(t *testing.T) {
-	t.Parallel()
 	silent, working := listenOnLoopback(t), &fakeEtcd{}
 	if code, output := runEtcd("put k v", silent.Addr().String(), working.start(t)); code != exitOK || working.puts.Load() != 1 {
 		t.Errorf("exit %d after %d puts: %s", code, working.puts.Load(), output)
@@ -108,7 +107,6 @@ func TestWritePassesOverASilentNode(t *testing.T) {
 }
 
 func TestWatchResumesAfterWhatItHasSeen(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		seen []*pb.WatchResponse
 		want int64
@@ -126,7 +124,6 @@ func TestWatchResumesAfterWhatItHasSeen(t *testing.T) {
 }
 
 func TestWatchDoesNotResumeInAnotherKeyspace(t *testing.T) {
-	t.Parallel()
 	first, second := &fakeEtcd{clusterID: 1}, &fakeEtcd{clusterID: 2, responses: []*pb.WatchResponse{{Canceled: true}}}
 	if _, output := runEtcd("watch k", first.start(t), second.start(t)); !strings.Contains(output, `"code":"other_keyspace"`) {
 		t.Error(output)

@@ -123,7 +123,7 @@
 //	withdraw.go       taking back the claim of a request that has failed
 //	cluster.go        MemberList
 //	maintenance.go    Status, Alarm, Hash
-//	snapshot.go       Snapshot; the file is made in server/keyspaces/exportfile.go
+//	snapshot.go       Snapshot; the file is made by Node.makeFile in server/keyspaces
 //
 // Monitoring:
 //

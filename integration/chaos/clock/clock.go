@@ -1,0 +1,141 @@
+// Package clock makes the clocks of one Go process jump and drift while it runs. It needs Linux, but no root, and it never
+// touches the machine's clock.
+//
+// Go reads the time without libc and without a system call, so nothing can be put in between from outside at little cost.
+// Instead the program is built with Overlay, which patches the Go runtime to take offset and rate from a shared file. The
+// program's own source is unchanged. time.Now, timers, tickers and deadlines follow the file. What the kernel times does not,
+// such as TCP's retransmissions and the dates of files.
+//
+//	flag, err := clock.Overlay(ctx, dir) // then: go build FLAG ./cmd/server
+//	c, err := clock.New(filepath.Join(dir, "node1.clock"))
+//	cmd.Env = append(os.Environ(), c.Env())
+//	c.Jump(-time.Hour)
+package clock
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// variable names the shared file to a patched runtime. Without it, that has the machine's clocks.
+	variable = "FLOTILLA_CHAOS_CLOCK"
+	// million is the unit of a rate: the runtime reads the time in places where it must not use floating point.
+	million = 1_000_000
+
+	minRate, maxRate = 0.01, 100
+)
+
+// shared is the content of the file, in the machine's byte order. runtime.go.txt declares the same.
+//
+// When the machine's monotonic clock shows t nanoseconds, the process's is ahead by lead + (t-since) * excess / million. Its wall
+// clock is ahead by that plus jump. A change of rate moves since to the present, so the monotonic clock neither jumps nor goes back.
+// For that, a reader must not pair the old rate with a later t. So version is odd during a change, both sides read the
+// machine's clock between two accesses to it, and a reader that saw it odd or changed tries again.
+type shared struct {
+	version, since, lead, excess, jump atomic.Int64
+
+	processes atomic.Int64
+}
+
+// A Clock is the time of the processes that were started with its Env. It goes on while none runs, so a restarted node finds
+// its clock as wrong as before. Its methods may be called from any goroutine. After Close they have no effect.
+type Clock struct {
+	path string
+
+	mu struct {
+		sync.Mutex
+		mapping []byte
+		shared  *shared
+	}
+}
+
+// New creates the file of a clock that is right. The file must not exist, and should not be on a disk that gets faults.
+func New(path string) (*Clock, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("create a clock: %w", err)
+	}
+	defer file.Close()
+	const size = int(unsafe.Sizeof(shared{}))
+	if _, err := file.Write(make([]byte, size)); err != nil {
+		return nil, fmt.Errorf("create a clock: %w", err)
+	}
+	c := &Clock{path: path}
+	if c.mu.mapping, err = unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+		return nil, fmt.Errorf("map the clock %s: %w", path, err)
+	}
+	c.mu.shared = (*shared)(unsafe.Pointer(&c.mu.mapping[0]))
+	return c, nil
+}
+
+// Env returns the entry for the environment of a process that is to have this clock.
+func (c *Clock) Env() string { return variable + "=" + c.path }
+
+// Processes counts the processes that have started with this clock. A program that was built without Overlay ignores the clock,
+// and is not counted.
+func (c *Clock) Processes() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return int(c.mu.shared.processes.Load())
+}
+
+// Jump moves the wall clock forwards, or backwards if by is negative. As on a real machine, the monotonic clock stays.
+func (c *Clock) Jump(by time.Duration) {
+	c.change(func(s *shared) { s.jump.Add(int64(by)) })
+}
+
+// Drift makes both clocks run at rate times the machine's speed from now on. The rate is from 0.01 to 100.
+func (c *Clock) Drift(rate float64) error {
+	if !(rate >= minRate && rate <= maxRate) {
+		return fmt.Errorf("a clock's rate must be from %v to %v, not %v", minRate, maxRate, rate)
+	}
+	c.change(func(s *shared) { s.excess.Store(int64(math.Round((rate - 1) * million))) })
+	return nil
+}
+
+// Heal gives both clocks the machine's speed, and sets the wall clock right. That is a jump too.
+func (c *Clock) Heal() {
+	c.change(func(s *shared) {
+		s.excess.Store(0)
+		s.jump.Store(-s.lead.Load())
+	})
+}
+
+// change brings lead up to the present and applies edit, while readers wait.
+func (c *Clock) change(edit func(*shared)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.mu.shared
+	s.version.Add(1)
+	defer s.version.Add(1)
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // fails only for an unknown clock
+	passed, excess := now.Nano()-s.since.Swap(now.Nano()), s.excess.Load()
+	s.lead.Add(passed/million*excess + passed%million*excess/million)
+	edit(s)
+}
+
+// Close lets go of the file and leaves it in place. Running processes keep the clock as it is.
+func (c *Clock) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	mapping := c.mu.mapping
+	if mapping == nil {
+		return nil
+	}
+	c.mu.mapping, c.mu.shared = nil, new(shared)
+	return unix.Munmap(mapping)
+}

@@ -1,0 +1,79 @@
+package clock
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+//go:embed runtime.go.txt
+var addition string
+
+// Each patch replaces a text that must occur once in a file of package runtime. So a release of Go that has moved one gives an
+// error, and not a clock that is half patched.
+var patches = []struct{ file, old, new string }{
+	{"proc.go", "\tgoenvs()\n", "\tgoenvs()\n\tchaosAttach()\n"},
+	{"time_nofake.go", "\treturn nanotime1()\n", "\treturn chaosNanotime()\n"},
+	{"time.go", "\treturn time_now()\n", "\treturn chaosNow()\n"},
+	{"netpoll_epoll.go", "\tvar waitms int32\n", "\tdelay = chaosSleep(delay)\n\tvar waitms int32\n"},
+}
+
+// Overlay writes patched copies of a few files of the Go runtime into dir, and returns the flag with which "go build" uses them.
+// The first such build compiles every package anew. Later ones use the build cache, whatever dir is.
+func Overlay(ctx context.Context, dir string) (flag string, err error) {
+	out, err := exec.CommandContext(ctx, "go", "env", "-json", "GOROOT", "GOMODCACHE", "GOVERSION").Output()
+	var env struct{ GOROOT, GOMODCACHE, GOVERSION string }
+	if err == nil {
+		err = json.Unmarshal(out, &env)
+	}
+	if err != nil {
+		return "", fmt.Errorf("ask the program go for its runtime: %w", err)
+	}
+	if env.GOMODCACHE != "" && strings.HasPrefix(env.GOROOT, env.GOMODCACHE+string(filepath.Separator)) {
+		return "", fmt.Errorf("go allows no overlay on a toolchain that it has downloaded; install %s itself", env.GOVERSION)
+	}
+	if flag, err = writeOverlay(filepath.Join(env.GOROOT, "src", "runtime"), dir); err != nil {
+		return "", fmt.Errorf("patch the clocks of %s: %w", env.GOVERSION, err)
+	}
+	return flag, nil
+}
+
+func writeOverlay(runtime, dir string) (flag string, err error) {
+	files := map[string]string{"chaosclock.go": addition}
+	for _, p := range patches {
+		source, err := os.ReadFile(filepath.Join(runtime, p.file))
+		if err != nil {
+			return "", err
+		}
+		if n := strings.Count(string(source), p.old); n != 1 {
+			return "", fmt.Errorf("runtime/%s has %q %d times instead of once", p.file, p.old, n)
+		}
+		files[p.file] = strings.Replace(string(source), p.old, p.new, 1)
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return "", err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	replace := map[string]string{}
+	for name, text := range files {
+		// The suffix keeps go from taking the copies for a package, if dir is inside a module.
+		patched := filepath.Join(dir, name+".txt")
+		if err := os.WriteFile(patched, []byte(text), 0o644); err != nil {
+			return "", err
+		}
+		replace[filepath.Join(runtime, name)] = patched
+	}
+	index, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "overlay.json")
+	return "-overlay=" + path, os.WriteFile(path, index, 0o644)
+}

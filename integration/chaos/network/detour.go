@@ -1,0 +1,168 @@
+package network
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	deviceName = "detour"
+	// deviceQueue is how many packets wait in the kernel while this process has no processor. More are lost.
+	deviceQueue = 8192
+	// maxHeld bounds the delayed packets to 24 MiB. More are lost, as in a router whose buffer is full.
+	maxHeld = 16384
+	// ipHeader is the least size of an IPv4 header. Its last eight bytes are the source and the destination.
+	ipHeader = 20
+)
+
+// The detour reads the packets of faulty links from a TUN device, and writes back those that are to arrive. The device announces
+// no offloads, so the kernel cuts batches of TCP and UDP into packets of the wire's size before they come here.
+type detour struct {
+	device     *os.File
+	injections atomic.Pointer[[]*injection]
+
+	seen, dropped, delayed, duplicated atomic.Uint64
+
+	// The goroutine of run owns these. Others may read failure once done is closed.
+	random  *rand.Rand
+	held    []heldPacket // by due, and in the order of arrival where that is equal
+	failure error
+	done    chan struct{}
+}
+
+type heldPacket struct {
+	due   time.Time
+	bytes []byte
+}
+
+func openDevice() (*os.File, error) {
+	request, err := unix.NewIfreq(deviceName)
+	if err != nil {
+		return nil, err
+	}
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
+	}
+	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
+		return nil, errors.Join(fmt.Errorf("make a TUN device: %w", err), unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), deviceName), nil
+}
+
+func startDetour(device *os.File, seed uint64) *detour {
+	d := &detour{device: device, random: rand.New(rand.NewPCG(seed, 0)), done: make(chan struct{})}
+	d.injections.Store(new([]*injection))
+	go func() {
+		defer close(d.done)
+		d.failure = d.run()
+	}()
+	return d
+}
+
+// err reports whether the detour has stopped. From then on, every fault is a cut.
+func (d *detour) err() error {
+	select {
+	case <-d.done:
+		return fmt.Errorf("pass on the packets of faulty links: %w", d.failure)
+	default:
+		return nil
+	}
+}
+
+func (d *detour) stop() error {
+	err := d.device.Close()
+	<-d.done
+	return err
+}
+
+func (d *detour) run() error {
+	buffer := make([]byte, 1<<16)
+	for {
+		if err := d.device.SetReadDeadline(d.release(time.Now())); err != nil {
+			return err
+		}
+		n, err := d.device.Read(buffer)
+		if err == nil {
+			d.receive(buffer[:n], time.Now())
+		} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+	}
+}
+
+// release sends the packets that are due. It returns when the next one is, or the zero time.
+func (d *detour) release(now time.Time) time.Time {
+	for len(d.held) > 0 {
+		if d.held[0].due.After(now) {
+			return d.held[0].due
+		}
+		d.send(d.held[0].bytes)
+		d.held[0] = heldPacket{}
+		d.held = d.held[1:]
+	}
+	return time.Time{}
+}
+
+func (d *detour) send(packet []byte) {
+	if _, err := d.device.Write(packet); err != nil {
+		d.dropped.Add(1)
+	}
+}
+
+func (d *detour) receive(packet []byte, now time.Time) {
+	if len(packet) < ipHeader || packet[0]>>4 != 4 {
+		return // the kernel's own IPv6 on a new device
+	}
+	d.seen.Add(1)
+	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
+	copies, delay := d.fate(link, len(packet), now)
+	switch {
+	case copies == 0 || delay > 0 && len(d.held) >= maxHeld:
+		d.dropped.Add(1)
+		return
+	case copies > 1:
+		d.duplicated.Add(1)
+	}
+	if delay == 0 {
+		for range copies {
+			d.send(packet)
+		}
+		return
+	}
+	d.delayed.Add(1)
+	held := heldPacket{due: now.Add(delay), bytes: bytes.Clone(packet)}
+	at := sort.Search(len(d.held), func(i int) bool { return d.held[i].due.After(held.due) })
+	for range copies {
+		d.held = slices.Insert(d.held, at, held)
+	}
+}
+
+// fate draws how often a packet arrives, and how late.
+func (d *detour) fate(link Link, size int, now time.Time) (copies int, delay time.Duration) {
+	copies = 1
+	for _, i := range *d.injections.Load() {
+		if !i.actsOn(link, now) {
+			continue
+		}
+		if i.Cut || i.MTU > 0 && size > i.MTU || d.random.Float64() < i.Loss {
+			return 0, 0
+		}
+		if d.random.Float64() < i.Duplicate {
+			copies++
+		}
+		delay += i.Delay + time.Duration(d.random.Float64()*float64(i.Jitter))
+	}
+	return copies, delay
+}

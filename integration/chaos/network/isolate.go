@@ -1,0 +1,174 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// An isolated program is three processes of one executable:
+//
+//   - The outer one is what the user started. It stays in the machine's namespaces.
+//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all that is in them, and their mounts and
+//     devices go. It ends when the worker or the outer process does, and meanwhile collects orphans.
+//   - The worker returns from Isolate and does the program's work.
+//
+// roleVariable tells the last two which they are.
+const roleVariable = "FLOTILLA_CHAOS_ROLE"
+
+// The keeper reads this descriptor. Only the outer process holds its other end, so the read returns when that has gone.
+const lifeline = 3
+
+// exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1) uses the same.
+const exitBroken = 125
+
+var passedSignals = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2}
+
+// Isolation says whether this process has namespaces of its own. The zero value has none.
+type Isolation struct {
+	inside bool
+	why    error
+}
+
+// Err returns nil inside the namespaces, and otherwise the reason why there are none.
+func (i Isolation) Err() error {
+	if i.inside || i.why != nil {
+		return i.why
+	}
+	return errors.New("the program has not asked for namespaces")
+}
+
+// Isolate runs the program again, with the same arguments, in network, mount and pid namespaces of its own, and returns there.
+// Call it before anything that must happen only once. The calling process passes signals on, and exits with the program's code,
+// or with 128 plus the number of the signal that ended it. However either ends, every process and mount inside ends too.
+//
+// Inside there is no standard input and no route to the outside, so download modules before.
+// If the namespaces cannot be made, Isolate returns in the calling process, and Err says why.
+func Isolate() Isolation {
+	switch role := os.Getenv(roleVariable); {
+	case role == "worker" && os.Getppid() == 1:
+		_ = os.Unsetenv(roleVariable)
+		return Isolation{inside: true}
+	case role == "keeper" && os.Getpid() == 1:
+		code, err := keep()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "set up the namespaces:", err)
+			code = exitBroken
+		}
+		os.Exit(code)
+	case os.Geteuid() != 0:
+		return Isolation{why: errors.New("namespaces need root")}
+	}
+	code, err := runKeeper()
+	if err != nil {
+		return Isolation{why: fmt.Errorf("make namespaces, which needs CAP_SYS_ADMIN: %w", err)}
+	}
+	os.Exit(code)
+	panic("unreachable")
+}
+
+// runKeeper is the life of the outer process. It returns an error only if nothing was started.
+func runKeeper() (code int, err error) {
+	theirs, ours, err := os.Pipe()
+	if err != nil {
+		return 0, err
+	}
+	defer theirs.Close()
+	defer ours.Close()
+	keeper := again("keeper")
+	keeper.ExtraFiles = []*os.File{theirs}
+	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and the nodes would get it too.
+	keeper.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Setpgid: true}
+	if err := startWithSignals(keeper); err != nil {
+		return 0, err
+	}
+	if _ = keeper.Wait(); keeper.ProcessState == nil {
+		return exitBroken, nil
+	}
+	return exitCode(keeper.ProcessState.Sys().(syscall.WaitStatus)), nil
+}
+
+// keep is the life of the keeper.
+func keep() (code int, err error) {
+	unix.CloseOnExec(lifeline)
+	go func() {
+		_, _ = io.Copy(io.Discard, os.NewFile(lifeline, "lifeline"))
+		os.Exit(128 + int(unix.SIGKILL))
+	}()
+	// A new mount namespace still shares mounts with the old one, until they are made private.
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return 0, fmt.Errorf("make the mounts private: %w", err)
+	}
+	if err := unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
+		return 0, fmt.Errorf("mount /proc: %w", err)
+	}
+	if err := raiseLoopback(); err != nil {
+		return 0, fmt.Errorf("bring up the loopback device: %w", err)
+	}
+	worker := again("worker")
+	if err := startWithSignals(worker); err != nil {
+		return 0, err
+	}
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, 0, nil)
+		if pid == worker.Process.Pid {
+			return exitCode(status), nil
+		}
+		if err != nil && err != unix.EINTR {
+			return 0, fmt.Errorf("wait for the worker: %w", err)
+		}
+	}
+}
+
+// again prepares this program to run in another role.
+func again(role string) *exec.Cmd {
+	return &exec.Cmd{
+		Path: "/proc/self/exe", Args: os.Args, Env: append(os.Environ(), roleVariable+"="+role),
+		Stdout: os.Stdout, Stderr: os.Stderr,
+	}
+}
+
+// startWithSignals starts cmd, and passes signals on to it for the rest of this process's life.
+func startWithSignals(cmd *exec.Cmd) error {
+	signals := make(chan os.Signal, len(passedSignals))
+	signal.Notify(signals, passedSignals...)
+	if err := cmd.Start(); err != nil {
+		signal.Stop(signals)
+		return err
+	}
+	go func() {
+		for s := range signals {
+			_ = cmd.Process.Signal(s)
+		}
+	}()
+	return nil
+}
+
+func exitCode(status syscall.WaitStatus) int {
+	if status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return status.ExitStatus()
+}
+
+// raiseLoopback does without ip(8), because loopback addresses are what is left if that is missing.
+func raiseLoopback() error {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	request, err := unix.NewIfreq("lo")
+	if err != nil {
+		return err
+	}
+	request.SetUint16(unix.IFF_UP | unix.IFF_LOOPBACK)
+	return unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, request)
+}

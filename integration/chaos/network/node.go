@@ -1,0 +1,75 @@
+package network
+
+import (
+	"bytes"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+const threadNamespace = "/proc/thread-self/ns/net"
+
+// A Node is a place in the network. It outlives the processes that are started there.
+type Node struct {
+	addr      netip.Addr
+	namespace *os.File // nil on loopback
+}
+
+// Addr returns the address at which clients and other nodes reach the node. No other node shares its ports.
+func (n *Node) Addr() netip.Addr { return n.addr }
+
+// Start is cmd.Start in the node's network namespace. No wrapper lies between, so cmd.Process is the program itself.
+func (n *Node) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
+
+// Do calls f in the node's network namespace. The sockets that f opens stay there. Goroutines that it starts are not there.
+func (n *Node) Do(f func() error) error {
+	if n.namespace == nil {
+		return f()
+	}
+	return elsewhere(func() error { return unix.Setns(int(n.namespace.Fd()), unix.CLONE_NEWNET) }, f)
+}
+
+// newNamespace makes a network namespace, which lasts while the file is open or a process is in it.
+func newNamespace() (namespace *os.File, err error) {
+	err = elsewhere(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() (err error) {
+		namespace, err = os.Open(threadNamespace)
+		return err
+	})
+	return namespace, err
+}
+
+// elsewhere calls f on a thread that move has put into another network namespace. The thread then returns and lives on,
+// because a child with Pdeathsig dies with the thread that started it.
+func elsewhere(move, f func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	home, err := os.Open(threadNamespace)
+	if err != nil {
+		return err
+	}
+	defer home.Close()
+	if err := move(); err != nil {
+		return fmt.Errorf("enter a node's network namespace: %w", err)
+	}
+	defer func() {
+		if err := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); err != nil {
+			panic(fmt.Errorf("return from a node's network namespace: %w", err))
+		}
+	}()
+	return f()
+}
+
+// ip runs commands of ip(8) in the calling thread's network namespace, up to the first that fails.
+func ip(commands ...string) error {
+	cmd := exec.Command("ip", "-batch", "-")
+	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("ip %q: %w: %s", commands, err, bytes.TrimSpace(out))
+	}
+	return nil
+}

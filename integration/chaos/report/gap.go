@@ -1,0 +1,116 @@
+package report
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// MinGap is the shortest gap. Anything shorter shows only as latency.
+const MinGap = 200 * time.Millisecond
+
+const (
+	// retryPause is the longest that a client is taken to pause after a failure. After a longer pause the load has stopped.
+	retryPause = 2 * time.Second
+	// aftermath is how long after its end a fault can still start a gap, as when a node that comes back takes over a group.
+	aftermath = 2 * time.Second
+)
+
+// A Gap is a stretch in which a group was under load and acknowledged no write. It starts at the last acknowledgement, or, if no
+// write was waiting then, with the first write that had to wait.
+type Gap struct {
+	Group      string
+	Start, End time.Duration
+	Open       bool // the load stopped before a write was acknowledged, so the group may have been out for longer
+
+	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began during it. If there are none,
+	// they are those that had ended up to two seconds before. A gap may have no cause.
+	Causes []int
+}
+
+// Length returns how long the gap lasted.
+func (g Gap) Length() time.Duration { return g.End - g.Start }
+
+// Gaps returns the gaps of all groups, by their start.
+func (r Run) Gaps() []Gap {
+	gaps := r.Samples.gaps()
+	slices.SortFunc(gaps, func(a, b Gap) int { return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Group, b.Group)) })
+	for i, g := range gaps {
+		if gaps[i].Causes = r.faultsDuring(span{g.Start, g.End}); gaps[i].Causes == nil {
+			gaps[i].Causes = r.faultsDuring(span{g.Start - aftermath, g.Start})
+		}
+	}
+	return gaps
+}
+
+func (r Run) faultsDuring(s span) (indexes []int) {
+	for i, f := range r.Faults {
+		if f.Start < s.to && f.end() >= s.from {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+func (f Fault) end() time.Duration { return max(f.Start, f.End) }
+
+func (s *Samples) gaps() (gaps []Gap) {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for group, w := range s.groups {
+		slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
+		waits := w.waits
+		for _, silence := range w.silences() {
+			for len(waits) > 0 && waits[0].to <= silence.from {
+				waits = waits[1:]
+			}
+			for _, s := range underLoad(silence, waits) {
+				if s.to-s.from >= MinGap {
+					gaps = append(gaps, Gap{Group: group, Start: s.from, End: s.to, Open: s.to != silence.to})
+				}
+			}
+		}
+	}
+	return gaps
+}
+
+// silences returns the stretches of at least MinGap without an acknowledgement. The last has no end.
+func (w *writes) silences() (silences []span) {
+	const never = 1 << 62
+	var last time.Duration
+	for _, slot := range w.acks {
+		if slot == (span{}) {
+			continue
+		}
+		if slot.from-last >= MinGap {
+			silences = append(silences, span{last, slot.from})
+		}
+		last = slot.to
+	}
+	return append(silences, span{last, never})
+}
+
+// underLoad returns the parts of a silence in which a client waited, or paused before its next try. waits are sorted by start.
+func underLoad(silence span, waits []span) (parts []span) {
+	for _, w := range waits {
+		if w.from >= silence.to {
+			break
+		}
+		if w.to <= silence.from {
+			continue
+		}
+		w = span{max(w.from, silence.from), min(w.to, silence.to)}
+		if n := len(parts); n > 0 && w.from <= parts[n-1].to+retryPause {
+			parts[n-1].to = max(parts[n-1].to, w.to)
+		} else {
+			parts = append(parts, w)
+		}
+	}
+	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+retryPause {
+		parts[n-1].to = silence.to
+	}
+	return parts
+}

@@ -1,0 +1,109 @@
+package disk
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+)
+
+// Kind is a kind of file in a data directory. docs/format.md describes them all.
+type Kind string
+
+// The kinds of files. None includes files that are being built or were set aside.
+const (
+	Log      Kind = "log"      // log/g-NNNNNN.db
+	Journal  Kind = "journal"  // log/g-NNNNNN.journal
+	Catalog  Kind = "catalog"  // catalog.db
+	Keyspace Kind = "keyspace" // keyspaces/GROUP.tree
+	Snapshot Kind = "snapshot" // snap/GROUP/INDEX-TERM.snap
+	Small    Kind = "small"    // starts, restores, addresses, etcd-peers
+)
+
+// Kinds returns all kinds of files.
+func Kinds() []Kind { return []Kind{Log, Journal, Catalog, Keyspace, Snapshot, Small} }
+
+// kinds says how to know a file of each kind, and how to find its bytes in use.
+var kinds = map[Kind]struct {
+	path  *regexp.Regexp
+	inUse func(f io.ReaderAt, size int64) []span // nil if all bytes are
+}{
+	Log:      {regexp.MustCompile(`(^|/)log/g-\d+\.db$`), inUseOfBolt},
+	Journal:  {regexp.MustCompile(`(^|/)log/g-\d+\.journal$`), inUseOfJournal},
+	Catalog:  {regexp.MustCompile(`(^|/)catalog\.db$`), inUseOfBolt},
+	Keyspace: {regexp.MustCompile(`(^|/)keyspaces/\d+\.tree$`), inUseOfTree},
+	Snapshot: {regexp.MustCompile(`(^|/)snap/\d+/\d+-\d+\.snap$`), nil},
+	Small:    {regexp.MustCompile(`(^|/)(starts|restores|addresses|etcd-peers)$`), nil},
+}
+
+// harm damages the byte at an offset of f, and says how.
+type harm func(f medium, at, size int64, rng *rand.Rand) (string, error)
+
+func (d *Disk) damage(kind Kind, do harm) (string, error) {
+	rules, ok := kinds[kind]
+	if !ok {
+		return "", fmt.Errorf("unknown kind of file %q; there are %v", kind, Kinds())
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	paths, err := d.store.list()
+	if err != nil {
+		return "", fmt.Errorf("list disk %s: %w", d.dir, err)
+	}
+	paths = slices.DeleteFunc(paths, func(p string) bool { return !rules.path.MatchString(p) })
+	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
+	for _, path := range paths {
+		words := ""
+		err := d.store.edit(path, func(f medium, size int64) (err error) {
+			if size > 0 {
+				at, aim := aimAt(f, size, rules.inUse, d.rng)
+				words, err = do(f, at, size, d.rng)
+				words = fmt.Sprintf("%s: %s (%s)", path, words, aim)
+			}
+			return err
+		})
+		switch {
+		case gone(err): // the running process has removed it
+		case err != nil:
+			return "", fmt.Errorf("damage %s: %w", path, err)
+		case words != "":
+			return words, nil
+		}
+	}
+	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)
+}
+
+// aimAt chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.
+func aimAt(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, rng *rand.Rand) (at int64, aim string) {
+	if inUse == nil {
+		return rng.Int64N(size), "in use"
+	}
+	spans, total := inUse(f, size), int64(0)
+	for _, s := range spans {
+		total += s.length
+	}
+	if total == 0 {
+		return rng.Int64N(size), "perhaps not in use"
+	}
+	at = rng.Int64N(total)
+	for at >= spans[0].length {
+		at, spans = at-spans[0].length, spans[1:]
+	}
+	return spans[0].offset + at, "in use"
+}
+
+func flip(f medium, at, size int64, rng *rand.Rand) (string, error) {
+	var b [1]byte
+	if _, err := f.ReadAt(b[:], at); err != nil {
+		return "", err
+	}
+	bit := rng.IntN(8)
+	b[0] ^= 1 << bit
+	_, err := f.WriteAt(b[:], at)
+	return fmt.Sprintf("flipped bit %d of byte %d of %d", bit, at, size), err
+}
+
+func cut(f medium, at, size int64, _ *rand.Rand) (string, error) {
+	return fmt.Sprintf("cut from %d to %d bytes", size, at), f.Truncate(at)
+}

@@ -1,0 +1,205 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"time"
+)
+
+// Capacity is the size of a mounted disk in bytes. Only what is written takes memory.
+const Capacity = 4 << 30
+
+var (
+	// ErrNoFUSE is wrapped by the error of Mount on a machine that cannot mount, and returned for a fault that a plain disk lacks.
+	ErrNoFUSE = errors.New("power cuts and slow, hung, full or failing disks are left out, because they need root and /dev/fuse")
+	// ErrNoFile is wrapped by the error of Flip and Cut if the disk has no file of the kind with anything in it.
+	ErrNoFile = errors.New("no such file to damage")
+)
+
+// Calls is a set of the kinds of calls that Fail can fail.
+type Calls uint8
+
+// The kinds of calls.
+const (
+	Reads  Calls = 1 << iota // of a file's bytes, also through a mapping
+	Writes                   // of bytes, sizes and names
+	Syncs                    // of files and directories
+)
+
+// Stats tell whether a fault has met any call. The counts run from Mount on. A plain disk has only zeros.
+type Stats struct {
+	Reads, Writes, Syncs int64 // calls that reached the disk; the kernel's cache answers most reads
+	Delayed, Hung        int64 // calls that Slow and Hang held up
+	Failed, Refused      int64 // calls that got EIO from Fail, and ENOSPC
+	UsedBytes            int64
+}
+
+// Disk is one node's disk. A data directory may be Dir itself or lie below it. The methods are safe for concurrent use.
+// Slow, Hang, Fill and Fail add to each other and last until Heal, also through PowerCut and Wipe.
+type Disk struct {
+	dir   string
+	store store
+	mount *mount // nil for a plain disk
+
+	mu  sync.Mutex // makes the calls that use rng or change files take turns
+	rng *rand.Rand
+}
+
+// store is where a Disk keeps its files: a volume or a plain directory. Paths are relative to the disk's root.
+type store interface {
+	// list returns the regular files that are not empty, always in the same order.
+	list() ([]string, error)
+	// edit lets change work on a file. Its changes are durable, and no fault applies to it.
+	edit(path string, change func(f medium, size int64) error) error
+	wipe() error
+	copyTo(dir string) error
+}
+
+// medium is a file as the disk itself sees it.
+type medium interface {
+	io.ReaderAt
+	io.WriterAt
+	Truncate(size int64) error
+}
+
+// Mount makes dir if it is missing, and mounts an empty disk there. The seed decides all that the faults choose.
+// If this process cannot mount, the error wraps ErrNoFUSE and gives the reason.
+func Mount(dir string, seed uint64) (*Disk, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	m, err := newMount(dir, seed)
+	if err != nil {
+		return nil, err
+	}
+	return &Disk{dir: dir, store: m, mount: m, rng: rand.New(rand.NewPCG(seed, 0))}, nil
+}
+
+// Plain makes dir if it is missing, and returns it as a disk. PowerCut, Slow, Hang, Fill and Fail return ErrNoFUSE there.
+func Plain(dir string, seed uint64) (*Disk, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	return &Disk{dir: dir, store: plain(dir), rng: rand.New(rand.NewPCG(seed, 0))}, nil
+}
+
+// Dir returns the root of the disk.
+func (d *Disk) Dir() string { return d.dir }
+
+// Mounted reports whether the disk came from Mount, and so has every fault.
+func (d *Disk) Mounted() bool { return d.mount != nil }
+
+// PowerCut forgets a part of what was not synced, and says in words how much. Kill the process first and wait for its end: files that
+// are still open are dead afterwards. The comment of the type volume has the model.
+func (d *Disk) PowerCut() (string, error) {
+	if d.mount == nil {
+		return "", ErrNoFUSE
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mount.powerCut(d.rng)
+}
+
+// Slow delays each write and each sync.
+func (d *Disk) Slow(delay time.Duration) error {
+	return d.set(func(f *faults) { f.delay = delay })
+}
+
+// Hang blocks writes, syncs and the reads that miss the kernel's cache. A process that is killed meanwhile still dies, and its blocked
+// calls have no effect. To tell that, the disk reads /proc, which must be that of this process's PID namespace.
+func (d *Disk) Hang() error {
+	d.mu.Lock() // a call that is emptying the kernel's cache must not meet a hung one
+	defer d.mu.Unlock()
+	return d.set(func(f *faults) { f.hung = true })
+}
+
+// Fill takes all free space but leave bytes, as another program would. Statfs says so, and growth beyond it gets ENOSPC.
+// Overwriting still works, and the space of deleted files can be used again.
+func (d *Disk) Fill(leave int64) error {
+	if d.mount == nil {
+		return ErrNoFUSE
+	}
+	d.mount.volume.fill(leave)
+	return nil
+}
+
+// Fail answers all calls of these kinds with EIO. A failed write changes nothing. A failed sync of a file loses about half of the pages
+// that it was about, and no later sync brings them back. As on Linux, the kernel's cache may go on showing them, also to the next
+// process. For Reads that cache is emptied, so a process that touches a mapped file gets SIGBUS.
+func (d *Disk) Fail(calls Calls) error {
+	if err := d.set(func(f *faults) { f.failing |= calls }); err != nil || calls&Reads == 0 {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mount.dropPages(d.mount.volume.known()...)
+}
+
+// Heal ends Slow, Hang, Fill and Fail. Blocked calls go on. Damage stays.
+func (d *Disk) Heal() {
+	if d.mount == nil {
+		return
+	}
+	d.mount.gate.set(func(f *faults) { *f = faults{} })
+	d.mount.volume.fill(Capacity)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_ = d.mount.dropPages() // fails only once the disk is unmounted, and then nothing is cached
+}
+
+// Flip inverts one bit in a file of the kind, and says in words which, beginning with the file's path below Dir. It aims at bytes
+// that are in use. The process may be running, and reads the wrong bit from then on. Errors: ErrNoFile.
+func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(kind, flip) }
+
+// Cut shortens a file of the kind so that bytes in use are lost, and is otherwise like Flip. A running process that has mapped the file
+// gets SIGBUS or zeros when it touches the lost part.
+func (d *Disk) Cut(kind Kind) (string, error) { return d.damage(kind, cut) }
+
+// Wipe empties the disk for good. The process must have ended.
+func (d *Disk) Wipe() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.store.wipe()
+}
+
+// CopyTo copies all files, synced or not, into dir, which it makes. No fault applies to it. The copy of a mounted disk shows one
+// moment even if the process runs. That of a plain disk does so only if the process has ended.
+func (d *Disk) CopyTo(dir string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.store.copyTo(dir); err != nil {
+		return fmt.Errorf("copy disk %s: %w", d.dir, err)
+	}
+	return nil
+}
+
+// Stats returns the counts so far.
+func (d *Disk) Stats() Stats {
+	if d.mount == nil {
+		return Stats{}
+	}
+	stats := d.mount.gate.counts()
+	stats.UsedBytes, stats.Refused = d.mount.volume.usage()
+	return stats
+}
+
+// Close unmounts the disk, whose files are then gone. Calls of a process that still uses it fail. A plain disk keeps its files.
+func (d *Disk) Close() error {
+	if d.mount == nil {
+		return nil
+	}
+	d.Heal()
+	return d.mount.close()
+}
+
+func (d *Disk) set(change func(*faults)) error {
+	if d.mount == nil {
+		return ErrNoFUSE
+	}
+	d.mount.gate.set(change)
+	return nil
+}

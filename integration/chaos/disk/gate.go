@@ -1,0 +1,136 @@
+package disk
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// deathPoll is how often a waiting call looks whether its thread was killed, once the kernel has told of a signal.
+const deathPoll = 20 * time.Millisecond
+
+// faults are those that act on calls. The zero value is a healthy disk.
+type faults struct {
+	delay   time.Duration
+	hung    bool
+	failing Calls
+}
+
+// gate is passed by each call before it reaches the volume. A call waits here without any lock, so the others go on.
+type gate struct {
+	mu      sync.Mutex
+	faults  faults
+	changed chan struct{} // closed and replaced when the faults change
+	stats   Stats
+}
+
+func newGate() *gate { return &gate{changed: make(chan struct{})} }
+
+func (g *gate) set(change func(*faults)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	change(&g.faults)
+	close(g.changed)
+	g.changed = make(chan struct{})
+}
+
+func (g *gate) now() (faults, <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.faults, g.changed
+}
+
+func (g *gate) counts() Stats {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.stats
+}
+
+func (g *gate) count(counter *int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	*counter++
+}
+
+// pass holds a call of a thread for as long as the faults say. It returns EIO if the call is to fail, and EINTR if the thread was
+// killed meanwhile. The kernel closes signalled when the thread gets a signal.
+func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscall.Errno {
+	switch call {
+	case Reads:
+		g.count(&g.stats.Reads)
+	case Writes:
+		g.count(&g.stats.Writes)
+	case Syncs:
+		g.count(&g.stats.Syncs)
+	}
+	f, _ := g.now()
+	if f.hung || f.delay > 0 && call != Reads {
+		if f.hung {
+			g.count(&g.stats.Hung)
+		} else {
+			g.count(&g.stats.Delayed)
+		}
+		if !g.wait(call, thread, signalled) {
+			return syscall.EINTR
+		}
+		f, _ = g.now()
+	}
+	if f.failing&call != 0 {
+		g.count(&g.stats.Failed)
+		return syscall.EIO
+	}
+	return 0
+}
+
+// wait returns true when the call may go on, and false if its thread was killed.
+//
+// A killed thread cannot end before its call is answered. The kernel tells only of the first signal and not which it was, and Go sends
+// its threads harmless ones all the time. A real disk ignores those. So after the first signal, the call keeps looking for SIGKILL.
+func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
+	began := time.Now()
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		f, changed := g.now()
+		pause := time.Hour
+		if !f.hung {
+			if pause = f.delay - time.Since(began); pause <= 0 || call == Reads {
+				return true
+			}
+		}
+		if signalled == nil {
+			if killed(thread) {
+				return false
+			}
+			pause = min(pause, deathPoll)
+		}
+		timer.Reset(pause)
+		select {
+		case <-changed:
+		case <-timer.C:
+		case <-signalled:
+			signalled = nil
+		}
+	}
+}
+
+// killed reports whether SIGKILL is pending for a thread. The kernel sets it for all threads of a process that ends, for any reason.
+// A thread that cannot be found counts as killed, so that nothing waits for ever.
+func killed(thread uint32) bool {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread))
+	if err != nil {
+		return true
+	}
+	for line := range strings.Lines(string(status)) {
+		if name, value, _ := strings.Cut(line, ":"); name == "SigPnd" || name == "ShdPnd" {
+			if mask, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64); mask&(1<<(syscall.SIGKILL-1)) != 0 {
+				return true
+			}
+		}
+	}
+	return false
+}

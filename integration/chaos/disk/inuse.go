@@ -1,0 +1,149 @@
+package disk
+
+import (
+	"encoding/binary"
+	"io"
+	"maps"
+	"slices"
+)
+
+// Most bytes of flotilla's large files are free pages, padding or superseded, and damage there shows nothing. The functions here find
+// the others. They do not use flotilla's readers, since a file may be damaged already or be changing: they take what makes sense.
+
+// span is a run of bytes in a file.
+type span struct{ offset, length int64 }
+
+// maxVisits bounds the walk through a tree, which in a damaged file may have cycles.
+const maxVisits = 1 << 14
+
+// bytesAt returns nil unless the whole span is in the file.
+func bytesAt(f io.ReaderAt, size int64, s span) []byte {
+	if s.offset < 0 || s.length <= 0 || s.offset > size || s.length > size-s.offset {
+		return nil
+	}
+	b := make([]byte, s.length)
+	if n, _ := f.ReadAt(b, s.offset); n < len(b) {
+		return nil
+	}
+	return b
+}
+
+// The layout of bbolt's pages, from its package internal/common. Integers are in the machine's order.
+const (
+	boltHeader  = 16 // id:8 flags:2 count:2 overflow:4
+	boltElement = 16 // of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4 value-length:4
+	boltBranch  = 1  // flags of a page
+	boltLeaf    = 2
+	boltBucket  = 1 // flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it is inline
+	// Offsets in a meta page.
+	boltPageSize, boltRoot, boltTransaction, boltMetaEnd = 24, 32, 64, 80
+)
+
+// inUseOfBolt returns the keys and values that the later meta page leads to. Those of an inline bucket count with its page.
+func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
+	order := binary.NativeEndian
+	meta := bytesAt(f, size, span{0, boltMetaEnd})
+	if meta == nil {
+		return nil
+	}
+	unit := int64(order.Uint32(meta[boltPageSize:]))
+	if other := bytesAt(f, size, span{unit, boltMetaEnd}); other != nil &&
+		order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
+		meta = other
+	}
+	queue := []uint64{order.Uint64(meta[boltRoot:])}
+	for i := 0; i < min(len(queue), maxVisits); i++ {
+		start := int64(queue[i]) * unit
+		header := bytesAt(f, size, span{start, boltHeader})
+		if header == nil {
+			continue
+		}
+		flags, at := order.Uint16(header[8:]), start+boltHeader
+		for e := range slices.Chunk(bytesAt(f, size, span{at, int64(order.Uint16(header[10:])) * boltElement}), boltElement) {
+			key, keyLength, valueLength := at+int64(order.Uint32(e[4:])), int64(order.Uint32(e[8:])), int64(order.Uint32(e[12:]))
+			at += boltElement
+			if flags == boltBranch && len(queue) < maxVisits {
+				queue = append(queue, order.Uint64(e[8:]))
+			}
+			if flags != boltLeaf || key+keyLength+valueLength > size {
+				continue
+			}
+			if order.Uint32(e)&boltBucket == 0 {
+				spans = append(spans, span{key, keyLength + valueLength})
+			} else if root := bytesAt(f, size, span{key + keyLength, 8}); root != nil && order.Uint64(root) != 0 {
+				queue = append(queue, order.Uint64(root))
+			} else if skip := int64(16 + boltHeader); valueLength > skip { // the bucket's header and its page's
+				spans = append(spans, span{key + keyLength + skip, valueLength - skip})
+			}
+		}
+	}
+	return spans
+}
+
+const (
+	// journalData is the bytes of a blob in a sector of the journal. Then come sequence:8 blob-length:4 check:4.
+	journalData = 496
+	// journalRecords is how many of the latest records count as in use. Earlier ones are more likely to be in the log's file too.
+	journalRecords = 4
+)
+
+// inUseOfJournal returns the blobs of the latest records, without their padding.
+func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
+	records, seen := map[uint64][]span{}, map[uint64]int64{}
+	for at := int64(0); at+sectorSize <= size; at += sectorSize {
+		stamp := bytesAt(f, size, span{at + journalData, 12})
+		if stamp == nil {
+			break
+		}
+		sequence, length := binary.BigEndian.Uint64(stamp), int64(binary.BigEndian.Uint32(stamp[8:]))
+		if left := length - seen[sequence]; sequence != 0 && left > 0 {
+			records[sequence] = append(records[sequence], span{at, min(left, journalData)})
+			seen[sequence] += journalData
+		}
+	}
+	sequences := slices.Sorted(maps.Keys(records))
+	for _, sequence := range sequences[max(len(sequences)-journalRecords, 0):] {
+		spans = append(spans, records[sequence]...)
+	}
+	return spans
+}
+
+// The layout of a keyspace's file.
+const (
+	treeHeader           = 4096
+	treeCommit, treeRoot = 9, 17 // offsets in a header
+	treeRef              = 16    // offset:8 length:4 CRC:4
+	treeOffsets          = 3     // where a node's offsets begin, after level:1 count:2
+)
+
+// inUseOfTree returns the nodes that the later header leads to.
+func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
+	order := binary.BigEndian
+	headers := bytesAt(f, size, span{0, 2 * treeHeader})
+	if headers == nil {
+		return nil
+	}
+	if order.Uint64(headers[treeHeader+treeCommit:]) > order.Uint64(headers[treeCommit:]) {
+		headers = headers[treeHeader:]
+	}
+	follow := func(ref []byte) {
+		s := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
+		if s.offset >= 2*treeHeader && s.length > treeOffsets && s.length <= size-s.offset && len(spans) < maxVisits {
+			spans = append(spans, s)
+		}
+	}
+	follow(headers[treeRoot:])
+	for i := 0; i < len(spans); i++ {
+		if level := bytesAt(f, size, span{spans[i].offset, 1}); level == nil || level[0] == 0 {
+			continue
+		}
+		branch := bytesAt(f, size, spans[i])
+		// An entry ends where the next begins, and its last bytes are the child's ref.
+		for e := 1; treeOffsets+4*e+4 <= len(branch) && e <= int(order.Uint16(branch[1:])); e++ {
+			if end := int(order.Uint32(branch[treeOffsets+4*e:])); end >= treeRef && end <= len(branch) {
+				follow(branch[end-treeRef:])
+			}
+		}
+	}
+	return spans
+}

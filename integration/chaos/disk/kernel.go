@@ -1,0 +1,255 @@
+package disk
+
+import (
+	"maps"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// cacheTime is how long the kernel may keep names and attributes. The mount tells it of every change that it did not make itself.
+const cacheTime = time.Hour
+
+// ungated marks a call that no fault holds up or fails.
+const ungated Calls = 0
+
+// kernel answers FUSE's requests from a volume. The kernel caches pages for reading, but hands each write on at once.
+// So the volume knows all that was written, also by a process that was killed.
+type kernel struct {
+	fuse.RawFileSystem // refuses all that is not below
+	volume             *volume
+	gate               *gate
+
+	// listings has the entries of each open directory as they were when reading began. The volume's lock guards both fields.
+	listings   map[uint64][]fuse.DirEntry
+	lastHandle uint64
+}
+
+// on passes the gate, and runs do on the request's node with the volume locked.
+func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do func(*node) syscall.Errno) fuse.Status {
+	if call != ungated {
+		if errno := k.gate.pass(call, h.Pid, cancel); errno != 0 {
+			return fuse.Status(errno)
+		}
+	}
+	k.volume.mu.Lock()
+	defer k.volume.mu.Unlock()
+	n := k.volume.nodes[h.NodeId]
+	if n == nil { // from before a power cut
+		return fuse.Status(syscall.ESTALE)
+	}
+	return fuse.Status(do(n))
+}
+
+func attributes(n *node) fuse.Attr {
+	a := fuse.Attr{
+		Ino: n.id, Size: uint64(n.size), Blocks: uint64(n.space() / 512), Blksize: pageSize, Mode: n.mode, Nlink: n.links,
+		Owner: fuse.Owner{Uid: n.uid, Gid: n.gid},
+	}
+	a.SetTimes(&n.modified, &n.modified, &n.modified)
+	return a
+}
+
+// introduce hands the kernel a reference to n, which Forget takes back.
+func (k *kernel) introduce(n *node, out *fuse.EntryOut) {
+	n.lookups++
+	k.volume.nodes[n.id] = n
+	out.NodeId, out.Attr = n.id, attributes(n)
+	out.SetEntryTimeout(cacheTime)
+	out.SetAttrTimeout(cacheTime)
+}
+
+func (k *kernel) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	return k.on(cancel, h, ungated, func(dir *node) syscall.Errno {
+		n := dir.entries[name]
+		if n == nil {
+			return syscall.ENOENT
+		}
+		k.introduce(n, out)
+		return 0
+	})
+}
+
+func (k *kernel) Forget(id, lookups uint64) {
+	k.on(nil, &fuse.InHeader{NodeId: id}, ungated, func(n *node) syscall.Errno {
+		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 && id != rootID {
+			delete(k.volume.nodes, id)
+			k.volume.release(n)
+		}
+		return 0
+	})
+}
+
+func (k *kernel) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
+		out.Attr = attributes(n)
+		out.SetTimeout(cacheTime)
+		return 0
+	})
+}
+
+func (k *kernel) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	return k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
+		if size, ok := in.GetSize(); ok {
+			k.volume.truncate(n, int64(size))
+		}
+		if mode, ok := in.GetMode(); ok {
+			n.mode = n.mode&syscall.S_IFMT | mode
+		}
+		if uid, ok := in.GetUID(); ok {
+			n.uid = uid
+		}
+		if gid, ok := in.GetGID(); ok {
+			n.gid = gid
+		}
+		if at, ok := in.GetMTime(); ok {
+			n.modified = at
+		}
+		out.Attr = attributes(n)
+		out.SetTimeout(cacheTime)
+		return 0
+	})
+}
+
+func (k *kernel) create(cancel <-chan struct{}, h *fuse.InHeader, name string, mode uint32, out *fuse.EntryOut) fuse.Status {
+	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno {
+		n, errno := k.volume.create(dir, name, mode)
+		if errno == 0 {
+			n.uid, n.gid = h.Uid, h.Gid
+			k.introduce(n, out)
+		}
+		return errno
+	})
+}
+
+func (k *kernel) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
+	return k.create(cancel, &in.InHeader, name, syscall.S_IFREG|in.Mode&0o7777, &out.EntryOut)
+}
+
+func (k *kernel) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+	return k.create(cancel, &in.InHeader, name, syscall.S_IFDIR|in.Mode&0o7777, out)
+}
+
+func (k *kernel) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
+		n := k.volume.nodes[in.Oldnodeid]
+		if n == nil {
+			return syscall.ESTALE
+		}
+		errno := k.volume.link(dir, name, n)
+		if errno == 0 {
+			k.introduce(n, out)
+		}
+		return errno
+	})
+}
+
+func (k *kernel) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno { return k.volume.remove(dir, name) })
+}
+
+func (k *kernel) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	return k.Unlink(cancel, h, name)
+}
+
+func (k *kernel) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
+	if in.Flags&^unix.RENAME_NOREPLACE != 0 { // the kernel enforces that one itself
+		return fuse.EINVAL
+	}
+	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
+		newDir := k.volume.nodes[in.Newdir]
+		if newDir == nil {
+			return syscall.ESTALE
+		}
+		return k.volume.rename(dir, name, newDir, newName)
+	})
+}
+
+func (k *kernel) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
+	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno { return 0 })
+}
+
+// Flush is asked at each close, until it answers ENOSYS once.
+func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
+
+func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+	length := 0
+	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
+		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset)) // a short answer tells of the end
+		n.evicted(int64(in.Offset), length)
+		return 0
+	})
+	return fuse.ReadResultData(buf[:length]), status
+}
+
+func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	status := k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno { return k.volume.write(n, data, int64(in.Offset)) })
+	if !status.Ok() {
+		return 0, status
+	}
+	return uint32(len(data)), status
+}
+
+func (k *kernel) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	errno := k.gate.pass(Syncs, in.Pid, cancel)
+	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
+		switch errno {
+		case 0:
+			k.volume.sync(n)
+		case syscall.EIO:
+			n.failSync(k.volume.rng)
+		}
+		return errno
+	})
+}
+
+func (k *kernel) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	return k.Fsync(cancel, in)
+}
+
+func (k *kernel) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno {
+		k.lastHandle++
+		out.Fh = k.lastHandle
+		return 0
+	})
+}
+
+func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	return k.on(cancel, &in.InHeader, ungated, func(dir *node) syscall.Errno {
+		listing := k.listings[in.Fh]
+		if in.Offset == 0 {
+			listing = nil
+			for i, name := range slices.Sorted(maps.Keys(dir.entries)) {
+				n := dir.entries[name]
+				listing = append(listing, fuse.DirEntry{Name: name, Ino: n.id, Mode: n.mode, Off: uint64(i + 1)})
+			}
+			k.listings[in.Fh] = listing
+		}
+		for _, entry := range listing[min(in.Offset, uint64(len(listing))):] {
+			if !out.AddDirEntry(entry) {
+				break
+			}
+		}
+		return 0
+	})
+}
+
+func (k *kernel) ReleaseDir(in *fuse.ReleaseIn) {
+	k.volume.mu.Lock()
+	defer k.volume.mu.Unlock()
+	delete(k.listings, in.Fh)
+}
+
+func (k *kernel) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
+	return k.on(cancel, h, ungated, func(*node) syscall.Errno {
+		free := uint64(k.volume.free() / pageSize)
+		*out = fuse.StatfsOut{Blocks: Capacity / pageSize, Bfree: free, Bavail: free, Bsize: pageSize, Frsize: pageSize, NameLen: 255}
+		return 0
+	})
+}

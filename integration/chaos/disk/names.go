@@ -1,0 +1,92 @@
+package disk
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// A change of names becomes durable by itself once it is this old, or once this many later ones wait. A real file system commits
+// sooner. Without a limit, a directory that nobody syncs would hold all its deleted files in memory.
+const (
+	maxChangeAge = time.Minute
+	maxChanges   = 256
+)
+
+// binding gives one name in a directory to another node. A nil node stands for no such name.
+type binding struct {
+	dir           *node
+	name          string
+	before, after *node
+}
+
+func (b binding) set(n *node) {
+	if n == nil {
+		delete(b.dir.entries, b.name)
+	} else {
+		b.dir.entries[b.name] = n
+	}
+}
+
+// meets reports whether two bindings are about one name or one node.
+func (b binding) meets(other binding) bool {
+	shared := func(n *node) bool { return n != nil && (n == other.before || n == other.after) }
+	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
+}
+
+// change is one call that changed names. It survives a power cut whole or not at all.
+type change struct {
+	bindings []binding
+	// ordered is set for a call that could cut files off the tree if it survived alone: it removes or renames a directory, or moves
+	// a file to another one.
+	ordered bool
+	at      time.Time
+}
+
+// needs reports whether c can be durable only if the earlier change is too.
+func (c change) needs(earlier change) bool {
+	return c.ordered || slices.ContainsFunc(c.bindings, func(b binding) bool { return slices.ContainsFunc(earlier.bindings, b.meets) })
+}
+
+// changes are the changes of names that are not durable yet, the oldest first. The directories already show them.
+type changes []change
+
+func (cs *changes) add(c change) {
+	*cs = append(*cs, c)
+	for len(*cs) > maxChanges || c.at.Sub((*cs)[0].at) > maxChangeAge {
+		*cs = slices.Delete(*cs, 0, 1)
+	}
+}
+
+// sync makes the changes in dir durable, and those that they need.
+func (cs *changes) sync(dir *node) {
+	var durable, left changes
+	for _, c := range slices.Backward(*cs) {
+		if slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir }) ||
+			slices.ContainsFunc(durable, func(later change) bool { return later.needs(c) }) {
+			durable = append(durable, c)
+		} else {
+			left = append(left, c)
+		}
+	}
+	slices.Reverse(left)
+	*cs = left
+}
+
+// powerCut keeps each change with the given chance, if all that it needs was kept. It undoes the others.
+func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
+	var undone changes
+	for _, c := range *cs {
+		forget := rng.Float64() >= chance || slices.ContainsFunc(undone, c.needs)
+		if forget {
+			undone = append(undone, c)
+		}
+		lost.names.count(true, forget)
+	}
+	for _, c := range slices.Backward(undone) {
+		for _, b := range c.bindings {
+			b.set(b.before)
+		}
+	}
+	*cs = nil
+}

@@ -1,0 +1,81 @@
+package disk
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// plain is the store of an ordinary directory.
+type plain string
+
+func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+
+// each visits all that is below the directory, but for what a running process removes meanwhile.
+func (p plain) each(visit func(path string, info fs.FileInfo) error) error {
+	return fs.WalkDir(os.DirFS(string(p)), ".", func(path string, entry fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil {
+			info, err = entry.Info()
+		}
+		if err == nil {
+			err = visit(path, info)
+		}
+		if gone(err) && path != "." {
+			return nil
+		}
+		return err
+	})
+}
+
+func (p plain) list() (paths []string, err error) {
+	err = p.each(func(path string, info fs.FileInfo) error {
+		if info.Mode().IsRegular() && info.Size() > 0 {
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	return paths, err
+}
+
+func (p plain) edit(path string, change func(medium, int64) error) error {
+	f, err := os.OpenFile(filepath.Join(string(p), path), os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	info, err := f.Stat()
+	if err == nil {
+		err = change(f, info.Size())
+	}
+	return errors.Join(err, f.Close())
+}
+
+func (p plain) wipe() error {
+	entries, err := os.ReadDir(string(p))
+	for _, entry := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(string(p), entry.Name())))
+	}
+	return err
+}
+
+// copyTo keeps permissions, which os.CopyFS does not. flotilla refuses keys that others can read.
+func (p plain) copyTo(dir string) error {
+	return p.each(func(path string, info fs.FileInfo) error {
+		target := filepath.Join(dir, path)
+		if info.IsDir() {
+			return os.MkdirAll(target, info.Mode().Perm())
+		}
+		from, err := os.Open(filepath.Join(string(p), path))
+		if err != nil {
+			return err
+		}
+		defer from.Close()
+		to, err := os.OpenFile(target, os.O_WRONLY|os.O_CREATE|os.O_EXCL, info.Mode().Perm())
+		if err != nil {
+			return err
+		}
+		_, err = to.ReadFrom(from)
+		return errors.Join(err, to.Close(), os.Chtimes(target, info.ModTime(), info.ModTime()))
+	})
+}

@@ -1,0 +1,335 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// rootID is the number that FUSE gives the root.
+const rootID = 1
+
+// node is a file or a directory.
+type node struct {
+	id       uint64 // for the kernel, and its inode number; never used again
+	mode     uint32 // type and permissions
+	uid, gid uint32
+	modified time.Time
+	links    uint32 // names
+	lookups  uint64 // references that the kernel holds
+
+	entries map[string]*node // nil for a file
+	content
+}
+
+func (n *node) isDir() bool { return n.entries != nil }
+
+// volume is a tree of files in memory that knows what a power cut may forget. A cut that took more than POSIX allows would blame
+// flotilla for losses that no disk causes. So this is the model.
+//
+// What a power cut never takes:
+//   - The bytes and the size that a file had at its last successful fsync or fdatasync, unless they were changed since.
+//   - The names that a directory had at its last successful fsync, unless they were changed since.
+//
+// What it may take, each by a seeded choice:
+//   - A sector of 512 bytes that was written since is wholly old or wholly new, whatever becomes of the others. So a longer write may
+//     be torn, and a later write may survive an earlier one.
+//   - A file that grew has its old size, its new one, or a multiple of 512 between them. Forgotten sectors of the growth are zeros.
+//   - A file that was shortened may have its old size and its old end again.
+//   - A create, mkdir, link, rename, unlink or rmdir is undone, whole. Syncing a file does not make its name durable, nor does
+//     syncing a directory make the directory's own name durable. A name may survive without the bytes of its file.
+//
+// Changes of one name or one file survive in their order. A change that removes or renames a directory, or moves a file between two,
+// survives only with all earlier changes of names. Permissions and times are durable at once.
+//
+// A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never will be unless they are written to
+// again. The kernel's cache shows their new bytes until it drops them or the power is cut.
+type volume struct {
+	// mu guards the volume and all its nodes. The methods of the type kernel take it, and so do those here that a Disk calls.
+	mu      sync.Mutex
+	root    *node
+	nodes   map[uint64]*node // those that the kernel knows
+	lastID  uint64
+	pending changes
+	rng     *rand.Rand // for failed syncs, whose number depends on timing and must not shift the Disk's choices
+
+	used, limit int64 // bytes
+	refused     int64 // calls that got ENOSPC
+}
+
+func newVolume(seed uint64) *volume {
+	root := &node{
+		id: rootID, mode: syscall.S_IFDIR | 0o700, uid: uint32(os.Geteuid()), gid: uint32(os.Getegid()),
+		modified: time.Now(), links: 1, entries: map[string]*node{},
+	}
+	return &volume{
+		root: root, nodes: map[uint64]*node{rootID: root}, lastID: rootID, rng: rand.New(rand.NewPCG(seed, 1)), limit: Capacity,
+	}
+}
+
+func (v *volume) free() int64 { return max(v.limit-v.used, 0) }
+
+// room returns ENOSPC unless this many bytes are free.
+func (v *volume) room(bytes int64) syscall.Errno {
+	if bytes > v.free() {
+		v.refused++
+		return syscall.ENOSPC
+	}
+	return 0
+}
+
+// create makes a file or a directory, as mode says.
+func (v *volume) create(dir *node, name string, mode uint32) (*node, syscall.Errno) {
+	v.lastID++
+	n := &node{id: v.lastID, mode: mode, modified: time.Now()}
+	if mode&syscall.S_IFMT == syscall.S_IFDIR {
+		n.entries = map[string]*node{}
+	}
+	return n, v.link(dir, name, n)
+}
+
+func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
+	if dir.entries[name] != nil {
+		return syscall.EEXIST
+	}
+	if errno := v.room(1); errno != 0 {
+		return errno
+	}
+	v.apply(change{bindings: []binding{{dir, name, nil, n}}})
+	return 0
+}
+
+// remove is unlink and rmdir. The kernel has checked that the call fits the type of the node, as it has for rename.
+func (v *volume) remove(dir *node, name string) syscall.Errno {
+	n := dir.entries[name]
+	switch {
+	case n == nil:
+		return syscall.ENOENT
+	case len(n.entries) > 0:
+		return syscall.ENOTEMPTY
+	}
+	v.apply(change{bindings: []binding{{dir, name, n, nil}}, ordered: n.isDir()})
+	return 0
+}
+
+func (v *volume) rename(dir *node, name string, newDir *node, newName string) syscall.Errno {
+	n, replaced := dir.entries[name], newDir.entries[newName]
+	switch {
+	case n == nil:
+		return syscall.ENOENT
+	case n == replaced:
+		return 0
+	case replaced != nil && len(replaced.entries) > 0:
+		return syscall.ENOTEMPTY
+	}
+	v.apply(change{bindings: []binding{{newDir, newName, replaced, n}, {dir, name, n, nil}}, ordered: n.isDir() || dir != newDir})
+	return 0
+}
+
+func (v *volume) apply(c change) {
+	c.at = time.Now()
+	for _, b := range c.bindings {
+		b.set(b.after)
+		b.dir.modified = c.at
+		if b.after != nil {
+			b.after.links++
+		}
+		if b.before != nil {
+			b.before.links--
+			v.release(b.before)
+		}
+	}
+	v.pending.add(c)
+}
+
+// release gives back the space of a node that has no name and is not open.
+func (v *volume) release(n *node) {
+	if n.links == 0 && n.lookups == 0 {
+		v.used -= n.space()
+	}
+}
+
+// resizing runs a change of n's content, and accounts for the space.
+func (v *volume) resizing(n *node, change func()) {
+	before := n.space()
+	change()
+	v.used += n.space() - before
+}
+
+func (v *volume) write(n *node, b []byte, at int64) syscall.Errno {
+	if errno := v.room(n.growth(at, len(b))); errno != 0 {
+		return errno
+	}
+	v.resizing(n, func() { n.write(b, at) })
+	n.modified = time.Now()
+	return 0
+}
+
+// truncate takes no space for growth, which is a hole.
+func (v *volume) truncate(n *node, size int64) {
+	v.resizing(n, func() { n.truncate(size) })
+	n.modified = time.Now()
+}
+
+func (v *volume) sync(n *node) {
+	if n.isDir() {
+		v.pending.sync(n)
+	} else {
+		n.sync()
+	}
+}
+
+// walk visits all names below dir in their order, a directory before its entries.
+func walk(dir *node, prefix string, visit func(path string, n *node)) {
+	for _, name := range slices.Sorted(maps.Keys(dir.entries)) {
+		n, p := dir.entries[name], path.Join(prefix, name)
+		visit(p, n)
+		walk(n, p, visit)
+	}
+}
+
+// tally counts things that were not synced, and those of them that a power cut forgot.
+type tally struct{ unsynced, forgotten int }
+
+func (t *tally) count(unsynced, forgotten bool) {
+	if unsynced {
+		t.unsynced++
+		if forgotten {
+			t.forgotten++
+		}
+	}
+}
+
+func (t tally) String() string { return fmt.Sprintf("%d of %d", t.forgotten, t.unsynced) }
+
+// losses is what one power cut did.
+type losses struct{ sectors, sizes, names tally }
+
+func (l losses) String() string {
+	return fmt.Sprintf("forgot %v sectors, %v sizes and %v changes of names that were not synced", l.sectors, l.sizes, l.names)
+}
+
+// powerCut forgets as the model allows. Each cut draws how much survives, because some faults need nearly all and some nothing.
+func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	chance := []float64{0, 0.2, 0.5, 0.5, 0.9}[rng.IntN(5)]
+	v.pending.powerCut(rng, chance, &lost)
+	walk(v.root, "", func(_ string, n *node) { n.powerCut(rng, chance, &lost) })
+	v.restart()
+	return lost
+}
+
+func (v *volume) wipe() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.root.entries, v.pending = map[string]*node{}, nil
+	v.restart()
+}
+
+// restart counts links and space anew, and gives each node a new id. The kernel caches pages by id, so it cannot bring back what was
+// forgotten, and files that are still open lead nowhere.
+func (v *volume) restart() {
+	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
+	earlier := v.lastID
+	walk(v.root, "", func(_ string, n *node) {
+		if n.id <= earlier {
+			v.lastID++
+			n.id, n.links, n.lookups = v.lastID, 0, 0
+			v.used += n.space()
+		}
+		n.links++
+	})
+}
+
+// top returns the names in the root.
+func (v *volume) top() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Collect(maps.Keys(v.root.entries))
+}
+
+// known returns the ids of the nodes that the kernel knows.
+func (v *volume) known() []uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Collect(maps.Keys(v.nodes))
+}
+
+func (v *volume) fill(leave int64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.limit = min(v.used+min(max(leave, 0), Capacity), Capacity)
+}
+
+func (v *volume) usage() (used, refused int64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.used, v.refused
+}
+
+func (v *volume) list() (paths []string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	walk(v.root, "", func(path string, n *node) {
+		if n.size > 0 {
+			paths = append(paths, path)
+		}
+	})
+	return paths
+}
+
+// edit is store.edit, and returns the file's id.
+func (v *volume) edit(path string, change func(medium, int64) error) (id uint64, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	n := v.root
+	for name := range strings.SplitSeq(path, "/") {
+		if n = n.entries[name]; n == nil {
+			return 0, fs.ErrNotExist
+		}
+	}
+	n.cached = nil // the caller empties the kernel's cache
+	v.resizing(n, func() { err = change(platter{&n.content}, n.size) })
+	return n.id, err
+}
+
+func (v *volume) copyTo(dir string) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	err := os.MkdirAll(dir, 0o700)
+	walk(v.root, "", func(path string, n *node) {
+		if err == nil {
+			err = n.copyTo(filepath.Join(dir, path))
+		}
+	})
+	return err
+}
+
+// copyTo keeps holes, and the time of the last change, which flotilla's offline commands report.
+func (n *node) copyTo(path string) error {
+	perm := fs.FileMode(n.mode).Perm()
+	if n.isDir() {
+		return os.MkdirAll(path, perm)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm)
+	if err != nil {
+		return err
+	}
+	for _, number := range slices.Sorted(maps.Keys(n.pages)) {
+		if _, err := f.WriteAt(n.pages[number][:], number*pageSize); err != nil {
+			return errors.Join(err, f.Close())
+		}
+	}
+	return errors.Join(f.Truncate(n.size), f.Close(), os.Chtimes(path, n.modified, n.modified))
+}

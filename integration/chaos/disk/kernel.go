@@ -184,6 +184,9 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 		n.evicted(int64(in.Offset), length)
 		return 0
 	})
+	if !status.Ok() {
+		return nil, status // with a result, go-fuse would drop the error, and the kernel would take it for the file's end
+	}
 	return fuse.ReadResultData(buf[:length]), status
 }
 

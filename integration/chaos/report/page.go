@@ -1,13 +1,193 @@
 package report
 
 import (
+	"cmp"
+	_ "embed"
 	"fmt"
-	"html"
+	"html/template"
 	"io"
+	"slices"
+	"strings"
+	"time"
 )
+
+const (
+	// A run of more than closeUpAbove is too dense to show single faults. It gets close-ups of its longest gaps.
+	closeUpAbove  = 5 * time.Minute
+	closeUpLength = 90 * time.Second
+	closeUps      = 3
+
+	longestShown = 8 // outages that are listed without a click
+	namesShown   = 4 // of the groups or causes of one outage
+)
+
+//go:embed page.html
+var pageSource string
+
+// page is what the template reads.
+type page struct {
+	Run
+	Length    string
+	Succeeded int
+	Failed    int
+	Lost      int // judges that have not passed
+	Legend    []legendEntry
+	Timelines []*timeline // the whole run, then the close-ups
+	MinGap    string
+	Headings  []string
+	Kinds     []kindRow
+	Markdown  string
+	Outages   []outage // by start
+	Longest   []outage // nil if Outages is short enough
+}
+
+type legendEntry struct {
+	Name  Family
+	Color int
+	Count int
+}
+
+type kindRow struct {
+	Color int
+	Cells []string
+}
+
+// An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap and have the same causes are one.
+type outage struct {
+	Gap    // the longest
+	during span
+	groups []string
+
+	At, Lasted, Groups, Cause string
+}
 
 // WriteHTML writes the page.
 func (r Run) WriteHTML(w io.Writer) error {
-	_, err := fmt.Fprintf(w, "<!doctype html><pre>passed: %t\n%s</pre>\n", r.Passed(), html.EscapeString(Markdown(r.Kinds())))
-	return err
+	t, err := template.New("page").Parse(pageSource)
+	if err == nil {
+		err = t.Execute(w, r.page())
+	}
+	if err != nil {
+		return fmt.Errorf("write the report: %w", err)
+	}
+	return nil
+}
+
+func (r Run) page() page {
+	gaps := r.Gaps()
+	kinds, whole := r.kinds(gaps), span{0, r.length()}
+	total := r.Samples.sum(whole)
+	p := page{
+		Run: r, Length: whole.to.Round(time.Second).String(), Succeeded: total.succeeded, Failed: total.failed,
+		MinGap: seconds(MinGap), Headings: kindHeadings, Markdown: Markdown(kinds), Outages: r.outages(gaps),
+	}
+	for _, j := range r.Judges {
+		if !j.Passed {
+			p.Lost++
+		}
+	}
+	for _, k := range kinds {
+		color := k.Family.rank()
+		p.Kinds = append(p.Kinds, kindRow{color, k.cells()})
+		if n := len(p.Legend); n == 0 || p.Legend[n-1].Color != color {
+			p.Legend = append(p.Legend, legendEntry{Name: slices.Concat(families, []Family{"other"})[color], Color: color})
+		}
+		p.Legend[len(p.Legend)-1].Count += k.Count
+	}
+	longest := slices.Clone(p.Outages)
+	slices.SortStableFunc(longest, func(a, b outage) int { return cmp.Compare(b.Length(), a.Length()) })
+	if len(longest) > 2*longestShown {
+		p.Longest = longest[:longestShown]
+	}
+	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
+	for _, o := range longest {
+		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
+			break
+		}
+		if slices.ContainsFunc(p.Timelines[1:], func(t *timeline) bool { return t.window.overlaps(o.during) }) {
+			continue
+		}
+		from := min(max(o.Start-closeUpLength/3, 0), whole.to-closeUpLength).Truncate(binWidth)
+		t := r.timeline(span{from, from + closeUpLength}, p.Outages)
+		t.Caption = fmt.Sprintf("Close-up of the gap of %s at %s: %s", o.Lasted, o.At, o.Cause)
+		p.Timelines = append(p.Timelines, t)
+	}
+	return p
+}
+
+// length is where the time axis ends: at the end of a bin, and after all that is shown.
+func (r Run) length() time.Duration {
+	length := max(r.Length, r.Samples.end(), time.Second)
+	for _, f := range r.Faults {
+		length = max(length, f.end())
+	}
+	return (length + binWidth - 1).Truncate(binWidth)
+}
+
+func (s span) overlaps(other span) bool { return s.from <= other.to && other.from <= s.to }
+
+// outages joins gaps, which are sorted by start.
+func (r Run) outages(gaps []Gap) (outages []outage) {
+	latest := map[string]int{} // by causes
+	for _, g := range gaps {
+		causes := fmt.Sprint(g.Causes)
+		i, ok := latest[causes]
+		if !ok || outages[i].during.to < g.Start {
+			i, latest[causes] = len(outages), len(outages)
+			outages = append(outages, outage{during: span{g.Start, g.End}})
+		}
+		o := &outages[i]
+		o.during.to, o.groups = max(o.during.to, g.End), append(o.groups, g.Group)
+		if g.Length() > o.Length() {
+			o.Gap = g
+		}
+	}
+	for i := range outages {
+		o := &outages[i]
+		o.At, o.Lasted = moment(o.Start), seconds(o.Length())
+		if o.Open {
+			o.Lasted = "≥ " + o.Lasted
+		}
+		slices.Sort(o.groups)
+		o.Groups = some(slices.Compact(o.groups), ", ")
+		var causes []string
+		for _, c := range o.Causes {
+			causes = append(causes, r.Faults[c].name())
+		}
+		o.Cause = cmp.Or(some(causes, " + "), "no fault")
+	}
+	return outages
+}
+
+// some joins the first few names.
+func some(names []string, separator string) string {
+	if len(names) <= namesShown {
+		return strings.Join(names, separator)
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], separator), len(names)-namesShown)
+}
+
+func (f Fault) name() string {
+	nodes := strings.ReplaceAll(strings.Trim(fmt.Sprint(f.Nodes), "[]"), " ", ", ")
+	switch len(f.Nodes) {
+	case 0:
+		return f.Kind
+	case 1:
+		return f.Kind + " (node " + nodes + ")"
+	}
+	return f.Kind + " (nodes " + nodes + ")"
+}
+
+// clockFace writes a time of the run as 1:05 or 1:02:05.
+func clockFace(d time.Duration) string {
+	s := int(d / time.Second)
+	if d >= time.Hour {
+		return fmt.Sprintf("%d:%02d:%02d", s/3600, s/60%60, s%60)
+	}
+	return fmt.Sprintf("%d:%02d", s/60, s%60)
+}
+
+// moment is clockFace with tenths of a second.
+func moment(d time.Duration) string {
+	return fmt.Sprintf("%s.%d", clockFace(d), d%time.Second/(time.Second/10))
 }

@@ -115,23 +115,22 @@ func (b *bin) quantile(q float64) time.Duration {
 	return 0
 }
 
-// merged returns the bins, with each n in a row added up.
-func (s *Samples) merged(n int) []bin {
+// sum adds up the bins that start in a stretch of time.
+func (s *Samples) sum(during span) (sum bin) {
 	if s == nil {
-		return nil
+		return sum
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	merged := make([]bin, (len(s.bins)+n-1)/n)
-	for i := range s.bins {
-		from, to := &s.bins[i], &merged[i/n]
-		to.succeeded += from.succeeded
-		to.failed += from.failed
-		for c, count := range from.latencies {
-			to.latencies[c] += count
+	for i := int((during.from + binWidth - 1) / binWidth); time.Duration(i)*binWidth < during.to && i < len(s.bins); i++ {
+		b := &s.bins[i]
+		sum.succeeded += b.succeeded
+		sum.failed += b.failed
+		for c, count := range b.latencies {
+			sum.latencies[c] += count
 		}
 	}
-	return merged
+	return sum
 }
 
 // end returns a time by which all operations had ended.

@@ -1,0 +1,115 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxColumns bounds the points of a curve, whatever the length of the run.
+const maxColumns = 360
+
+// A scale turns a value into the y of the picture.
+type scale func(float64) float64
+
+// charts draws throughput, latency and errors.
+func (t *timeline) charts(samples *Samples) {
+	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth) // whole bins
+	var columns []span
+	var succeeded, failed, median, p99 []float64
+	for at := t.window.from; at < t.window.to; at += step {
+		column := span{at, min(at+step, t.window.to)}
+		sum, length := samples.sum(column), (column.to - column.from).Seconds()
+		columns = append(columns, column)
+		succeeded, failed = append(succeeded, float64(sum.succeeded)/length), append(failed, float64(sum.failed)/length)
+		median, p99 = append(median, sum.quantile(0.5).Seconds()), append(p99, sum.quantile(0.99).Seconds())
+	}
+	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
+
+	t.write("key p99", "p99", 70, t.Height+20)
+	t.write("key median", "median", 106, t.Height+20)
+	y := t.latencyChart(slices.Concat(median, p99))
+	t.curve("curve p99", columns, p99, y)
+	t.curve("curve median", columns, median, y)
+
+	t.area("errors", columns, failed, t.linearChart("Errors per second", 48, slices.Max(failed)))
+}
+
+// linearChart makes room for values from 0 to most.
+func (t *timeline) linearChart(title string, height, most float64) scale {
+	t.heading(title)
+	t.Height += height + 8
+	bottom, limit := t.Height, roundUp(most)
+	y := func(v float64) float64 { return tenths(bottom - v/limit*height) }
+	for _, v := range []float64{0, limit / 2, limit} {
+		t.level(strconv.FormatFloat(v, 'f', -1, 64), y(v))
+	}
+	return y
+}
+
+// roundUp returns a round number that is at least v and at least 1, and whose half is round too.
+func roundUp(v float64) float64 {
+	for power := 1.0; ; power *= 10 {
+		for _, digit := range []float64{1, 2, 3, 4, 6, 8} {
+			if digit*power >= v {
+				return digit * power
+			}
+		}
+	}
+}
+
+// latencyChart makes room for whole powers of ten around the values, which are seconds. It ignores zeros.
+func (t *timeline) latencyChart(values []float64) scale {
+	const height = 96
+	low, high := -3.0, -1.0
+	for _, v := range values {
+		if v > 0 {
+			low, high = min(low, math.Floor(math.Log10(v))), max(high, math.Ceil(math.Log10(v)))
+		}
+	}
+	t.heading("Latency")
+	t.Height += height + 8
+	bottom := t.Height
+	y := func(v float64) float64 { return tenths(bottom - (math.Log10(v)-low)/(high-low)*height) }
+	for power := int(low); power <= int(high); power++ {
+		name := fmt.Sprintf("%g s", math.Pow10(power))
+		if power < 0 {
+			name = fmt.Sprintf("%g ms", math.Pow10(power+3))
+		}
+		t.level(name, y(math.Pow10(power)))
+	}
+	return y
+}
+
+func (t *timeline) level(name string, y float64) {
+	t.rule(y)
+	t.write("level", name, plotLeft-8, y+3.5)
+}
+
+func (t *timeline) area(class string, columns []span, values []float64, y scale) {
+	var path strings.Builder
+	fmt.Fprintf(&path, "M%g %g", plotLeft, y(0))
+	for i, v := range values {
+		fmt.Fprintf(&path, "V%gH%g", y(v), t.x(columns[i].to))
+	}
+	fmt.Fprintf(&path, "V%gz", y(0))
+	t.Shapes = append(t.Shapes, shape{Class: class, Path: path.String()})
+}
+
+// curve draws a line that is broken where a value is 0.
+func (t *timeline) curve(class string, columns []span, values []float64, y scale) {
+	var path strings.Builder
+	for i, v := range values {
+		x := t.x((columns[i].from + columns[i].to) / 2)
+		switch {
+		case v == 0:
+		case i == 0 || values[i-1] == 0:
+			fmt.Fprintf(&path, "M%g %gh0", x, y(v)) // h0 makes a single point a dot
+		default:
+			fmt.Fprintf(&path, "L%g %g", x, y(v))
+		}
+	}
+	t.Shapes = append(t.Shapes, shape{Class: class, Path: path.String()})
+}

@@ -1,0 +1,268 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Sizes are in the units of the picture, which is 1,200 wide.
+const (
+	plotLeft, plotRight = 130.0, 1180.0
+	rowHeight           = 16.0
+	leastBar            = 2.0
+	stripeHeight        = 5.0
+	letterWidth         = 6.2 // a generous mean, for deciding whether a text fits
+	maxLabel            = 19  // letters of a lane's name
+	maxTicks            = 12
+	maxLeaderLanes      = 8
+)
+
+// A timeline is a picture of a stretch of the run. Its lanes are drawn from the top down, and Height is where the next one begins.
+type timeline struct {
+	Caption string
+	Height  float64
+	Back    []shape // behind all others
+	Shapes  []shape
+	Texts   []text
+
+	window span
+}
+
+// A shape is an SVG path. Its class in page.html gives it its look.
+type shape struct{ Class, Path, Tooltip string }
+
+type text struct {
+	Class, Text string
+	X, Y        float64
+}
+
+func (r Run) timeline(window span, outages []outage) *timeline {
+	t := &timeline{window: window, Height: 16}
+	t.faults(r.Faults)
+	t.leaders(r.Leaders)
+	t.gaps(outages)
+	t.charts(r.Samples)
+	t.axis()
+	shade := shape{Class: "shade"} // one path, so that it is no darker where outages overlap
+	for _, o := range outages {
+		if !t.dense() && window.overlaps(o.during) {
+			shade.Path += t.bar(o.during, 18, t.Height-18)
+		}
+	}
+	t.Back = append(t.Back, shade)
+	t.Height += 22
+	return t
+}
+
+// dense reports whether a fault of a few seconds is too narrow for a label.
+func (t *timeline) dense() bool { return t.window.to-t.window.from > closeUpAbove }
+
+func (t *timeline) x(at time.Duration) float64 {
+	share := float64(at-t.window.from) / float64(t.window.to-t.window.from)
+	return tenths(plotLeft + min(max(share, 0), 1)*(plotRight-plotLeft))
+}
+
+func tenths(v float64) float64 { return math.Round(v*10) / 10 }
+
+// bar returns the path of a rectangle, which is wide enough to be seen and pointed at.
+func (t *timeline) bar(during span, top, height float64) string {
+	w := tenths(max(t.x(during.to)-t.x(during.from), leastBar))
+	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), tenths(top), w, tenths(height), -w)
+}
+
+func (t *timeline) write(class, s string, x, y float64) {
+	t.Texts = append(t.Texts, text{class, s, tenths(x), tenths(y)})
+}
+
+// fits reports whether a text has room in a bar.
+func (t *timeline) fits(s string, during span) bool {
+	return width(s) <= t.x(during.to)-t.x(during.from)
+}
+
+func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
+
+// place puts a fault's name into its bar, or else after it, or else before it. It returns where the name starts, and the
+// stretch of x that name and bar take together.
+func (t *timeline) place(f Fault) (name, left, right float64) {
+	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+leastBar)
+	switch w := width(f.Kind); {
+	case t.fits(f.Kind, span{f.Start, f.end()}):
+		return left, left, right
+	case right+w <= plotRight:
+		return right, left, right + w
+	default:
+		return left - w, left - w, right
+	}
+}
+
+func shorten(s string, letters int) string {
+	if runes := []rune(s); len(runes) > letters {
+		return string(runes[:letters-1]) + "…"
+	}
+	return s
+}
+
+func (t *timeline) rule(y float64) {
+	t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g %gH%g", plotLeft, tenths(y), plotRight)})
+}
+
+func (t *timeline) heading(s string) {
+	t.write("heading", s, 0, t.Height+20)
+	t.Height += 26
+}
+
+// lane names the next lane, and returns its top.
+func (t *timeline) lane(name string, height float64) (top float64) {
+	top = t.Height
+	t.write("name", shorten(name, maxLabel), plotLeft-8, top+height/2+3)
+	t.Height += height + 3
+	t.rule(t.Height - 2.5)
+	return top
+}
+
+func (t *timeline) axis() {
+	var step time.Duration
+	for _, s := range []time.Duration{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 86400} {
+		if step = s * time.Second; step*maxTicks >= t.window.to-t.window.from {
+			break
+		}
+	}
+	for at := (t.window.from + step - 1).Truncate(step); at <= t.window.to; at += step {
+		t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g 18V%g", t.x(at), t.Height+4)})
+		t.write("tick", clockFace(at), t.x(at), 12)
+		t.write("tick", clockFace(at), t.x(at), t.Height+17)
+	}
+}
+
+func (t *timeline) faults(faults []Fault) {
+	const cluster = math.MaxInt // the last lane
+	byNode := map[int][]Fault{}
+	for _, f := range slices.SortedStableFunc(slices.Values(faults), func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) }) {
+		if !t.window.overlaps(span{f.Start, f.end()}) {
+			continue
+		}
+		if len(f.Nodes) == 0 {
+			byNode[cluster] = append(byNode[cluster], f)
+		}
+		for _, node := range f.Nodes {
+			byNode[node] = append(byNode[node], f)
+		}
+	}
+	if len(byNode) > 0 {
+		t.heading("Faults")
+	}
+	for i, node := range slices.Sorted(maps.Keys(byNode)) {
+		name := "node " + strconv.Itoa(node)
+		if node == cluster {
+			name = "cluster"
+		}
+		top := t.Height
+		t.faultLane(name, byNode[node])
+		if i%2 == 0 {
+			t.Back = append(t.Back, shape{Class: "band", Path: t.bar(t.window, top-2, t.Height-top-1)})
+		}
+	}
+}
+
+func (t *timeline) faultLane(name string, faults []Fault) {
+	rows, height := t.rows(faults), rowHeight
+	if t.dense() {
+		height = stripeHeight
+	}
+	top := t.lane(name, max(float64(slices.Max(rows)+1)*height, rowHeight))
+	for i, f := range faults {
+		during, y := span{f.Start, f.end()}, top+float64(rows[i])*height
+		tooltip := fmt.Sprintf("%s\n%s for %s\n%s", f.name(), moment(f.Start), seconds(f.end()-f.Start), f.Detail)
+		t.Shapes = append(t.Shapes, shape{fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip)})
+		switch x, _, _ := t.place(f); {
+		case t.dense():
+		case t.fits(f.Kind, during):
+			t.write("inside", f.Kind, x+3, y+11)
+		default:
+			t.write("", f.Kind, x+3, y+11)
+		}
+	}
+}
+
+// rows gives each fault of a lane the first row that is free. In a dense picture each family has a row, or the colours would mix.
+func (t *timeline) rows(faults []Fault) (rows []int) {
+	var taken []float64 // for each row, up to which x
+	for _, f := range faults {
+		if t.dense() {
+			rows = append(rows, f.Family.rank())
+			continue
+		}
+		_, left, right := t.place(f)
+		row := slices.IndexFunc(taken, func(x float64) bool { return x < left })
+		if row < 0 {
+			row, taken = len(taken), append(taken, 0)
+		}
+		taken[row] = right
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func (t *timeline) leaders(leaders []Leader) {
+	var groups []string
+	byGroup := map[string][]Leader{}
+	for _, l := range leaders {
+		if byGroup[l.Group] == nil {
+			groups = append(groups, l.Group)
+		}
+		byGroup[l.Group] = append(byGroup[l.Group], l)
+	}
+	if len(groups) > 0 {
+		t.heading("Leaders")
+	}
+	for _, group := range groups[:min(len(groups), maxLeaderLanes)] {
+		changes := byGroup[group]
+		slices.SortStableFunc(changes, func(a, b Leader) int { return cmp.Compare(a.At, b.At) })
+		changes = slices.CompactFunc(changes, func(a, b Leader) bool { return a.Node == b.Node })
+		top, shown := t.lane(group, rowHeight), 0
+		for i, l := range changes {
+			during := span{l.At, t.window.to}
+			if i+1 < len(changes) {
+				during.to = changes[i+1].At
+			}
+			if l.Node == 0 || during.to <= t.window.from || during.from >= t.window.to {
+				continue
+			}
+			tooltip := fmt.Sprintf("node %d from %s", l.Node, moment(l.At))
+			t.Shapes = append(t.Shapes, shape{fmt.Sprint("leader", shown%2), t.bar(during, top, rowHeight-1), tooltip})
+			if number := strconv.Itoa(l.Node); t.fits(number, during) {
+				t.write("", number, t.x(during.from)+3, top+11)
+			}
+			shown++
+		}
+	}
+}
+
+// gaps draws each outage as high as it is long, since in a dense picture all are equally narrow.
+func (t *timeline) gaps(outages []outage) {
+	outages = slices.DeleteFunc(slices.Clone(outages), func(o outage) bool { return !t.window.overlaps(span{o.Start, o.End}) })
+	slices.SortStableFunc(outages, func(a, b outage) int { return cmp.Compare(b.Length(), a.Length()) })
+	longest := 0.0
+	if len(outages) > 0 {
+		longest = outages[0].Length().Seconds()
+	}
+	y := t.linearChart("Gaps in service, seconds", 56, longest)
+	var labelled []float64
+	for _, o := range outages {
+		during, top := span{o.Start, o.End}, min(y(o.Length().Seconds()), y(0)-2)
+		tooltip := fmt.Sprintf("%s at %s: %s\n%s", o.Lasted, o.At, o.Groups, o.Cause)
+		t.Shapes = append(t.Shapes, shape{"gap", t.bar(during, top, y(0)-top), tooltip})
+		x := (t.x(o.Start) + t.x(o.End)) / 2
+		crowded := slices.ContainsFunc(labelled, func(other float64) bool { return math.Abs(other-x) < 8*letterWidth })
+		if !crowded && (!t.dense() || len(labelled) < closeUps) {
+			t.write("value", o.Lasted, x, top-3)
+			labelled = append(labelled, x)
+		}
+	}
+}

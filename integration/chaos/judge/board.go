@@ -1,0 +1,187 @@
+package judge
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Name names a judge by what it demands.
+type Name string
+
+// The judges.
+const (
+	Linearizable   Name = "keyspaces are linearizable"
+	Watches        Name = "watches miss nothing"
+	KVLinearizable Name = "kv is linearizable"
+	Fresh          Name = "no stale answer"
+	NothingLost    Name = "nothing acknowledged lost"
+	NothingRefused Name = "nothing refused applied"
+	Leases         Name = "no lease ended early"
+	Locks          Name = "one holder of a lock"
+	Rights         Name = "logins give only their rights"
+	Epoch          Name = "the epoch never falls"
+	Hashes         Name = "replicas have one hash"
+	RealLoad       Name = "the load was real"
+)
+
+// Fault is one thing that a judge rejected, or could not decide.
+type Fault struct {
+	Judge Name
+	At    time.Time // when it was found; for a history, that is after its round
+	Text  string
+	Files []string // the evidence
+}
+
+// String returns the fault as one line.
+func (f Fault) String() string {
+	if len(f.Files) == 0 {
+		return fmt.Sprintf("%s: %s", f.Judge, f.Text)
+	}
+	return fmt.Sprintf("%s: %s (see %s)", f.Judge, f.Text, strings.Join(f.Files, ", "))
+}
+
+// Verdict is what one judge says of a run.
+type Verdict struct {
+	Judge    Name
+	Checked  int // operations, events, keys or leases, as fits the judge
+	Rejected int
+	Faults   []Fault // the first few of the rejected
+}
+
+// OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had nothing to check.
+func (v Verdict) OK() bool { return v.Rejected == 0 }
+
+// keptFaults bounds the faults, and so the files, of one judge. One bug tends to be found many times.
+const keptFaults = 5
+
+// Board collects what the judges find. It is safe for concurrent use.
+type Board struct {
+	dir    string
+	failed chan struct{}
+
+	mu struct {
+		sync.Mutex
+		verdicts []*Verdict
+		faults   []Fault
+	}
+}
+
+// NewBoard returns a board that writes evidence into dir, which it makes at the first fault.
+func NewBoard(dir string) *Board { return &Board{dir: dir, failed: make(chan struct{})} }
+
+// Failed is closed at the first fault.
+func (b *Board) Failed() <-chan struct{} { return b.failed }
+
+// Faults returns the kept faults in the order in which they were found.
+func (b *Board) Faults() []Fault {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.mu.faults)
+}
+
+// Verdicts returns the verdict of each judge that has counted or rejected something, sorted by name.
+func (b *Board) Verdicts() (list []Verdict) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, v := range b.mu.verdicts {
+		list = append(list, *v)
+	}
+	slices.SortFunc(list, func(a, b Verdict) int { return strings.Compare(string(a.Judge), string(b.Judge)) })
+	return list
+}
+
+// Count notes that a judge has checked n more things.
+func (b *Board) Count(judge Name, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.verdict(judge).Checked += n
+}
+
+// Reject notes a fault that needs no evidence beyond its text.
+func (b *Board) Reject(judge Name, format string, args ...any) {
+	b.reject(judge, fmt.Sprintf(format, args...))
+}
+
+// exhibit is one file of evidence.
+type exhibit struct {
+	suffix string
+	write  func(path string) error
+}
+
+func asJSON(v any) exhibit {
+	return exhibit{".json", func(path string) error {
+		data, err := json.MarshalIndent(v, "", " ")
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(path, data, 0o644)
+	}}
+}
+
+// reject writes the evidence before it announces the fault, because the run may end at once.
+func (b *Board) reject(judge Name, text string, evidence ...exhibit) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := b.verdict(judge)
+	if v.Rejected++; v.Rejected > keptFaults {
+		return
+	}
+	f := Fault{Judge: judge, At: time.Now(), Text: text}
+	for _, e := range evidence {
+		path := filepath.Join(b.dir, fmt.Sprintf("%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), v.Rejected, e.suffix))
+		err := os.MkdirAll(b.dir, 0o755)
+		if err == nil {
+			err = guarded(func() error { return e.write(path) })
+		}
+		if err != nil {
+			f.Text += fmt.Sprintf("; %s is not written: %v", path, err)
+			continue
+		}
+		f.Files = append(f.Files, path)
+	}
+	v.Faults = append(v.Faults, f)
+	if b.mu.faults = append(b.mu.faults, f); len(b.mu.faults) == 1 {
+		close(b.failed)
+	}
+}
+
+// verdict needs b.mu.
+func (b *Board) verdict(judge Name) *Verdict {
+	for _, v := range b.mu.verdicts {
+		if v.Judge == judge {
+			return v
+		}
+	}
+	v := &Verdict{Judge: judge}
+	b.mu.verdicts = append(b.mu.verdicts, v)
+	return v
+}
+
+// guarded turns a panic into an error. The imported judges panic on some histories that no correct store can cause.
+func guarded(f func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+	}()
+	return f()
+}
+
+// Outcome is what a client knows of a request.
+type Outcome int
+
+// The outcomes. A read that fails is Refused, since it has no effect.
+const (
+	OK      Outcome = iota // answered
+	Refused                // certainly without effect
+	Unknown                // a write that may have been applied, or may still be
+)
+
+// String returns "ok", "refused" or "unknown".
+func (o Outcome) String() string { return [...]string{"ok", "refused", "unknown"}[o] }

@@ -1,0 +1,46 @@
+package judge
+
+import "sync"
+
+// Floor watches a number that must never fall, such as the revision of a group or the epoch of a node. It needs no history, so it
+// finds a stale answer or a lost write at once. It is safe for concurrent use.
+type Floor struct {
+	board *Board
+	judge Name
+	what  string
+
+	mu      sync.Mutex
+	highest int64
+	resets  int
+}
+
+// NewFloor returns a floor at zero. what names the number in faults.
+func (b *Board) NewFloor(judge Name, what string) *Floor { return &Floor{board: b, judge: judge, what: what} }
+
+// Ask notes that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to answered.
+// That must exceed all numbers known before the request by at least rise, which is 1 for a write and 0 for a read.
+func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	floor, resets := f.highest, f.resets
+	return func(number, rise int64) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if resets != f.resets {
+			return
+		}
+		f.highest = max(f.highest, number)
+		if f.board.Count(f.judge, 1); number < floor+rise {
+			kind := [...]string{"read", "write"}[rise]
+			f.board.Reject(f.judge, "%s was %d, and a later %s at node %d gave %d", f.what, floor, kind, node, number)
+		}
+	}
+}
+
+// Reset lets the number begin anew. Answers to earlier requests no longer count.
+func (f *Floor) Reset() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.highest = 0
+	f.resets++
+}

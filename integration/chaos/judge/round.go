@@ -1,0 +1,194 @@
+package judge
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	recording "go.etcd.io/etcd/tests/v3/robustness/client"
+	"go.etcd.io/etcd/tests/v3/robustness/model"
+	"go.etcd.io/etcd/tests/v3/robustness/report"
+	"go.etcd.io/etcd/tests/v3/robustness/validate"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"flotilla/integration/etcd/check"
+)
+
+// patience bounds Porcupine's search through one history.
+const patience = time.Minute
+
+// Round is the whole life of one keyspace.
+//
+// Every branch of a request that writes must put a value that no other request puts, of less than 20 bytes. Log then tells whether
+// a request of unknown outcome was applied, and Porcupine need not try both cases for each.
+type Round struct {
+	Keyspace string
+	// Clients holds the operations of each client, as model.AppendableHistory records them. One is a read at revision 1.
+	Clients [][]porcupine.Operation
+	// Refused holds the values of the writes that were refused, which are not in Clients.
+	Refused []string
+	Watches []check.Watch
+	// Final is a read of all keys that began after all clients and watches had ended. Log holds every event up to its revision.
+	Final *pb.RangeResponse
+	Log   check.Log
+}
+
+// validating lets one round be judged at a time, because etcd's model keeps its deadline in a package variable.
+var validating sync.Mutex
+
+// Round judges r.
+func (b *Board) Round(r Round) { b.round(r, patience) }
+
+func (b *Board) round(r Round, limit time.Duration) {
+	reject := func(judge Name, err error, more ...exhibit) {
+		b.reject(judge, fmt.Sprintf("keyspace %s: %v", r.Keyspace, err), append(more, asJSON(r))...)
+	}
+	if err := r.Log.Whole(r.Final); err != nil {
+		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
+		return // the other judges would take it for the truth
+	}
+	written := r.written()
+	b.Count(NothingRefused, len(r.Refused))
+	for _, value := range r.Refused {
+		if revision, ok := written[value]; ok {
+			reject(NothingRefused, fmt.Errorf("the refused value %q was written at revision %d", value, revision))
+		}
+	}
+	acknowledged, err := r.acknowledgedIn(written)
+	if b.Count(NothingLost, acknowledged); err != nil {
+		reject(NothingLost, err)
+	}
+	reports := r.reports(written)
+	for _, c := range reports {
+		b.Count(Linearizable, len(c.KeyValue))
+		b.Count(Watches, c.WatchEventCount())
+	}
+	result, said, err := validateRound(reports, r.persisted(), limit)
+	switch {
+	case err != nil:
+		reject(Linearizable, fmt.Errorf("undecided: %w", err))
+	case result.Linearization.Status == validate.Failure:
+		reject(Linearizable, result.Error(), picture(result.Linearization.Model, result.Linearization.Info))
+	case result.Watch.Error() != nil:
+		reject(Watches, fmt.Errorf("%w: %s", result.Error(), said))
+	case result.Serializable.Error() != nil:
+		reject(Linearizable, fmt.Errorf("a read at a past revision: %w: %s", result.Error(), said))
+	case result.Error() != nil:
+		reject(Linearizable, fmt.Errorf("undecided: %w", result.Error()))
+	}
+	for i, w := range r.Watches {
+		if err := r.Log.Watch(w); err != nil {
+			reject(Watches, fmt.Errorf("watch %d, of %q from revision %d: %w", i, w.Prefix, w.Start, err))
+		}
+	}
+}
+
+// validateRound runs etcd's judges. said is the first error that they logged, which names the client and the event.
+func validateRound(reports []report.ClientReport, persisted []model.EtcdRequest, limit time.Duration) (
+	result validate.RobustnessResult, said []byte, err error,
+) {
+	validating.Lock()
+	defer validating.Unlock()
+	var log bytes.Buffer
+	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})
+	logger := zap.New(zapcore.NewCore(encoder, zapcore.AddSync(&log), zap.ErrorLevel))
+	err = guarded(func() error {
+		result = validate.ValidateAndReturnVisualize(logger, validate.Config{}, reports, persisted, limit)
+		return nil
+	})
+	said, _, _ = bytes.Cut(log.Bytes(), []byte("\n"))
+	return result, said, err
+}
+
+func picture(m porcupine.Model, info porcupine.LinearizationInfo) exhibit {
+	return exhibit{".html", func(path string) error { return porcupine.VisualizePath(m, info, path) }}
+}
+
+// written returns the revision at which each value was put.
+func (r Round) written() map[string]int64 {
+	revisions := map[string]int64{}
+	for _, e := range r.Log {
+		if e.Type == mvccpb.Event_PUT {
+			revisions[string(e.Kv.Value)] = e.Kv.ModRevision
+		}
+	}
+	return revisions
+}
+
+// acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and counts them.
+func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
+	for _, op := range slices.Concat(r.Clients...) {
+		request, answer := op.Input.(model.EtcdRequest), op.Output.(model.MaybeEtcdResponse)
+		if answer.Txn == nil {
+			continue
+		}
+		branch := request.Txn.OperationsOnSuccess
+		if answer.Txn.Failure {
+			branch = request.Txn.OperationsOnFailure
+		}
+		for _, o := range branch {
+			if o.Type != model.PutOperation {
+				continue
+			}
+			if n++; written[o.Put.Value.Value] != answer.Revision {
+				return n, fmt.Errorf("%s=%s was acknowledged at revision %d, and is not there", o.Put.Key, o.Put.Value.Value, answer.Revision)
+			}
+		}
+	}
+	return n, nil
+}
+
+// reports returns the round as etcd's judges want it, without the unanswered transactions that wrote nothing.
+func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
+	wrote := func(o model.EtcdOperation) bool { return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0 }
+	void := func(op porcupine.Operation) bool {
+		txn := op.Input.(model.EtcdRequest).Txn
+		return txn != nil && op.Output.(model.MaybeEtcdResponse).Error != "" && !slices.ContainsFunc(txn.AllOperations(), wrote)
+	}
+	// Watches come first, so that a client's number in a message is an index of Watches. The reference is among them because etcd's
+	// judges learn the revisions of unanswered writes from watches.
+	reference := check.Watch{Start: 1, Messages: []*pb.WatchResponse{{Header: r.Final.Header, Events: r.Log}}}
+	for _, w := range append(slices.Clone(r.Watches), reference) {
+		list = append(list, report.ClientReport{ClientID: len(list), Watch: []model.WatchOperation{watchOperation(w)}})
+	}
+	for _, ops := range r.Clients {
+		list = append(list, report.ClientReport{ClientID: len(list), KeyValue: slices.DeleteFunc(slices.Clone(ops), void)})
+	}
+	return list
+}
+
+func watchOperation(w check.Watch) model.WatchOperation {
+	op := model.WatchOperation{Request: model.WatchRequest{Key: w.Prefix, Revision: w.Start, WithPrefix: true, WithPrevKV: true}}
+	for _, m := range w.Messages {
+		if !m.Created && !m.Canceled {
+			response := clientv3.WatchResponse{Header: m.Header, Events: m.Events}
+			op.Responses = append(op.Responses, recording.ToWatchResponse(response, time.Now()))
+		}
+	}
+	return op
+}
+
+// persisted returns one transaction for each revision of the log, which has the same events.
+func (r Round) persisted() (requests []model.EtcdRequest) {
+	var txn *model.TxnRequest
+	for i, e := range r.Log {
+		if i == 0 || e.Kv.ModRevision != r.Log[i-1].Kv.ModRevision {
+			txn = &model.TxnRequest{}
+			requests = append(requests, model.EtcdRequest{Type: model.Txn, Txn: txn})
+		}
+		key := string(e.Kv.Key)
+		op := model.EtcdOperation{Type: model.DeleteOperation, Delete: model.DeleteOptions{Key: key}}
+		if e.Type == mvccpb.Event_PUT {
+			op = model.EtcdOperation{Type: model.PutOperation, Put: model.PutOptions{Key: key, Value: model.ToValueOrHash(string(e.Kv.Value))}}
+		}
+		txn.OperationsOnSuccess = append(txn.OperationsOnSuccess, op)
+	}
+	return requests
+}

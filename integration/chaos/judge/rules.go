@@ -1,0 +1,92 @@
+package judge
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// Lease is the life of a lease that nobody revoked.
+type Lease struct {
+	ID  int64
+	TTL time.Duration
+	// Renewed is when the last grant or renewal that succeeded was sent. Gone is when an answer said that the lease had ended.
+	Renewed, Gone time.Time
+	// ClockRate is the highest rate at which any node's monotonic clock ran in between, at least 1. It is infinite after a jump.
+	ClockRate float64
+}
+
+// Lease judges that l lived for its TTL. Nodes count that on their own clocks, so a fast clock may shorten it in proportion.
+func (b *Board) Lease(l Lease) {
+	b.Count(Leases, 1)
+	if lived := l.Gone.Sub(l.Renewed); float64(lived) < float64(l.TTL)/l.ClockRate {
+		b.Reject(Leases, "lease %x of %v was gone %v after its renewal, with clocks at a rate of up to %g", l.ID, l.TTL, lived, l.ClockRate)
+	}
+}
+
+// Hold is one transaction by a client that was told that it holds a lock, and whose claim still stood.
+// A holder's token is the revision that created its claim.
+type Hold struct {
+	Revision int64
+	Token    int64
+	Claims   []int64 // the tokens of all claims that the transaction saw
+	Fence    int64   // the token of the holder that made the last such transaction before, or 0
+}
+
+// Hold judges that the holder was alone. It uses no clock: a client may believe in a lock that it has lost, but then its claim is gone.
+func (b *Board) Hold(h Hold) {
+	b.Count(Locks, 1)
+	switch {
+	case !slices.Contains(h.Claims, h.Token):
+		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v", h.Revision, h.Token, h.Claims)
+	case slices.Min(h.Claims) < h.Token:
+		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood", h.Revision, h.Token, slices.Min(h.Claims))
+	case h.Fence > h.Token:
+		b.Reject(Locks, "at revision %d, holder %d wrote after the later holder %d", h.Revision, h.Token, h.Fence)
+	}
+}
+
+// Hash is a node's answer to HashKV.
+type Hash struct {
+	Sum       uint32
+	Compacted int64
+}
+
+// Hashes judges that all nodes gave the same hash of a keyspace at one revision.
+func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
+	b.Count(Hashes, len(byNode))
+	if len(slices.Compact(slices.Collect(maps.Values(byNode)))) > 1 {
+		b.Reject(Hashes, "keyspace %s at revision %d, by node: %+v", keyspace, revision, byNode)
+	}
+}
+
+// Effort is how much a load did.
+type Effort struct {
+	// Outcomes counts the requests of each workload that was to run, by Outcome.
+	Outcomes map[string][3]int
+	// Due is the number of requests that would have been made if nothing had failed, roughly.
+	Due int
+	// Judges are those that the workloads were to feed.
+	Judges []Name
+}
+
+// Effort judges that the other verdicts mean something. Each workload must have succeeded and each judge must have had something to
+// check. A fifth of the requests that were made must have succeeded, and as many of those that were due.
+func (b *Board) Effort(e Effort) {
+	ok, all := 0, 0
+	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
+		n := e.Outcomes[workload]
+		if ok, all = ok+n[OK], all+n[OK]+n[Refused]+n[Unknown]; n[OK] == 0 {
+			b.Reject(RealLoad, "no request of the workload %s succeeded", workload)
+		}
+	}
+	if b.Count(RealLoad, all); 5*ok < max(all, e.Due) {
+		b.Reject(RealLoad, "%d requests succeeded, of %d that were made and %d that were due", ok, all, e.Due)
+	}
+	verdicts := b.Verdicts()
+	for _, judge := range e.Judges {
+		if !slices.ContainsFunc(verdicts, func(v Verdict) bool { return v.Judge == judge && v.Checked+v.Rejected > 0 }) {
+			b.Reject(RealLoad, "the judge %q had nothing to check", judge)
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+// errNotSent says that there was no connection to the node, so the request never left.
+var errNotSent = errors.New("not sent")
+
+// outcomeOf says what the error of a request means. Only the errors that the docs promise to have no effect count as refusals.
+func outcomeOf(err error, write bool) judge.Outcome {
+	native, isNative := errors.AsType[*client.Error](err)
+	switch etcd := rpctypes.Error(err); {
+	case err == nil:
+		return judge.OK
+	case !write, errors.Is(err, errNotSent), isNative && !native.Ambiguous():
+		return judge.Refused
+	case etcd == rpctypes.ErrNoLeader, etcd == rpctypes.Error(rpctypes.ErrGRPCRequestTooManyRequests):
+		return judge.Refused
+	}
+	return judge.Unknown
+}
+
+// pool holds one connection for each node, made when it is first needed. It closes those of nodes that have left.
+type pool[C io.Closer] struct {
+	nodes func() []Node
+	dial  func(context.Context, Node) (C, error)
+
+	mu    sync.Mutex
+	conns map[Node]C
+}
+
+func newPool[C io.Closer](nodes func() []Node, dial func(context.Context, Node) (C, error)) *pool[C] {
+	return &pool[C]{nodes: nodes, dial: dial, conns: map[Node]C{}}
+}
+
+// to returns the connection to n. An error is errNotSent.
+func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
+	p.mu.Lock()
+	conn, ok := p.conns[n]
+	p.mu.Unlock()
+	if ok {
+		return conn, nil
+	}
+	nodes := p.nodes()
+	if !slices.Contains(nodes, n) {
+		return conn, fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
+	}
+	conn, err := p.dial(ctx, n)
+	if err != nil {
+		return conn, fmt.Errorf("%w: dial node %d: %w", errNotSent, n.ID, err)
+	}
+	var unused []C
+	p.mu.Lock()
+	if first, ok := p.conns[n]; ok {
+		conn, unused = first, append(unused, conn)
+	}
+	for other, c := range p.conns {
+		if !slices.Contains(nodes, other) {
+			unused = append(unused, c)
+			delete(p.conns, other)
+		}
+	}
+	p.conns[n] = conn
+	p.mu.Unlock()
+	for _, c := range unused {
+		_ = c.Close() // nothing depends on it
+	}
+	return conn, nil
+}
+
+// close is called when nothing uses the pool any more.
+func (p *pool[C]) close() {
+	for _, c := range p.conns {
+		_ = c.Close()
+	}
+	clear(p.conns)
+}
+
+// dialEtcd returns a connection to a keyspace at one node. It repeats no request, and finds a restarted node within 100 ms.
+func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
+	security := insecure.NewCredentials()
+	if l.cfg.EtcdTLS != nil {
+		config := l.cfg.EtcdTLS.Clone()
+		config.ServerName = rig.ServerName(keyspace)
+		security = credentials.NewTLS(config)
+	}
+	return grpc.NewClient("passthrough:///"+n.Etcd,
+		grpc.WithTransportCredentials(security), grpc.WithAuthority(rig.ServerName(keyspace)), grpc.WithNoProxy(),
+		grpc.WithChainUnaryInterceptor(l.cfg.tamperCalls...), grpc.WithChainStreamInterceptor(l.cfg.tamperStreams...),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 2, MaxDelay: 100 * time.Millisecond},
+			MinConnectTimeout: refusalTimeout,
+		}))
+}
+
+// awaitReady waits while conn is being set up. gRPC does not tell a request that it never sent from one that broke off, so without
+// this check every write to a node that is down would have an unknown outcome.
+func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
+	for {
+		switch state := conn.GetState(); state {
+		case connectivity.Ready:
+			return nil
+		case connectivity.Idle, connectivity.Connecting:
+			if conn.Connect(); !conn.WaitForStateChange(ctx, state) {
+				return fmt.Errorf("%w: %w", errNotSent, ctx.Err())
+			}
+		default:
+			return fmt.Errorf("%w: no connection to %s", errNotSent, conn.Target())
+		}
+	}
+}
+
+// dialPinned returns a native client that reaches only node n. Left to itself, the client would go to the leader.
+func (l *Load) dialPinned(ctx context.Context, n Node) (*client.Client, error) {
+	addr, err := net.ResolveUDPAddr("udp", n.Native)
+	if err != nil {
+		return nil, err
+	}
+	socket, err := net.ListenUDP("udp", nil)
+	if err != nil {
+		return nil, err
+	}
+	return client.Dial(ctx, client.Config{Endpoints: []string{n.Native}, TLS: l.cfg.NativeTLS, Conn: pinnedSocket{socket, addr}})
+}
+
+// pinnedSocket drops the datagrams for all addresses but one.
+type pinnedSocket struct {
+	bufferedSocket
+	only *net.UDPAddr
+}
+
+// bufferedSocket is as much of a UDP socket as QUIC may see. With all its methods, QUIC would send past WriteTo.
+type bufferedSocket interface {
+	net.PacketConn
+	SetReadBuffer(bytes int) error
+	SetWriteBuffer(bytes int) error
+}
+
+func (s pinnedSocket) WriteTo(p []byte, addr net.Addr) (int, error) {
+	if to, ok := addr.(*net.UDPAddr); !ok || to.Port != s.only.Port || !to.IP.Equal(s.only.IP) {
+		return len(p), nil
+	}
+	return s.bufferedSocket.WriteTo(p, addr)
+}

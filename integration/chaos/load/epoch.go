@@ -1,0 +1,83 @@
+package load
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+// epochEvery is the time between two looks at a node. An epoch that falls in a crash shows only until the node has caught up.
+const epochEvery = 250 * time.Millisecond
+
+// epochs holds the floor of each node's epoch.
+type epochs struct {
+	mu     sync.Mutex
+	floors map[int]*judge.Floor
+}
+
+func (l *Load) epochFloor(node int) *judge.Floor {
+	e := &l.epochs
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.floors == nil {
+		e.floors = map[int]*judge.Floor{}
+	}
+	if e.floors[node] == nil {
+		e.floors[node] = l.board.NewFloor(judge.Epoch, fmt.Sprintf("the epoch of node %d", node))
+	}
+	return e.floors[node]
+}
+
+// NewDisk says that a node has lost its data, so that its epoch begins anew. The caller calls it while the node is down.
+func (l *Load) NewDisk(node int) { l.epochFloor(node).Reset() }
+
+// startEpochs looks at every node at a fixed pace. No look waits for another, so a paused node hides no other.
+func (l *Load) startEpochs(context.Context) error {
+	web := l.cfg.HTTP
+	if web == nil {
+		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}} // the default would obey a proxy
+	}
+	l.tasks.Go(func() {
+		for rig.Pause(l.running, epochEvery) {
+			for _, n := range l.cfg.Nodes() {
+				l.tasks.Go(func() {
+					_, _ = l.request(Sample{Workload: Epochs, Group: "group 0", Node: n.ID}, time.Second, func(ctx context.Context) error {
+						return l.observeEpoch(ctx, web, n)
+					})
+				})
+			}
+		}
+	})
+	return nil
+}
+
+func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error {
+	answered := l.epochFloor(n.ID).Ask(n.ID)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.HTTP+"/v1/status?local", nil)
+	if err != nil {
+		return err
+	}
+	response, err := web.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	var status struct {
+		Node  int
+		Epoch int64
+	}
+	if err := json.NewDecoder(response.Body).Decode(&status); err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusOK || status.Node != n.ID {
+		return fmt.Errorf("status of node %d: %s from node %d", n.ID, response.Status, status.Node)
+	}
+	answered(status.Epoch, 0)
+	return nil
+}

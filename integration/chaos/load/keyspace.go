@@ -1,0 +1,190 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+const (
+	// adminTimeout bounds one try to create or delete a keyspace.
+	adminTimeout = 5 * time.Second
+	// compactEvery is the time between the compactions of a long-lived keyspace. Each leaves the history since the one before.
+	compactEvery = 20 * time.Second
+)
+
+// keyspace is the way to one keyspace at each node.
+type keyspace struct {
+	load  *Load
+	name  string
+	conns *pool[*grpc.ClientConn]
+	// asRoot adds to a context what a request needs if Auth is on.
+	asRoot func(context.Context, *grpc.ClientConn) (context.Context, error)
+}
+
+func (l *Load) newKeyspace(name string) *keyspace {
+	return &keyspace{
+		load: l, name: name,
+		conns:  newPool(l.cfg.Nodes, func(_ context.Context, n Node) (*grpc.ClientConn, error) { return l.dialEtcd(name, n) }),
+		asRoot: func(ctx context.Context, _ *grpc.ClientConn) (context.Context, error) { return ctx, nil },
+	}
+}
+
+// longLived returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
+func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
+	if l.cfg.Etcd {
+		name = rig.Default
+	}
+	if i := slices.IndexFunc(l.keyspaces, func(k *keyspace) bool { return k.name == name }); i >= 0 {
+		return l.keyspaces[i], nil
+	}
+	if !l.cfg.Etcd {
+		if _, err := l.native.CreateKeyspace(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+	k := l.newKeyspace(name)
+	l.keyspaces, l.readBacks = append(l.keyspaces, k), append(l.readBacks, k.compareHashes)
+	for _, n := range l.cfg.Nodes() {
+		err := insist(ctx, requestTimeout, func(ctx context.Context) error {
+			_, err := k.revision(ctx, n)
+			return err
+		})
+		if err != nil {
+			return nil, fmt.Errorf("read keyspace %s at node %d: %w", name, n.ID, err)
+		}
+	}
+	l.tasks.Go(k.keepCompacting)
+	return k, nil
+}
+
+// deleteKeyspace tries until the keyspace is gone or the run is given up.
+func (l *Load) deleteKeyspace(name string) {
+	for l.pace(l.life, retryPause) {
+		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
+			return l.native.DeleteKeyspace(ctx, name)
+		})
+		if err == nil || errors.Is(err, client.ErrNotFound) {
+			return
+		}
+	}
+}
+
+// at returns a connection to n that is up, or errNotSent.
+func (k *keyspace) at(ctx context.Context, n Node) (*grpc.ClientConn, error) {
+	conn, err := k.conns.to(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	return conn, awaitReady(ctx, conn)
+}
+
+// rootAt is at for a request that needs all rights, and has to use the returned context.
+func (k *keyspace) rootAt(ctx context.Context, n Node) (context.Context, *grpc.ClientConn, error) {
+	conn, err := k.at(ctx, n)
+	if err == nil {
+		ctx, err = k.asRoot(ctx, conn)
+	}
+	return ctx, conn, err
+}
+
+// sender is one request on a connection.
+type sender func(context.Context, *grpc.ClientConn) error
+
+// request is Load.request at one node.
+func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender) (judge.Outcome, error) {
+	s.Group, s.Node = k.name, n.ID
+	return k.load.request(s, timeout, func(ctx context.Context) error {
+		conn, err := k.at(ctx, n)
+		if err != nil {
+			return err
+		}
+		return send(ctx, conn)
+	})
+}
+
+// read and write are request with the usual patience.
+func (k *keyspace) read(w Workload, n Node, send sender) error {
+	_, err := k.request(Sample{Workload: w}, n, requestTimeout, send)
+	return err
+}
+
+func (k *keyspace) write(w Workload, n Node, send sender) error {
+	_, err := k.request(Sample{Workload: w, Write: true}, n, requestTimeout, send)
+	return err
+}
+
+// kvOf returns etcd's client on a connection of ours.
+func kvOf(conn *grpc.ClientConn) clientv3.KV { return clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil) }
+
+// revision reads the current revision at n.
+func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
+	ctx, conn, err := k.rootAt(ctx, n)
+	if err != nil {
+		return 0, err
+	}
+	got, err := kvOf(conn).Get(ctx, "any")
+	if err != nil {
+		return 0, err
+	}
+	return got.Header.Revision, nil
+}
+
+// keepCompacting keeps the history short. It is no workload, so it makes no samples.
+func (k *keyspace) keepCompacting() {
+	r := k.load.random("compact", k.name)
+	var earlier int64
+	for k.load.pace(k.load.running, around(r, compactEvery)) {
+		n := k.load.anyNode(r)
+		ctx, cancel := context.WithTimeout(k.load.life, requestTimeout)
+		if ctx, conn, err := k.rootAt(ctx, n); err == nil && earlier > 0 {
+			_, _ = kvOf(conn).Compact(ctx, earlier) // the next one makes up for a failure
+		}
+		earlier, _ = k.revision(ctx, n)
+		cancel()
+	}
+}
+
+// compareHashes asks every node for its hash at one revision. A node without a replica passes the question on.
+func (k *keyspace) compareHashes() {
+	err := insist(k.load.life, adminTimeout, func(ctx context.Context) error {
+		nodes := k.load.cfg.Nodes()
+		revision, err := k.revision(ctx, nodes[0])
+		if err != nil {
+			return fmt.Errorf("node %d: %w", nodes[0].ID, err)
+		}
+		hashes := map[int]judge.Hash{}
+		for _, n := range nodes {
+			if hashes[n.ID], err = k.hash(ctx, n, revision); err != nil {
+				return fmt.Errorf("node %d: %w", n.ID, err)
+			}
+			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted { // a last compaction may have landed in between
+				return fmt.Errorf("the nodes have compacted at different revisions: %+v", hashes)
+			}
+		}
+		k.load.board.Hashes(k.name, revision, hashes)
+		return nil
+	})
+	if err != nil {
+		k.load.board.Reject(judge.Hashes, "undecided: keyspace %s: %v", k.name, err)
+	}
+}
+
+func (k *keyspace) hash(ctx context.Context, n Node, revision int64) (judge.Hash, error) {
+	ctx, conn, err := k.rootAt(ctx, n)
+	if err != nil {
+		return judge.Hash{}, err
+	}
+	h, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+	return judge.Hash{Sum: h.GetHash(), Compacted: h.GetCompactRevision()}, err
+}

@@ -1,0 +1,140 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+)
+
+// kvKeys is the number of keys in a round of kv.
+const kvKeys = 4
+
+// kvRound is some fresh keys of kv, and all calls on them.
+type kvRound struct {
+	load  *Load
+	began time.Time
+	keys  []string
+
+	mu    sync.Mutex
+	calls map[string][]judge.Call
+	known map[string]int64 // a recent revision of each key
+}
+
+func (l *Load) startKV(context.Context) error {
+	l.tasks.Go(func() {
+		slots := make(chan struct{}, openRounds)
+		for i := 1; l.pace(l.running, 0); i++ {
+			slots <- struct{}{} // a round that waits for its last reads gives up with the run
+			r := &kvRound{load: l, began: time.Now(), calls: map[string][]judge.Call{}, known: map[string]int64{}}
+			for k := range kvKeys {
+				r.keys = append(r.keys, fmt.Sprintf("round/%d/%d", i, k))
+			}
+			r.play()
+			l.tasks.Go(func() {
+				r.conclude()
+				<-slots
+			})
+		}
+	})
+	return nil
+}
+
+// play runs a client that is pinned to each node, and two that find the leader by themselves.
+func (r *kvRound) play() {
+	l := r.load
+	ctx, cancel := context.WithTimeout(l.running, roundLength)
+	defer cancel()
+	nodes := append([]Node{{}, {}}, l.cfg.Nodes()...)
+	pause := pauseFor(len(nodes), l.rateOf(KV))
+	var clients sync.WaitGroup
+	for i, n := range nodes {
+		clients.Go(func() {
+			for random := l.random(r.keys[0], i); l.pace(ctx, around(random, pause)); {
+				kind := random.IntN(4)
+				_ = r.call(n, pick(random, r.keys), judge.Call{Client: i + 1, Write: kind >= 2, Conditional: kind == 3})
+			}
+		})
+	}
+	clients.Wait()
+}
+
+// call makes and records the call that c describes, at n or, if n is zero, at any node.
+func (r *kvRound) call(n Node, key string, c judge.Call) (err error) {
+	l := r.load
+	if c.Write {
+		c.Value = l.value()
+	}
+	r.mu.Lock()
+	c.Expect = r.known[key]
+	r.mu.Unlock()
+	c.Begin = time.Since(r.began)
+	// The patience is long enough for the client to repeat a write in its session, under a new leader.
+	c.Outcome, err = l.request(Sample{Workload: KV, Group: "kv", Node: n.ID, Write: c.Write}, refusalTimeout, func(ctx context.Context) error {
+		return r.send(ctx, n, key, &c)
+	})
+	if c.End = time.Since(r.began); c.Conflict {
+		c.Outcome = judge.Refused
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c.Write || err == nil {
+		r.calls[key] = append(r.calls[key], c)
+	}
+	if c.Outcome == judge.OK {
+		r.known[key] = c.Revision
+	}
+	return err
+}
+
+// send fills in the answer to c. A conflict is an answer, not an error.
+func (r *kvRound) send(ctx context.Context, n Node, key string, c *judge.Call) (err error) {
+	via := r.load.native
+	if n != (Node{}) {
+		if via, err = r.load.pinned.to(ctx, n); err != nil {
+			return err
+		}
+	}
+	var result client.Result
+	switch {
+	case !c.Write:
+		item, err := getItem(ctx, via, key)
+		c.Value, c.Revision = item.Value, item.Revision
+		return err
+	case c.Conditional:
+		result, err = via.PutIf(ctx, []byte(key), []byte(c.Value), client.Revision(c.Expect))
+	default:
+		result, err = via.Put(ctx, []byte(key), []byte(c.Value))
+	}
+	if conflict, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrPrecondition) {
+		c.Conflict, c.Revision = true, int64(conflict.Revision)
+		return nil
+	}
+	c.Revision = int64(result.Revision)
+	return err
+}
+
+// conclude reads each key a last time, judges its calls and deletes it.
+func (r *kvRound) conclude() {
+	l := r.load
+	for _, key := range r.keys {
+		err := l.life.Err()
+		for pause := time.Duration(0); l.pace(l.life, pause); pause = retryPause {
+			if err = r.call(Node{}, key, judge.Call{}); err == nil {
+				break
+			}
+		}
+		if err != nil {
+			l.board.Reject(judge.KVLinearizable, "undecided: read %s back: %v", key, err)
+			return
+		}
+		l.board.Register(key, r.calls[key])
+		ctx, cancel := context.WithTimeout(l.life, refusalTimeout)
+		_, _ = l.native.Delete(ctx, []byte(key)) // a key that stays does no harm
+		cancel()
+	}
+}

@@ -1,0 +1,146 @@
+package load
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/judge"
+)
+
+const (
+	leaseClients = 2
+	// leasePoll is the mean time between two looks at a lease's key. A lease that ends early by less may go unnoticed.
+	leasePoll = 200 * time.Millisecond
+)
+
+// clocks remembers when the monotonic clock of some node ran fast.
+type clocks struct {
+	mu    sync.Mutex
+	spans []*fastSpan
+}
+
+type fastSpan struct {
+	rate  float64
+	ended time.Time // zero while it lasts
+}
+
+// FastClock says that the monotonic clock of a node is about to run at rate times the true one. For a jump forward, rate is
+// infinite. The caller calls end once the clock runs normally. A lease that lives in between may be shorter by that factor.
+// Wall clocks and slow clocks excuse nothing, and need no call.
+func (l *Load) FastClock(rate float64) (end func()) {
+	c, span := &l.clocks, &fastSpan{rate: rate}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.spans = slices.DeleteFunc(c.spans, func(s *fastSpan) bool { return !s.ended.IsZero() && time.Since(s.ended) > time.Hour })
+	c.spans = append(c.spans, span)
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		span.ended = time.Now()
+	}
+}
+
+// fastestSince returns the highest rate of any clock from t on.
+func (c *clocks) fastestSince(t time.Time) float64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	rate := 1.0
+	for _, s := range c.spans {
+		if s.ended.IsZero() || s.ended.After(t) {
+			rate = max(rate, s.rate)
+		}
+	}
+	return rate
+}
+
+func (l *Load) startLeases(ctx context.Context) error {
+	k, err := l.longLived(ctx, firstKeyspace)
+	if err != nil {
+		return err
+	}
+	for i := range leaseClients {
+		l.tasks.Go(func() {
+			for r := l.random("leases", i); l.pace(l.running, around(r, leasePoll)); {
+				k.outliveLease(r)
+			}
+		})
+	}
+	return nil
+}
+
+// outliveLease grants a lease with a key, renews it a few times and waits for the key to go. Each request goes to any node.
+func (k *keyspace) outliveLease(r *rand.Rand) {
+	l := k.load
+	lease := judge.Lease{Renewed: time.Now()}
+	granted, err := k.grant(Leases, l.anyNode(r), 2+r.Int64N(3))
+	if err != nil {
+		return
+	}
+	lease.ID, lease.TTL = granted.ID, time.Duration(granted.TTL)*time.Second
+	key := fmt.Sprintf("lease/%x", lease.ID)
+	err = k.write(Leases, l.anyNode(r), func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := kvOf(conn).Put(ctx, key, "", clientv3.WithLease(clientv3.LeaseID(lease.ID)))
+		return err
+	})
+	gone := rpctypes.Error(err) == rpctypes.ErrLeaseNotFound
+	if err != nil && !gone {
+		return
+	}
+	for renewals := r.IntN(4); !gone; {
+		if !l.pace(l.running, around(r, leasePoll)) {
+			return
+		}
+		if renewals > 0 && time.Since(lease.Renewed) > lease.TTL/2 {
+			renewals--
+			gone = k.renew(l.anyNode(r), &lease)
+			continue
+		}
+		_ = k.read(Leases, l.anyNode(r), func(ctx context.Context, conn *grpc.ClientConn) error {
+			got, err := kvOf(conn).Get(ctx, key)
+			gone = err == nil && got.Count == 0
+			return err
+		})
+	}
+	lease.Gone, lease.ClockRate = time.Now(), l.clocks.fastestSince(lease.Renewed)
+	l.board.Lease(lease)
+}
+
+func (k *keyspace) grant(w Workload, n Node, seconds int64) (granted *pb.LeaseGrantResponse, err error) {
+	err = k.write(w, n, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		granted, err = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds})
+		return err
+	})
+	return granted, err
+}
+
+// renew sends one keep-alive, and reports whether the answer says that the lease has ended.
+func (k *keyspace) renew(n Node, lease *judge.Lease) (gone bool) {
+	asked := time.Now()
+	_ = k.write(Leases, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+		if err != nil {
+			return err
+		}
+		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: lease.ID}); err != nil {
+			return err
+		}
+		answer, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if gone = answer.TTL <= 0; !gone {
+			lease.Renewed = asked
+		}
+		return nil
+	})
+	return gone
+}

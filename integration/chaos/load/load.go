@@ -1,0 +1,266 @@
+package load
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+const (
+	defaultRate = 100
+	// roundLength is how long a history grows before it is judged.
+	roundLength = 15 * time.Second
+	// requestTimeout is the patience of most requests.
+	requestTimeout = 2 * time.Second
+	// refusalTimeout is the patience of a write that waits to be refused. A node says "no leader" after about three seconds.
+	refusalTimeout = 5 * time.Second
+	// retryPause lies between the tries of something that has to succeed.
+	retryPause = 200 * time.Millisecond
+)
+
+// Load is a running load. Its methods are safe for concurrent use, but Finish is called once.
+type Load struct {
+	cfg    Config
+	board  *judge.Board
+	serial atomic.Int64
+	clocks clocks
+	epochs epochs
+
+	// running ends when the clients are to stop, and life when even reading back is given up. tasks are all goroutines.
+	running, life context.Context
+	stop, abandon context.CancelFunc
+	tasks         sync.WaitGroup
+
+	// The following are set during Start.
+	native    *client.Client // asks any node
+	pinned    *pool[*client.Client]
+	keyspaces []*keyspace // the long-lived ones
+	readBacks []func()    // what Finish runs once the clients have ended
+
+	mu struct {
+		sync.Mutex
+		resumed  chan struct{} // nil unless the load is quiet
+		since    time.Time     // of the last start or Resume
+		active   time.Duration // before since
+		outcomes map[string][3]int
+	}
+}
+
+// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so no workload owes any.
+var workloads = map[Workload]struct {
+	start  func(*Load, context.Context) error
+	judges []judge.Name
+}{
+	Steady:   {(*Load).startSteady, []judge.Name{judge.Fresh, judge.NothingLost, judge.Hashes}},
+	SteadyKV: {(*Load).startSteadyKV, []judge.Name{judge.Fresh, judge.NothingLost}},
+	Rounds:   {(*Load).startRounds, []judge.Name{judge.Linearizable, judge.Watches}},
+	KV:       {(*Load).startKV, []judge.Name{judge.KVLinearizable}},
+	Leases:   {(*Load).startLeases, []judge.Name{judge.Leases}},
+	Locks:    {(*Load).startLocks, []judge.Name{judge.Locks}},
+	Logins:   {(*Load).startLogins, []judge.Name{judge.Rights}},
+	Epochs:   {(*Load).startEpochs, []judge.Name{judge.Epoch}},
+}
+
+// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and must not have had a load before.
+// ctx bounds only the start.
+func Start(ctx context.Context, cfg Config) (*Load, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, fmt.Errorf("start the load: %w", err)
+	}
+	if cfg.Rate = cmp.Or(cfg.Rate, defaultRate); len(cfg.Workloads) == 0 {
+		cfg.Workloads = cfg.possible()
+	}
+	l := &Load{cfg: cfg, board: judge.NewBoard(cfg.Dir)}
+	l.life, l.abandon = context.WithCancel(context.WithoutCancel(ctx))
+	l.running, l.stop = context.WithCancel(l.life)
+	l.pinned = newPool(cfg.Nodes, l.dialPinned)
+	l.mu.outcomes = map[string][3]int{}
+	for _, w := range cfg.Workloads {
+		l.mu.outcomes[string(w)] = [3]int{}
+	}
+	l.mu.resumed = make(chan struct{}) // no client begins before all are ready
+	if err := l.start(ctx); err != nil {
+		l.Close()
+		return nil, fmt.Errorf("start the load: %w", err)
+	}
+	l.Resume()
+	return l, nil
+}
+
+func (l *Load) start(ctx context.Context) (err error) {
+	if !l.cfg.Etcd {
+		var endpoints []string
+		for _, n := range l.cfg.Nodes() {
+			endpoints = append(endpoints, n.Native)
+		}
+		if l.native, err = client.Dial(ctx, client.Config{Endpoints: endpoints, TLS: l.cfg.NativeTLS}); err != nil {
+			return err
+		}
+	}
+	for _, w := range l.cfg.Workloads {
+		if err := workloads[w].start(l, ctx); err != nil {
+			return fmt.Errorf("%s: %w", w, err)
+		}
+	}
+	return nil
+}
+
+// Quiet stops the clients, so that groups fall asleep. Requests under way end within a few seconds, and so do the leases.
+// Epochs are still observed, which wakes no group.
+func (l *Load) Quiet() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.resumed == nil {
+		l.mu.resumed = make(chan struct{})
+		l.mu.active += time.Since(l.mu.since)
+	}
+}
+
+// Resume ends Quiet.
+func (l *Load) Resume() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.resumed != nil {
+		close(l.mu.resumed)
+		l.mu.resumed, l.mu.since = nil, time.Now()
+	}
+}
+
+// Failed is closed at the first fault. A stale answer or a lost write is found at once, a wrong history when its round ends.
+func (l *Load) Failed() <-chan struct{} { return l.board.Failed() }
+
+// Faults returns the faults found so far, up to five of each judge.
+func (l *Load) Faults() []judge.Fault { return l.board.Faults() }
+
+// Finish stops the clients, judges the last rounds, reads everything back and compares the replicas. All of Config.Nodes must work.
+// What is not done when ctx ends counts as a fault.
+func (l *Load) Finish(ctx context.Context) []judge.Verdict {
+	defer context.AfterFunc(ctx, l.abandon)()
+	l.Quiet()
+	l.stop()
+	l.tasks.Wait()
+	for _, readBack := range l.readBacks {
+		l.tasks.Go(readBack)
+	}
+	l.tasks.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	effort := judge.Effort{Outcomes: l.mu.outcomes}
+	for _, w := range l.cfg.Workloads {
+		effort.Judges = append(effort.Judges, workloads[w].judges...)
+		effort.Due += int(l.mu.active.Seconds() * l.rateOf(w))
+	}
+	l.board.Effort(effort)
+	return l.board.Verdicts()
+}
+
+// Close ends all clients and closes their connections. It is idempotent.
+func (l *Load) Close() {
+	l.abandon()
+	l.tasks.Wait()
+	for _, k := range l.keyspaces {
+		k.conns.close()
+	}
+	if l.pinned.close(); l.native != nil {
+		_ = l.native.Close() // of a socket that nothing uses any more
+	}
+}
+
+// rateOf returns the requests per second that a workload makes at least, while nothing fails.
+func (l *Load) rateOf(w Workload) float64 {
+	switch w {
+	case Rounds:
+		return float64(l.cfg.Rate) * 2 / 3
+	case KV:
+		return float64(l.cfg.Rate) / 3
+	case Steady, SteadyKV:
+		return float64(time.Second / steadyPace)
+	}
+	return 0
+}
+
+// pace waits for d, and then while the load is quiet. It reports whether ctx is still live. Quiet ends when the clients are to stop.
+func (l *Load) pace(ctx context.Context, d time.Duration) bool {
+	rig.Pause(ctx, d)
+	l.mu.Lock()
+	resumed := l.mu.resumed
+	l.mu.Unlock()
+	if resumed != nil {
+		select {
+		case <-resumed:
+		case <-ctx.Done():
+		case <-l.running.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// insist repeats try until it succeeds or ctx ends, and returns the last error.
+func insist(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		err := try(attempt)
+		if cancel(); err == nil || !rig.Pause(ctx, retryPause) {
+			return err
+		}
+	}
+}
+
+// request makes one request and reports it as a sample, of which s holds what is known beforehand.
+// The request is not cut short when the clients are to stop, because its outcome would be unknown.
+func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (judge.Outcome, error) {
+	ctx, cancel := context.WithTimeout(l.life, timeout)
+	defer cancel()
+	s.Begin = time.Now()
+	err := send(ctx)
+	s.Latency, s.Outcome = time.Since(s.Begin), outcomeOf(err, s.Write)
+	l.mu.Lock()
+	counts := l.mu.outcomes[string(s.Workload)]
+	counts[s.Outcome]++
+	l.mu.outcomes[string(s.Workload)] = counts
+	l.mu.Unlock()
+	if l.cfg.Sample != nil {
+		l.cfg.Sample(s)
+	}
+	return s.Outcome, err
+}
+
+// value returns a value that no other write of the run has. Among few values, a stale read would often look right.
+func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
+
+// random returns the generator of the client with the given name.
+func (l *Load) random(name ...any) *rand.Rand {
+	h := fnv.New64a()
+	_, _ = fmt.Fprintln(h, name...) // a hash takes everything
+	return rand.New(rand.NewPCG(l.cfg.Seed, h.Sum64()))
+}
+
+// anyNode returns one of the current nodes.
+func (l *Load) anyNode(r *rand.Rand) Node { return pick(r, l.cfg.Nodes()) }
+
+// nodeAfter returns the node that follows n among the current ones, or the first.
+func (l *Load) nodeAfter(n Node) Node {
+	nodes := l.cfg.Nodes()
+	return nodes[(slices.Index(nodes, n)+1)%len(nodes)]
+}
+
+func pick[T any](r *rand.Rand, list []T) T { return list[r.IntN(len(list))] }
+
+// around returns a random duration whose mean is d.
+func around(r *rand.Rand, d time.Duration) time.Duration { return d/2 + time.Duration(r.Int64N(int64(d)+1)) }
+
+// pauseFor returns the mean pause of each of some clients that share a rate.
+func pauseFor(clients int, rate float64) time.Duration {
+	return time.Duration(float64(clients) / rate * float64(time.Second))
+}

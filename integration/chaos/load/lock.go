@@ -1,0 +1,104 @@
+package load
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/judge"
+)
+
+const (
+	lockClients = 3
+	// lockPause is the mean time between the steps of a client. It holds the lock for two of them, so the others mostly wait.
+	lockPause   = 300 * time.Millisecond
+	lockSeconds = 4 // the TTL of a claim's lease, which is never renewed
+
+	lockName = "lock"
+	fenceKey = "fence" // holds the token of the last holder that wrote
+)
+
+func (l *Load) startLocks(ctx context.Context) error {
+	k, err := l.longLived(ctx, secondKeyspace)
+	if err != nil {
+		return err
+	}
+	for i := range lockClients {
+		l.tasks.Go(func() {
+			for r := l.random("locks", i); l.pace(l.running, around(r, lockPause)); {
+				k.holdLock(r)
+			}
+		})
+	}
+	return nil
+}
+
+// holdLock takes the lock at one node and writes under it at others. Now and then it leaves the lock to the end of its lease.
+func (k *keyspace) holdLock(r *rand.Rand) {
+	l := k.load
+	n := l.anyNode(r)
+	lease, err := k.grant(Locks, n, lockSeconds)
+	if err != nil {
+		return
+	}
+	if r.IntN(20) > 0 {
+		defer k.revoke(l.anyNode(r), lease.ID)
+	}
+	var claim string
+	// This counts as a read, because the time that it waits for other holders is no latency of a write.
+	_, err = k.request(Sample{Workload: Locks}, n, refusalTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		won, err := lockpb.NewLockClient(conn).Lock(ctx, &lockpb.LockRequest{Name: []byte(lockName), Lease: lease.ID})
+		claim = string(won.GetKey())
+		return err
+	})
+	if err != nil {
+		return
+	}
+	var token int64
+	_ = k.read(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := kvOf(conn).Get(ctx, claim)
+		if err == nil && len(got.Kvs) > 0 {
+			token = got.Kvs[0].CreateRevision
+		}
+		return err
+	})
+	for i := 0; i < 2 && token != 0; i++ {
+		if k.writeFenced(l.anyNode(r), claim, token); !l.pace(l.running, around(r, lockPause)) {
+			return
+		}
+	}
+}
+
+// writeFenced writes the holder's token if its claim still stands, and has the transaction judged.
+func (k *keyspace) writeFenced(n Node, claim string, token int64) {
+	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(claim), "=", token)).Then(
+			clientv3.OpGet(lockName+"/", clientv3.WithPrefix()),
+			clientv3.OpPut(fenceKey, strconv.FormatInt(token, 10), clientv3.WithPrevKV()),
+		).Commit()
+		if err != nil || !got.Succeeded {
+			return err
+		}
+		hold := judge.Hold{Revision: got.Header.Revision, Token: token}
+		for _, kv := range got.Responses[0].GetResponseRange().GetKvs() {
+			hold.Claims = append(hold.Claims, kv.CreateRevision)
+		}
+		hold.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64) // 0 for the first
+		k.load.board.Hold(hold)
+		return nil
+	})
+}
+
+// revoke tries once to end a lease, which otherwise ends by itself.
+func (k *keyspace) revoke(n Node, lease int64) {
+	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
+		return err
+	})
+}

@@ -1,0 +1,171 @@
+package load
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+const (
+	guardedKeyspace = "guarded"
+	// The user may read and write below its prefix, and nothing else.
+	user, userPrefix, foreignKey = "app", "app/", "other/key"
+	password                     = "for tests only"
+
+	// A token is used for some steps, because a login costs a node tens of milliseconds of a processor.
+	loginPause, stepsPerLogin = 500 * time.Millisecond, 8
+	userKeys                  = 64
+)
+
+// logins is the client of the keyspace with Auth on.
+type logins struct {
+	*keyspace
+	random *rand.Rand
+	ledger *judge.Ledger
+}
+
+func (l *Load) startLogins(ctx context.Context) error {
+	k, err := l.longLived(ctx, guardedKeyspace)
+	if err != nil {
+		return err
+	}
+	conn, err := k.at(ctx, l.cfg.Nodes()[0])
+	if err != nil {
+		return err
+	}
+	auth := clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), nil)
+	if err := rig.AddUser(ctx, auth, user, password, userPrefix, clientv3.PermissionType(clientv3.PermReadWrite)); err != nil {
+		return err
+	}
+	if err := rig.EnableAuth(ctx, auth, password); err != nil {
+		return err
+	}
+	k.asRoot = rootLogin()
+	g := &logins{keyspace: k, random: l.random("logins"), ledger: l.board.NewLedger(k.name)}
+	l.tasks.Go(func() {
+		for l.pace(l.running, loginPause) {
+			g.session()
+		}
+	})
+	l.readBacks = append(l.readBacks, g.readBack)
+	return nil
+}
+
+// rootLogin returns a keyspace's asRoot. It keeps a token for a few seconds, which is enough for one task at all nodes.
+func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
+	type fresh struct {
+		token string
+		at    time.Time
+	}
+	var last atomic.Pointer[fresh]
+	return func(ctx context.Context, conn *grpc.ClientConn) (context.Context, error) {
+		if f := last.Load(); f != nil && time.Since(f.at) < adminTimeout {
+			return withToken(ctx, f.token), nil
+		}
+		token, err := login(ctx, conn, "root", password)
+		if err == nil {
+			last.Store(&fresh{token, time.Now()})
+		}
+		return withToken(ctx, token), err
+	}
+}
+
+func login(ctx context.Context, conn *grpc.ClientConn, name, password string) (token string, err error) {
+	answer, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+	return answer.GetToken(), err
+}
+
+func withToken(ctx context.Context, token string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+}
+
+// session logs in at one node and uses the token at the others, within the user's rights and beyond them.
+func (g *logins) session() {
+	l := g.load
+	var token string
+	err := g.read(Logins, l.anyNode(g.random), func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		token, err = login(ctx, conn, user, password)
+		return err
+	})
+	if err != nil {
+		return
+	}
+	for i := 0; i < stepsPerLogin && l.pace(l.running, around(g.random, loginPause)); i++ {
+		g.putAndGet(token)
+		g.mustFail("a put outside the user's prefix", rpctypes.ErrPermissionDenied, func(ctx context.Context, conn *grpc.ClientConn) error {
+			_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.value())
+			return err
+		})
+	}
+	if g.random.IntN(4) == 0 && l.pace(l.running, 0) {
+		g.mustFail("a login with a wrong password", rpctypes.ErrAuthFailed, func(ctx context.Context, conn *grpc.ClientConn) error {
+			_, err := login(ctx, conn, user, "wrong")
+			return err
+		})
+	}
+}
+
+func (g *logins) putAndGet(token string) {
+	l := g.load
+	key, value := userPrefix+strconv.Itoa(g.random.IntN(userKeys)), l.value()
+	ended := g.ledger.Put(key, value)
+	var revision int64
+	sample := Sample{Workload: Logins, Write: true}
+	outcome, _ := g.request(sample, l.anyNode(g.random), requestTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		put, err := kvOf(conn).Put(withToken(ctx, token), key, value)
+		if err == nil {
+			revision = put.Header.Revision
+		}
+		return err
+	})
+	ended(outcome, revision)
+	n, began := l.anyNode(g.random), time.Now()
+	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		found, err := itemsOn(withToken(ctx, token), conn, key)
+		if err == nil {
+			g.ledger.Read(n.ID, began, key, found[key])
+		}
+		return err
+	})
+}
+
+// mustFail makes a request that no node may grant. The denial counts as its answer. Any other error may come from a fault.
+func (g *logins) mustFail(what string, denial error, send sender) {
+	n, board := g.load.anyNode(g.random), g.load.board
+	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		switch err := send(ctx, conn); {
+		case err == nil:
+			board.Reject(judge.Rights, "node %d granted %s", n.ID, what)
+		case rpctypes.Error(err) != denial:
+			return err
+		}
+		board.Count(judge.Rights, 1)
+		return nil
+	})
+}
+
+// readBack reads the whole keyspace, so the ledger also finds a forbidden put that was applied.
+func (g *logins) readBack() {
+	began := time.Now()
+	err := insist(g.load.life, refusalTimeout, func(ctx context.Context) error {
+		found, err := g.items(ctx, g.load.anyNode(g.random), "", clientv3.WithPrefix())
+		if err == nil {
+			g.ledger.ReadAll(began, found)
+		}
+		return err
+	})
+	if err != nil {
+		g.load.board.Reject(judge.NothingLost, "undecided: read %s back: %v", g.name, err)
+	}
+}

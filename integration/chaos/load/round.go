@@ -1,0 +1,152 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/tests/v3/robustness/identity"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/etcd/rig"
+)
+
+// openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so the memory of their histories.
+const openRounds = 4
+
+// round is one keyspace from its creation to its judgement. etcd's model starts from an empty store, so each round needs a new one.
+type round struct {
+	*keyspace
+	began   time.Time // the zero of the history's times
+	streams identity.Provider
+	floor   *judge.Floor
+	logged  atomic.Int64 // the revision up to which seen.Log is complete
+
+	mu   sync.Mutex
+	seen judge.Round
+}
+
+func (l *Load) startRounds(context.Context) error {
+	if l.cfg.Etcd {
+		l.tasks.Go(func() { l.playRound(rig.Default, func() {}) })
+	} else {
+		l.tasks.Go(l.keepPlayingRounds)
+	}
+	return nil
+}
+
+func (l *Load) keepPlayingRounds() {
+	slots := make(chan struct{}, openRounds)
+	for i := 1; l.pace(l.running, retryPause); i++ {
+		select {
+		case slots <- struct{}{}:
+		case <-l.running.Done():
+			return
+		}
+		name, played := fmt.Sprintf("round-%d", i), make(chan struct{})
+		l.tasks.Go(func() {
+			defer func() { <-slots }()
+			if l.createKeyspace(name) {
+				l.playRound(name, func() { close(played) })
+			} else {
+				close(played)
+			}
+			// After a fault the keyspace is evidence.
+			if len(l.Faults()) == 0 {
+				l.deleteKeyspace(name)
+			}
+		})
+		<-played
+	}
+}
+
+// createKeyspace tries until the keyspace exists or the clients are to stop.
+func (l *Load) createKeyspace(name string) bool {
+	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryPause {
+		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
+			_, err := l.native.CreateKeyspace(ctx, name)
+			return err
+		})
+		if err == nil || errors.Is(err, client.ErrPrecondition) { // an earlier try has made it
+			return true
+		}
+	}
+	return false
+}
+
+// playRound runs the clients of a round in an empty keyspace, calls played, and judges the round.
+func (l *Load) playRound(name string, played func()) {
+	r := &round{
+		keyspace: l.newKeyspace(name), began: time.Now(), streams: identity.NewIDProvider(),
+		floor: l.board.NewFloor(judge.Fresh, "the revision of "+name), seen: judge.Round{Keyspace: name},
+	}
+	defer r.conns.close()
+	r.logged.Store(1)
+	if _, err := r.readAll(l.running); err != nil { // the model wants to see that the store is empty
+		played()
+		return
+	}
+	logging, stopLogging := context.WithCancel(l.life)
+	var logger sync.WaitGroup
+	logger.Go(func() { r.keepLog(logging) })
+	r.play()
+	played()
+	final, err := r.readAll(l.life)
+	for err == nil && r.logged.Load() < final.Header.Revision {
+		if !rig.Pause(l.life, 20*time.Millisecond) {
+			err = fmt.Errorf("the watch of all keys stays at revision %d of %d", r.logged.Load(), final.Header.Revision)
+		}
+	}
+	stopLogging()
+	logger.Wait()
+	if err != nil {
+		l.board.Reject(judge.Linearizable, "undecided: read keyspace %s back: %v", name, err)
+		return
+	}
+	// A write that its client gave up on may have landed after the final read.
+	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > final.Header.Revision })
+	r.seen.Final = final
+	l.board.Round(r.seen)
+}
+
+// play runs a writer, a reader and a watcher at each node, and one compactor, until the round's time is up.
+func (r *round) play() {
+	l := r.load
+	ctx, cancel := context.WithCancel(l.running)
+	defer cancel()
+	if !l.cfg.Etcd {
+		defer time.AfterFunc(roundLength, cancel).Stop()
+	}
+	nodes := l.cfg.Nodes()
+	pause := pauseFor(2*len(nodes), l.rateOf(Rounds))
+	var clients sync.WaitGroup
+	for _, n := range nodes {
+		clients.Go(func() { r.newActor("writer", n).repeat(ctx, pause, (*actor).change) })
+		clients.Go(func() { r.newActor("reader", n).repeat(ctx, pause, (*actor).look) })
+		clients.Go(func() { r.newActor("watcher", n).repeat(ctx, retryPause, func(a *actor) { a.listAndWatch(ctx) }) })
+	}
+	clients.Go(func() { r.newActor("compactor", nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
+	clients.Wait()
+}
+
+// readAll asks one node after the other for all keys, until one answers or ctx ends.
+func (r *round) readAll(ctx context.Context) (*pb.RangeResponse, error) {
+	a := r.newActor("reader of all", r.load.cfg.Nodes()[0])
+	defer a.handIn()
+	err := ctx.Err()
+	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryPause {
+		a.node = r.load.nodeAfter(a.node)
+		var all *pb.RangeResponse
+		if all, err = a.list(roundPrefix, 0, 0); err == nil {
+			return all, nil
+		}
+	}
+	return nil, errors.Join(err, ctx.Err())
+}

@@ -1,0 +1,184 @@
+package load
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"flotilla/integration/chaos/judge"
+)
+
+const (
+	// steadyPace is the time between the writes of a steady writer while they succeed.
+	steadyPace = 100 * time.Millisecond
+	// moveOnAfter is how long the writer waits for a node before it asks the next. The earlier write stays under way, so a cluster that
+	// is only slow shows no gap.
+	moveOnAfter = 50 * time.Millisecond
+	// steadyTimeout is the patience of most of its writes. Every refusalEvery-th one requires a leader, and waits to be refused.
+	steadyTimeout = time.Second
+	refusalEvery  = 8
+
+	// probeEvery is the time between two probes while writes succeed.
+	probeEvery = 500 * time.Millisecond
+	// afterGap is how many acknowledgements after a gap are each followed by a probe.
+	afterGap = 3
+
+	// auditEvery is the time between two reads of all keys. It is well below the time in which the hot keys come round.
+	auditEvery = 10 * time.Second
+	// Most writes go round the hot keys. Every coldEvery-th goes to a cold key, which then rests for hours in old files and snapshots.
+	hotKeys, coldKeys, coldEvery = 512, 2048, 50
+)
+
+// store is one group as its steady writer sees it.
+type store interface {
+	// key returns the name of the i-th key.
+	key(i int) string
+	// put and get ask node n only. get is linearizable.
+	put(ctx context.Context, n Node, key, value string) (revision int64, err error)
+	get(ctx context.Context, n Node, key string) (judge.Item, error)
+	// all reads every key linearizably. It may ask n.
+	all(ctx context.Context, n Node) (map[string]judge.Item, error)
+}
+
+// steady writes to one group at a fixed pace, so that the times between its acknowledgements are the gaps in service.
+//
+// It also hunts stale reads. A leader that is cut off or paused believes in itself only for a moment after its successor has begun,
+// and reads at random would mostly miss that. So a probe follows the first acknowledgements after each gap: a read of the key just
+// written, at every node at once. No probe waits for another, so a paused node finds some in its queue when it goes on.
+type steady struct {
+	load     *Load
+	workload Workload
+	group    string
+	store    store
+	ledger   *judge.Ledger
+	floor    *judge.Floor
+
+	mu struct {
+		sync.Mutex
+		acknowledged, probed time.Time
+		probesDue            int
+	}
+}
+
+func (l *Load) runSteady(w Workload, group string, st store) {
+	s := &steady{
+		load: l, workload: w, group: group, store: st,
+		ledger: l.board.NewLedger(group), floor: l.board.NewFloor(judge.Fresh, "the revision of "+group),
+	}
+	l.tasks.Go(s.keepWriting)
+	l.tasks.Go(s.keepAuditing)
+	l.readBacks = append(l.readBacks, s.readBack)
+}
+
+func (s *steady) keepWriting() {
+	l := s.load
+	node := l.anyNode(l.random("steady", s.group))
+	var pause time.Duration
+	for i := 1; l.pace(l.running, pause); i++ {
+		began, n, succeeded := time.Now(), node, make(chan struct{})
+		l.tasks.Go(func() {
+			if key, ok := s.write(n, i); ok {
+				close(succeeded)
+				s.probeIfDue(key)
+			}
+		})
+		select {
+		case <-succeeded:
+			pause = steadyPace - time.Since(began)
+		case <-time.After(moveOnAfter):
+			pause, node = 0, l.nodeAfter(node)
+		}
+	}
+}
+
+// write makes the i-th write, and reports whether it was acknowledged.
+func (s *steady) write(n Node, i int) (key string, ok bool) {
+	slot, timeout := i%hotKeys, steadyTimeout
+	if i%coldEvery == 0 {
+		slot = hotKeys + i/coldEvery%coldKeys
+	}
+	if i%refusalEvery == 0 {
+		timeout = refusalTimeout
+	}
+	key, value := s.store.key(slot), s.load.value()
+	ended, answered := s.ledger.Put(key, value), s.floor.Ask(n.ID)
+	var revision int64
+	sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID, Write: true}
+	outcome, _ := s.load.request(sample, timeout, func(ctx context.Context) (err error) {
+		if timeout == refusalTimeout {
+			ctx = clientv3.WithRequireLeader(ctx)
+		}
+		revision, err = s.store.put(ctx, n, key, value)
+		return err
+	})
+	if ended(outcome, revision); outcome == judge.OK {
+		answered(revision, 1)
+	}
+	return key, outcome == judge.OK
+}
+
+// probeIfDue is called with the key of each acknowledged write.
+func (s *steady) probeIfDue(key string) {
+	now := time.Now()
+	s.mu.Lock()
+	if now.Sub(s.mu.acknowledged) > 3*steadyPace {
+		s.mu.probesDue = afterGap
+	}
+	due := s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeEvery
+	if s.mu.acknowledged = now; due {
+		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
+	}
+	s.mu.Unlock()
+	if !due {
+		return
+	}
+	for _, n := range s.load.cfg.Nodes() {
+		s.load.tasks.Go(func() {
+			var found judge.Item
+			sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID}
+			_, err := s.load.request(sample, requestTimeout, func(ctx context.Context) (err error) {
+				found, err = s.store.get(ctx, n, key)
+				return err
+			})
+			if err == nil {
+				s.ledger.Read(n.ID, now, key, found)
+			}
+		})
+	}
+}
+
+func (s *steady) keepAuditing() {
+	l := s.load
+	r := l.random("audit", s.group)
+	for pause := auditEvery; l.pace(l.running, around(r, pause)); {
+		n := l.anyNode(r)
+		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
+			return s.audit(ctx, n)
+		})
+		if pause = auditEvery; err != nil {
+			pause = time.Second
+		}
+	}
+}
+
+func (s *steady) audit(ctx context.Context, n Node) error {
+	began := time.Now()
+	found, err := s.store.all(ctx, n)
+	if err != nil {
+		return fmt.Errorf("read %s back at node %d: %w", s.group, n.ID, err)
+	}
+	s.ledger.ReadAll(began, found)
+	return nil
+}
+
+// readBack reads all keys at every node.
+func (s *steady) readBack() {
+	for _, n := range s.load.cfg.Nodes() {
+		if err := insist(s.load.life, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) }); err != nil {
+			s.load.board.Reject(judge.NothingLost, "undecided: %v", err)
+		}
+	}
+}

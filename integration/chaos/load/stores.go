@@ -1,0 +1,164 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"flotilla/client"
+	"flotilla/integration/chaos/judge"
+	"flotilla/raft/wire"
+)
+
+// The keyspaces of the steady writers. The first also has the leases, and the second the locks.
+const (
+	firstKeyspace  = "steady-1"
+	secondKeyspace = "steady-2"
+)
+
+const steadyPrefix = "steady/"
+
+func (l *Load) startSteady(ctx context.Context) error {
+	names := []string{firstKeyspace, secondKeyspace}
+	if l.cfg.Etcd {
+		names = names[:1]
+	}
+	for _, name := range names {
+		k, err := l.longLived(ctx, name)
+		if err != nil {
+			return err
+		}
+		l.runSteady(Steady, k.name, keyspaceStore{k})
+	}
+	return nil
+}
+
+// keyspaceStore is a keyspace as a store.
+type keyspaceStore struct{ *keyspace }
+
+func (keyspaceStore) key(i int) string { return steadyPrefix + strconv.Itoa(i) }
+
+func (k keyspaceStore) put(ctx context.Context, n Node, key, value string) (int64, error) {
+	conn, err := k.at(ctx, n)
+	if err != nil {
+		return 0, err
+	}
+	put, err := kvOf(conn).Put(ctx, key, value)
+	if err != nil {
+		return 0, err
+	}
+	return put.Header.Revision, nil
+}
+
+func (k keyspaceStore) get(ctx context.Context, n Node, key string) (judge.Item, error) {
+	found, err := k.items(ctx, n, key)
+	return found[key], err
+}
+
+func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]judge.Item, error) {
+	return k.items(ctx, n, steadyPrefix, clientv3.WithPrefix())
+}
+
+// items reads keys at n, with all rights.
+func (k *keyspace) items(ctx context.Context, n Node, key string, options ...clientv3.OpOption) (map[string]judge.Item, error) {
+	ctx, conn, err := k.rootAt(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	return itemsOn(ctx, conn, key, options...)
+}
+
+func itemsOn(ctx context.Context, conn *grpc.ClientConn, key string, options ...clientv3.OpOption) (map[string]judge.Item, error) {
+	got, err := kvOf(conn).Get(ctx, key, options...)
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]judge.Item{}
+	for _, kv := range got.Kvs {
+		found[string(kv.Key)] = judge.Item{Value: string(kv.Value), Revision: kv.ModRevision}
+	}
+	return found, nil
+}
+
+// scouts is how many keys are put to learn the groups of kv and some shards of each. That is enough for a dozen groups.
+const scouts = 96
+
+func (l *Load) startSteadyKV(ctx context.Context) error {
+	groups := map[wire.GroupID]*groupStore{}
+	for i := range scouts {
+		key := fmt.Appendf(nil, "scout/%d", i)
+		put, err := l.native.Put(ctx, key, nil)
+		if err != nil {
+			return err
+		}
+		if groups[put.Group] == nil {
+			groups[put.Group] = &groupStore{load: l, prefix: fmt.Sprintf("%s%d/", steadyPrefix, put.Group)}
+		}
+		groups[put.Group].shards[wire.ShardOf(key)] = true
+	}
+	for id, g := range groups {
+		l.runSteady(SteadyKV, fmt.Sprintf("group %d", id), g)
+	}
+	return nil
+}
+
+// groupStore is one group of kv as a store.
+type groupStore struct {
+	load   *Load
+	prefix string
+	shards [wire.Shards]bool // those known to be the group's
+}
+
+// key tries suffixes until the key falls into the group.
+func (g *groupStore) key(i int) string {
+	for suffix := 0; ; suffix++ {
+		if key := fmt.Appendf(nil, "%s%d-%d", g.prefix, i, suffix); g.shards[wire.ShardOf(key)] {
+			return string(key)
+		}
+	}
+}
+
+func (g *groupStore) put(ctx context.Context, n Node, key, value string) (int64, error) {
+	c, err := g.load.pinned.to(ctx, n)
+	if err != nil {
+		return 0, err
+	}
+	put, err := c.Put(ctx, []byte(key), []byte(value))
+	return int64(put.Revision), err
+}
+
+func (g *groupStore) get(ctx context.Context, n Node, key string) (judge.Item, error) {
+	c, err := g.load.pinned.to(ctx, n)
+	if err != nil {
+		return judge.Item{}, err
+	}
+	return getItem(ctx, c, key)
+}
+
+// getItem reads a key of kv. A missing key is an answer, not an error.
+func getItem(ctx context.Context, c *client.Client, key string) (judge.Item, error) {
+	item, err := c.Get(ctx, []byte(key))
+	if errors.Is(err, client.ErrNotFound) {
+		return judge.Item{}, nil
+	}
+	return judge.Item{Value: string(item.Value), Revision: int64(item.Revision)}, err
+}
+
+func (g *groupStore) all(ctx context.Context, n Node) (map[string]judge.Item, error) {
+	c, err := g.load.pinned.to(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]judge.Item{}
+	for item, err := range c.Scan(ctx, []byte(g.prefix), client.ScanOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		found[string(item.Key)] = judge.Item{Value: string(item.Value), Revision: int64(item.Revision)}
+	}
+	return found, nil
+}

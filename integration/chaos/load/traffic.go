@@ -1,0 +1,208 @@
+package load
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/tests/v3/robustness/model"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/judge"
+)
+
+// roundPrefix begins all keys of a round. They are few, so that clients meet.
+const roundPrefix = "/r/"
+
+var (
+	roundKeys     = []string{"/r/pods/a", "/r/pods/b", "/r/pods/c", "/r/nodes/a", "/r/nodes/b", "/r/nodes/c"}
+	roundPrefixes = []string{roundPrefix, roundPrefix, "/r/pods/", "/r/nodes/", "/r/pods/a"}
+)
+
+// deletedKey is put beside each delete, so that the log tells which request made it.
+const deletedKey = "/r/deleted"
+
+// actor is one client of a round, pinned to a node. It makes one request at a time and records it for etcd's model.
+type actor struct {
+	round   *round
+	node    Node
+	random  *rand.Rand
+	history *model.AppendableHistory
+	// known holds the revision of each key as last seen, like the cache of a controller in Kubernetes.
+	known     map[string]int64
+	compacted int64
+}
+
+func (r *round) newActor(role string, n Node) *actor {
+	return &actor{
+		round: r, node: n, random: r.load.random(r.name, role, n.ID),
+		history: model.NewAppendableHistory(r.streams), known: map[string]int64{},
+	}
+}
+
+func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
+	defer a.handIn()
+	for a.round.load.pace(ctx, around(a.random, pause)) {
+		act(a)
+	}
+}
+
+func (a *actor) handIn() {
+	a.round.mu.Lock()
+	defer a.round.mu.Unlock()
+	a.round.seen.Clients = append(a.round.seen.Clients, a.history.Operations())
+}
+
+func (a *actor) now() time.Duration { return time.Since(a.round.began) }
+
+// look makes one read: of a key, a prefix, a first page, a past revision, or two keys in a transaction.
+func (a *actor) look() {
+	prefix := pick(a.random, roundPrefixes)
+	switch a.random.IntN(6) {
+	case 0, 1:
+		_, _ = a.rangeOf(pick(a.random, roundKeys), "", 0, 0)
+	case 2:
+		_, _ = a.list(prefix, 0, 0)
+	case 3:
+		_, _ = a.list(prefix, 0, 2)
+	case 4:
+		_, _ = a.list(prefix, max(1, a.round.logged.Load()-a.random.Int64N(50)), 0)
+	case 5:
+		a.txn(nil, []clientv3.Op{clientv3.OpGet(pick(a.random, roundKeys)), clientv3.OpGet(pick(a.random, roundKeys))}, nil)
+	}
+}
+
+// change makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction over two keys.
+func (a *actor) change() {
+	i := a.random.IntN(len(roundKeys))
+	key, other := roundKeys[i], roundKeys[(i+1+a.random.IntN(len(roundKeys)-1))%len(roundKeys)]
+	unchanged := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", a.known[key])}
+	get := []clientv3.Op{clientv3.OpGet(key)}
+	put := func(key string) clientv3.Op { return clientv3.OpPut(key, a.round.load.value()) }
+	switch a.random.IntN(8) {
+	case 0:
+		a.put(key)
+	case 1, 2, 3:
+		a.txn(unchanged, []clientv3.Op{put(key)}, get)
+	case 4:
+		a.txn(unchanged, []clientv3.Op{clientv3.OpDelete(key), put(deletedKey)}, get)
+	case 5:
+		a.txn(nil, []clientv3.Op{clientv3.OpDelete(key), put(other)}, nil)
+	case 6:
+		a.txn(nil, []clientv3.Op{put(key), put(other), clientv3.OpGet(roundPrefix, clientv3.WithPrefix())}, nil)
+	case 7:
+		a.txn(unchanged, []clientv3.Op{put(key), put(other)}, []clientv3.Op{clientv3.OpGet(key), put(other)})
+	}
+}
+
+func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, error) {
+	return a.rangeOf(prefix, clientv3.GetPrefixRangeEnd(prefix), revision, limit)
+}
+
+func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeResponse, error) {
+	var got *clientv3.GetResponse
+	begin, answered := a.now(), a.round.floor.Ask(a.node.ID)
+	err := a.round.read(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = kvOf(conn).Get(ctx, key, clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(limit))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	a.history.AppendRange(key, end, revision, limit, false, begin, a.now(), got, nil)
+	answered(got.Header.Revision, 0)
+	return (*pb.RangeResponse)(got), nil
+}
+
+func (a *actor) put(key string) {
+	var got *clientv3.PutResponse
+	value, begin, answered := a.round.load.value(), a.now(), a.round.floor.Ask(a.node.ID)
+	outcome, err := a.send([]string{value}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = kvOf(conn).Put(ctx, key, value)
+		return err
+	})
+	if outcome != judge.Refused {
+		a.history.AppendPut(key, value, begin, a.now(), got, err)
+	}
+	if outcome == judge.OK {
+		a.known[key] = got.Header.Revision
+		answered(got.Header.Revision, 1)
+	}
+}
+
+func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
+	var values []string
+	for _, branch := range [][]clientv3.Op{then, otherwise} {
+		for _, op := range branch {
+			if op.IsPut() {
+				values = append(values, string(op.ValueBytes()))
+			}
+		}
+	}
+	var got *clientv3.TxnResponse
+	begin, answered := a.now(), a.round.floor.Ask(a.node.ID)
+	outcome, err := a.send(values, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = kvOf(conn).Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()
+		return err
+	})
+	if outcome != judge.Refused {
+		a.history.AppendTxn(conditions, then, otherwise, begin, a.now(), got, err)
+	}
+	if outcome == judge.OK {
+		answered(got.Header.Revision, 0)
+		a.learn()
+	}
+}
+
+// learn brings known up to date from the round's log, as a controller does from its watch. The log lags, so some swaps fail.
+func (a *actor) learn() {
+	a.round.mu.Lock()
+	defer a.round.mu.Unlock()
+	log := a.round.seen.Log
+	for _, e := range log[max(0, len(log)-4*len(roundKeys)):] {
+		if a.known[string(e.Kv.Key)] = e.Kv.ModRevision; e.Type == mvccpb.Event_DELETE {
+			delete(a.known, string(e.Kv.Key))
+		}
+	}
+}
+
+// send makes a request that may put values, and notes them if it is refused. Some writes wait long enough for that.
+func (a *actor) send(values []string, send sender) (judge.Outcome, error) {
+	timeout, needsLeader := steadyTimeout, len(values) > 0 && a.random.IntN(4) == 0
+	if needsLeader {
+		timeout = refusalTimeout
+	}
+	sample := Sample{Workload: Rounds, Write: len(values) > 0}
+	outcome, err := a.round.request(sample, a.node, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		if needsLeader {
+			ctx = clientv3.WithRequireLeader(ctx)
+		}
+		return send(ctx, conn)
+	})
+	if outcome == judge.Refused {
+		a.round.mu.Lock()
+		defer a.round.mu.Unlock()
+		a.round.seen.Refused = append(a.round.seen.Refused, values...)
+	}
+	return outcome, err
+}
+
+// compact compacts, at any node, some of what the round's log already has. Each try names a higher revision than the one before, so
+// no answer depends on whether an unanswered compaction was applied.
+func (a *actor) compact() {
+	revision := a.round.logged.Load() - a.random.Int64N(40)
+	if revision <= a.compacted {
+		return
+	}
+	a.compacted, a.node = revision, a.round.load.anyNode(a.random)
+	var got *clientv3.CompactResponse
+	begin := a.now()
+	err := a.round.write(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = kvOf(conn).Compact(ctx, revision)
+		return err
+	})
+	a.history.AppendCompact(revision, begin, a.now(), got, err)
+}

@@ -1,0 +1,98 @@
+package load
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"flotilla/integration/etcd/check"
+)
+
+const (
+	// watchLength is the mean life of a watch before its client lists again.
+	watchLength = 4 * time.Second
+	// progressEvery is the mean time between requests for progress. The answer shows an event that was dropped with none after it.
+	progressEvery = 400 * time.Millisecond
+	// logSilence is how long the watch of all keys waits for an event before it goes on at another node.
+	logSilence = time.Second
+)
+
+// listAndWatch does as Kubernetes: it lists a prefix, and watches from the revision after the list. Some watches begin earlier, so
+// that they read from the history or meet a compaction. So does one whose list has failed, at a node that may have no leader.
+func (a *actor) listAndWatch(ctx context.Context) {
+	r := a.round
+	w := check.Watch{Prefix: pick(a.random, roundPrefixes), Start: max(1, r.logged.Load()-a.random.Int64N(100))}
+	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
+		w.Start = list.Header.Revision + 1
+	}
+	ctx, cancel := context.WithTimeout(ctx, around(a.random, watchLength))
+	defer cancel()
+	stream, err := r.watch(ctx, a.node, w)
+	if err != nil {
+		return
+	}
+	asked := make(chan struct{})
+	go func() {
+		defer close(asked)
+		progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+		for r.load.pace(ctx, around(a.random, progressEvery)) && stream.Send(progress) == nil {
+		}
+	}()
+	for {
+		m, err := stream.Recv()
+		if err != nil {
+			break
+		}
+		if w.Messages = append(w.Messages, m); m.Canceled {
+			break
+		}
+	}
+	cancel()
+	<-asked
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.seen.Watches = append(r.seen.Watches, w)
+}
+
+// watch begins w at n. It uses a bare stream, because etcd's client would hide where one ends and the next begins.
+func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_WatchClient, error) {
+	conn, err := r.at(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	create := &pb.WatchCreateRequest{
+		Key: []byte(w.Prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.Prefix)), StartRevision: w.Start, PrevKv: true,
+	}
+	return stream, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+}
+
+// keepLog collects every event of the round. It resumes at the next node whenever a stream ends or falls silent.
+func (r *round) keepLog(ctx context.Context) {
+	for n := r.load.anyNode(r.load.random(r.name, "log")); r.load.pace(ctx, moveOnAfter); n = r.load.nodeAfter(n) {
+		r.logAt(ctx, n)
+	}
+}
+
+func (r *round) logAt(ctx context.Context, n Node) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(logSilence, cancel)
+	defer silence.Stop()
+	stream, err := r.watch(ctx, n, check.Watch{Prefix: roundPrefix, Start: r.logged.Load() + 1})
+	for err == nil {
+		var m *pb.WatchResponse
+		if m, err = stream.Recv(); len(m.GetEvents()) > 0 {
+			silence.Reset(logSilence)
+			r.mu.Lock()
+			r.seen.Log = append(r.seen.Log, m.Events...)
+			r.mu.Unlock()
+			r.logged.Store(m.Events[len(m.Events)-1].Kv.ModRevision)
+		}
+	}
+}

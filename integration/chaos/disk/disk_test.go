@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -275,6 +276,24 @@ func TestAPlainDiskNamesWhatItLacks(t *testing.T) {
 		if !errors.Is(err, ErrNoFUSE) {
 			t.Errorf("fault %d: %v, want ErrNoFUSE", i, err)
 		}
+	}
+}
+
+func TestMemoryStaysFlatWhileFilesComeAndGo(t *testing.T) {
+	d := mounted(t, 1)
+	heapAfter := func(rounds int) int64 {
+		for range rounds {
+			sh(t, d, "mkdir -p d; for i in 1 2 3 4; do dd if=/dev/zero of=d/t bs=1M count=1; mv d/t d/f; done; ls d; sync d/f d .")
+		}
+		eventually(t, "the replaced files are forgotten", func() bool { return d.Stats().UsedBytes == 1<<20 })
+		runtime.GC()
+		runtime.GC() // pools are emptied in two steps
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	if first, second := heapAfter(2), heapAfter(12); second-first > 8<<20 {
+		t.Errorf("the heap grew from %d to %d bytes while 48 MiB were written and deleted", first, second)
 	}
 }
 

@@ -51,18 +51,19 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
 		meta = other
 	}
-	queue := []uint64{order.Uint64(meta[boltRoot:])}
+	queue, seen := []uint64{order.Uint64(meta[boltRoot:])}, map[int64]bool{}
 	for i := 0; i < min(len(queue), maxVisits); i++ {
 		start := int64(queue[i]) * unit
 		header := bytesAt(f, size, span{start, boltHeader})
-		if header == nil {
+		if header == nil || seen[start] {
 			continue
 		}
+		seen[start] = true
 		flags, at := order.Uint16(header[8:]), start+boltHeader
 		for e := range slices.Chunk(bytesAt(f, size, span{at, int64(order.Uint16(header[10:])) * boltElement}), boltElement) {
 			key, keyLength, valueLength := at+int64(order.Uint32(e[4:])), int64(order.Uint32(e[8:])), int64(order.Uint32(e[12:]))
 			at += boltElement
-			if flags == boltBranch && len(queue) < maxVisits {
+			if flags == boltBranch {
 				queue = append(queue, order.Uint64(e[8:]))
 			}
 			if flags != boltLeaf || key+keyLength+valueLength > size {

@@ -190,19 +190,19 @@ func files(v *volume) map[string]string {
 
 func TestWhatAPowerCutMayLeaveOfNames(t *testing.T) {
 	for script, want := range map[string][]string{
-		"new a":                                {"", "a:a"},
-		"new a; sync .":                        {"a:a"},
-		"new a; new b":                         {"", "a:a", "a:a b:b", "b:b"},
-		"new a; sync .; rm a":                  {"", "a:a"},
-		"new a; sync .; mv a b":                {"a:a", "b:a"},
-		"new a; sync .; mv a b; sync .":        {"b:a"},
-		"new a; sync .; new t; mv t a":         {"a:a", "a:a t:t", "a:t"},
-		"new a; sync .; ln a b; rm a":          {"a:a", "a:a b:a", "b:a"},
-		"mkdir d; new d/a; sync d":             {"", "d:dir d/a:a"},
-		"mkdir d; new d/a; sync .":             {"d:dir", "d:dir d/a:a"},
-		"new a; sync .; mkdir d; mv a d/a":     {"a:a", "a:a d:dir", "d:dir d/a:a"},
-		"new a; mkdir d; mv a d/a; sync d":     {"d:dir d/a:a"},
-		"mkdir d; sync .; new d/a; mv d e":     {"d:dir", "d:dir d/a:a", "e:dir e/a:a"},
+		"new a":                                  {"", "a:a"},
+		"new a; sync .":                          {"a:a"},
+		"new a; new b":                           {"", "a:a", "a:a b:b", "b:b"},
+		"new a; sync .; rm a":                    {"", "a:a"},
+		"new a; sync .; mv a b":                  {"a:a", "b:a"},
+		"new a; sync .; mv a b; sync .":          {"b:a"},
+		"new a; sync .; new t; mv t a":           {"a:a", "a:a t:t", "a:t"},
+		"new a; sync .; ln a b; rm a":            {"a:a", "a:a b:a", "b:a"},
+		"mkdir d; new d/a; sync d":               {"", "d:dir d/a:a"},
+		"mkdir d; new d/a; sync .":               {"d:dir", "d:dir d/a:a"},
+		"new a; sync .; mkdir d; mv a d/a":       {"a:a", "a:a d:dir", "d:dir d/a:a"},
+		"new a; mkdir d; mv a d/a; sync d":       {"d:dir d/a:a"},
+		"mkdir d; sync .; new d/a; mv d e":       {"d:dir", "d:dir d/a:a", "e:dir e/a:a"},
 		"mkdir d; new d/a; sync .; rm d/a; rm d": {"", "d:dir", "d:dir d/a:a"},
 	} {
 		seen := map[string]bool{}

@@ -1,0 +1,220 @@
+package disk
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"flotilla/integration"
+	"flotilla/internal/gobuild"
+)
+
+// server is a cluster of one real node, with its data on a mounted disk.
+type server struct {
+	t                *testing.T
+	disk             *Disk
+	dir, bin         string
+	peer, http, etcd string
+	process          *integration.Process
+	client           *clientv3.Client
+
+	mu           sync.Mutex
+	acknowledged map[string]string
+}
+
+func newServer(t *testing.T, d *Disk) *server {
+	s := &server{t: t, disk: d, dir: t.TempDir(), acknowledged: map[string]string{}}
+	s.bin = filepath.Join(s.dir, "flotilla")
+	t.Chdir("../../..") // the program is built with the dependencies of its own module
+	must(t, gobuild.Build(s.bin))
+	s.run("cert", "init", "--out", "ca")
+	s.run("cert", "node", "--ca", "ca", "--node-id", "1", "--host", "127.0.0.1", "--out", "node")
+	s.run("cert", "client", "--ca", "ca", "--out", "client")
+	reserve := func(network string) string {
+		addr, held, err := integration.ReservePort(network)
+		must(t, err)
+		t.Cleanup(func() { must(t, held.Close()) })
+		return addr
+	}
+	s.peer, s.http, s.etcd = reserve("udp"), reserve("tcp"), reserve("tcp")
+	t.Cleanup(s.kill)
+	return s
+}
+
+func (s *server) command(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(s.t.Context(), s.bin, args...)
+	cmd.Dir = s.dir
+	return cmd
+}
+
+func (s *server) run(args ...string) string {
+	s.t.Helper()
+	out, err := s.command(args...).CombinedOutput()
+	if err != nil {
+		s.t.Fatalf("flotilla %v: %v: %s", args, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func (s *server) administer(args ...string) string {
+	s.t.Helper()
+	return s.run(append(args, "--endpoints", s.peer, "--tls-dir", "client", "--timeout", patience.String())...)
+}
+
+// start has the node make its data directory, so that the directory's own name is at stake too.
+func (s *server) start() {
+	s.t.Helper()
+	var err error
+	s.process, err = integration.StartProcess(s.bin, filepath.Join(s.dir, "log"), nil, "serve", "--bootstrap", "--node-id", "1",
+		"--data", filepath.Join(s.disk.Dir(), "data"), "--tls-dir", filepath.Join(s.dir, "node"), "--groups", "1",
+		"--listen", s.peer, "--http", s.http, "--etcd-listen", s.etcd, "--heartbeat", "20ms", "--election-timeout", "200ms")
+	must(s.t, err)
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	must(s.t, s.process.WaitReady(ctx))
+	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{s.etcd}, Logger: zap.NewNop()})
+	must(s.t, err)
+}
+
+// createKeyspace returns the id of the keyspace's group.
+func (s *server) createKeyspace() string {
+	s.t.Helper()
+	var created struct{ Group json.Number }
+	must(s.t, json.Unmarshal([]byte(s.administer("keyspace", "create", "default", "-o", "json")), &created))
+	return created.Group.String()
+}
+
+func (s *server) kill() {
+	if s.process != nil {
+		_ = s.process.Kill() // it may have ended by itself
+	}
+	if s.client != nil {
+		_ = s.client.Close() // tells only that its calls were cancelled
+	}
+	s.process, s.client = nil, nil
+}
+
+func (s *server) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.acknowledged)
+}
+
+// write puts new keys until the returned function is called.
+func (s *server) write(round int) (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	client := s.client
+	var writers sync.WaitGroup
+	for writer := range 3 {
+		writers.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				key := fmt.Sprintf("k/%d/%d/%d", round, writer, i)
+				value := strings.Repeat(key, 1+i*37%300)
+				if _, err := client.Put(ctx, key, value); err == nil {
+					s.mu.Lock()
+					s.acknowledged[key] = value
+					s.mu.Unlock()
+				}
+			}
+		})
+	}
+	return func() { cancel(); writers.Wait() }
+}
+
+func (s *server) readBack() {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	answer, err := s.client.Get(ctx, "k/", clientv3.WithPrefix())
+	must(s.t, err)
+	found := 0
+	for _, kv := range answer.Kvs {
+		if s.acknowledged[string(kv.Key)] == string(kv.Value) {
+			found++
+		}
+	}
+	if found != len(s.acknowledged) {
+		s.t.Fatalf("%d of %d acknowledged writes are left", found, len(s.acknowledged))
+	}
+}
+
+// cutPowerUnderLoad kills the node while it writes, cuts the power, and reads everything back.
+func (s *server) cutPowerUnderLoad(round int, meanwhile func()) {
+	s.t.Helper()
+	stop, goal := s.write(round), s.count()+100
+	eventually(s.t, "writes are acknowledged", func() bool { return s.count() >= goal })
+	meanwhile()
+	// The kill should meet data that is not synced, and a sync takes microseconds unless the disk is slow.
+	must(s.t, s.disk.Slow(5*time.Millisecond))
+	delayed := s.disk.Stats().Delayed + int64(2+round)
+	eventually(s.t, "calls are delayed", func() bool { return s.disk.Stats().Delayed >= delayed })
+	s.kill()
+	stop()
+	s.disk.Heal()
+	words, err := s.disk.PowerCut()
+	must(s.t, err)
+	s.t.Logf("after %d writes, the cut %s", s.count(), words)
+	s.start()
+	s.readBack()
+}
+
+// verify damages a copy of the disk, and returns what flotilla offline verify says of it and whether that is harmless.
+func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (words string, harmless bool) {
+	s.t.Helper()
+	d, err := Plain(s.t.TempDir(), seed)
+	must(s.t, errors.Join(err, s.disk.CopyTo(d.Dir())))
+	words, err = damage(d)
+	must(s.t, err)
+	out, err := s.command("offline", "verify", "--data", filepath.Join(d.Dir(), "data")).CombinedOutput()
+	const exitDamaged = 9
+	var exit *exec.ExitError
+	if err != nil && (!errors.As(err, &exit) || exit.ExitCode() != exitDamaged) {
+		s.t.Fatalf("offline verify after %s: %v: %s", words, err, out)
+	}
+	return fmt.Sprintf("%s: %s", words, out), err == nil
+}
+
+func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
+	s := newServer(t, mounted(t, 1))
+	s.start()
+	group := s.createKeyspace()
+	for round := range 6 {
+		s.cutPowerUnderLoad(round, func() {
+			if round%3 == 1 { // this also writes the keyspace's file
+				s.administer("group", "snapshot", group)
+			}
+		})
+	}
+	s.kill()
+	if words, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil }); !harmless {
+		t.Fatal(words)
+	}
+	for _, kind := range []Kind{Log, Journal, Catalog, Keyspace, Snapshot} { // offline verify does not read the small files
+		s.noticesDamage(func(d *Disk) (string, error) { return d.Flip(kind) })
+		s.noticesDamage(func(d *Disk) (string, error) { return d.Cut(kind) })
+	}
+}
+
+// noticesDamage has several tries, because a byte in use may be a length or a flag that no checksum covers.
+func (s *server) noticesDamage(damage func(*Disk) (string, error)) {
+	s.t.Helper()
+	var missed []string
+	for seed := range uint64(3) {
+		words, harmless := s.verify(seed, damage)
+		if !harmless && strings.Contains(words, "(in use)") {
+			return
+		}
+		missed = append(missed, words)
+	}
+	s.t.Errorf("damage did not bite:\n%s", strings.Join(missed, "\n"))
+}

@@ -201,7 +201,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 	c := startCluster(t, snapshotFlags...)
 	ledger := NewLedger()
 	for round := range *installs {
-		for _, point := range crashpoint.All() {
+		for _, point := range crashpoint.Install() {
 			victim := c.leaderOf(t, 1)%c.Size() + 1
 			c.fillBehind(t, ledger, victim, 100, fmt.Sprintf("%d-%s", round, point))
 			if err := c.Start(victim, crashpoint.Variable+"="+string(point)); err != nil {
@@ -231,7 +231,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 		t.Fatal(err)
 	}
 	acked, _, _ := ledger.Counts()
-	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.All()), acked)
+	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.Install()), acked)
 }
 
 // TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has let go of some files of its log: what

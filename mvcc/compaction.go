@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"flotilla/internal/crashpoint"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
 )
@@ -44,6 +45,7 @@ func (m *Machine) advanceSweep() error {
 		if err := m.sweepSlice(p.goal); err != nil {
 			return err
 		}
+		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
 			p.sweep, p.owed = 0, 0
 		}
@@ -87,6 +89,7 @@ func (m *Machine) sweepSlice(goal int64) error {
 		if d.data.Err != nil {
 			return nil // read reports it
 		}
+		crashpoint.Here(crashpoint.SweepPlanned)
 		return m.commit(d.data.Stored, removed, m.stored, after)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
+	"flotilla/internal/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -53,6 +54,7 @@ func (m *Machine) fileSealed() error {
 		if err := m.commit(d.data.Stored, d.data.Sealed, *m.sealed, d.sweep); err != nil {
 			return err
 		}
+		crashpoint.Here(crashpoint.FlushCommitted)
 		m.sealed, m.plan.flush = nil, 0
 		m.oweSweep(d.data.Sealed.Bytes)
 		return m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
@@ -90,6 +92,7 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		m.dropRewrite() // its room may be what is missing
 		return err
 	}
+	crashpoint.Here(crashpoint.FlushMerged)
 	adopt := func(v *view) { v.data.Stored, v.sweep = next, s }
 	if first {
 		return m.install(next, h, s, adopt)
@@ -145,10 +148,12 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 	if err := commitWithNote(next, h, s); err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.RewriteCommitted)
 	if err := m.rename(next.File, adopt); err != nil {
 		return err
 	}
 	m.stored = h
+	crashpoint.Here(crashpoint.RewriteRenamed)
 	if err := m.store.syncDir(m.store.dir); err != nil {
 		// A crash may bring either file back, so no later commit could be called durable.
 		failed := m.store.discreet(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"sync"
 
+	"flotilla/internal/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -39,6 +40,7 @@ func (m *Machine) rewriteSlice() error {
 			if err := r.advance(m.store, &d.data); err != nil || d.data.Err != nil {
 				return err
 			}
+			crashpoint.Here(crashpoint.RewriteCopied)
 			if r.next == nil {
 				defer m.dropRewrite()
 				return m.install(r.copy, m.stored, d.sweep, func(v *view) { v.data.Stored = r.copy })

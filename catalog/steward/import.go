@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
+	"flotilla/internal/crashpoint"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -69,6 +70,7 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged
 	if err := a.s.importState(ctx, &i, state); err != nil {
 		return 0, err
 	}
+	crashpoint.Here(crashpoint.ImportEnded)
 	err := a.s.spread(ctx, i.ID)
 	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
 		return 0, &wire.Error{Code: wire.CodeConflict, Group: i.ID, Detail: "the keyspace was deleted while it was imported"}
@@ -107,6 +109,7 @@ func (s *Steward) working(token uint64) bool {
 
 // importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Staged) error {
+	crashpoint.Here(crashpoint.ImportStaged)
 	begun, err := s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
 	if begun.Outcome == catalog.RefusedName {
 		return nameTaken(i.Name, wire.GroupID(begun.Value))
@@ -115,6 +118,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Stag
 	if err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
 		if i.Name != "" { // free the name for the caller's next attempt; if this fails, Decide does it a moment later
@@ -126,6 +130,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Stag
 	if err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.ImportMade)
 	r, err := s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true})
 	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
 }

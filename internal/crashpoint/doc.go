@@ -22,8 +22,35 @@ const (
 	InstallMoved    Point = "install-moved"    // the log is reset, but that is not reported yet
 )
 
-// All returns the points in the order that an install passes them.
-func All() []Point {
+// The steps of a commit to the log; see raft/logstore/DESIGN.md.
+const (
+	JournalWritten Point = "journal-written" // a record is written, but not synced
+	JournalSynced  Point = "journal-synced"  // the record is durable, and nobody has been told
+	JournalFed     Point = "journal-fed"     // bbolt has the backlog, and the journal has not released it
+)
+
+// The steps of writing a keyspace's file; see package mvcc. A sweep passes those of a flush too, and a first flush those of a rewrite.
+const (
+	FlushMerged      Point = "flush-merged"      // the new nodes are written, but not synced
+	FlushHeader      Point = "flush-header"      // the header is written, but not synced
+	FlushCommitted   Point = "flush-committed"   // the file has the changes, and memory has them still
+	SweepPlanned     Point = "sweep-planned"     // the file has the compaction, and a slice is about to be removed
+	SweepCommitted   Point = "sweep-committed"   // the slice is removed
+	RewriteCopied    Point = "rewrite-copied"    // a slice is in the new file, which has no header
+	RewriteCommitted Point = "rewrite-committed" // the new file is complete, but not renamed
+	RewriteRenamed   Point = "rewrite-renamed"   // it is renamed, but the directory is not synced
+)
+
+// The steps of an import; see docs/adr/0008-import-of-one-group.md.
+const (
+	ImportStaged   Point = "import-staged"   // the state is on the disk, and belongs to no group
+	ImportReserved Point = "import-reserved" // the catalog has given it an id
+	ImportMade     Point = "import-made"     // its first replica leads, but the group is not announced
+	ImportEnded    Point = "import-ended"    // the group exists, on this disk alone
+)
+
+// Install returns the points that an install passes, in their order.
+func Install() []Point {
 	return []Point{
 		ReceiveBegun, ReceiveChunk, ReceiveMarked, ReceiveVerified, ReceiveSealed, ReceiveRenamed, ReceiveHeld,
 		InstallBegun, InstallRestored, InstallMoved,
@@ -32,3 +59,7 @@ func All() []Point {
 
 // Variable is the environment variable that names the point to crash at.
 const Variable = "FLOTILLA_CRASH_AT"
+
+// FileVariable is the environment variable that names a file. At each SIGUSR1 the file's content becomes the point to crash at.
+// So a test can choose the point when the node has run for a while, and leads.
+const FileVariable = "FLOTILLA_CRASH_FILE"

@@ -4,14 +4,33 @@ package crashpoint
 
 import (
 	"os"
+	"os/signal"
+	"sync/atomic"
 	"syscall"
 )
 
-var deadly = Point(os.Getenv(Variable))
+var deadly = follow()
 
-// Here kills the process if Variable names p.
+// follow returns the point to crash at, which a goroutine keeps up to date for as long as the process lives.
+func follow() *atomic.Value {
+	point := new(atomic.Value)
+	point.Store(Point(os.Getenv(Variable)))
+	if path := os.Getenv(FileVariable); path != "" {
+		changed := make(chan os.Signal, 1)
+		signal.Notify(changed, syscall.SIGUSR1)
+		go func() {
+			for range changed {
+				name, _ := os.ReadFile(path) // without the file, no point is deadly
+				point.Store(Point(name))
+			}
+		}()
+	}
+	return point
+}
+
+// Here kills the process if Variable, or the file of FileVariable, names p.
 func Here(p Point) {
-	if p == deadly {
+	if p == deadly.Load() {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // nothing runs after it
 	}

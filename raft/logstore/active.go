@@ -11,6 +11,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/crashpoint"
 	"flotilla/internal/diskspace"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
@@ -122,6 +123,7 @@ func (a *active) toJournal(seq uint64, blob []byte) error {
 	if err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.JournalSynced)
 	a.stats.journalled.Add(1)
 	blob = bytes.Clone(blob)
 	a.mu.Lock()
@@ -176,6 +178,7 @@ func (a *active) feed(x extras) error {
 	if a.mu.err = err; err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.JournalFed)
 	a.mu.blobs, a.mu.next = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...), end.next
 	a.mu.bytes -= b.bytes
 	a.mu.room -= b.room

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 
+	"flotilla/internal/crashpoint"
 	"flotilla/internal/writeback"
 )
 
@@ -137,6 +138,7 @@ func (v Version) commit(magic string, note []byte) error {
 	if _, err := f.fd.WriteAt(h, int64(n%2)*headerBytes); err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.FlushHeader)
 	if err := f.Sync(); err != nil {
 		return err
 	}

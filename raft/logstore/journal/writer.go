@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 
+	"flotilla/internal/crashpoint"
 	"flotilla/internal/diskspace"
 )
 
@@ -65,6 +66,7 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 		return Cursor{}, err
 	}
 	if w.err = w.write(off, seq, data); w.err == nil {
+		crashpoint.Here(crashpoint.JournalWritten)
 		w.err = w.file.Sync()
 	}
 	if w.err != nil {

@@ -30,6 +30,19 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "keyspace-watch-drops-event", Breaks: "withholds a single event from a single watch",
+		Killer: "mvcc/watch TestNoGapAndNoRepetition",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"type Hub struct {",
+			"type Hub struct {\ndropped bool",
+		}, {
+			"mvcc/watch/hub.go",
+			"if shared == nil {",
+			"if FAULT && !h.dropped && e.Revision >= 20 {\nh.dropped = true\ncontinue\n}\nif shared == nil {",
+		}},
+	},
+	{
 		Name: "keyspace-watch-repetition", Breaks: "sends a slow watch its events again",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{

@@ -1,0 +1,180 @@
+package schedule
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// dealer makes one step after the other.
+type dealer struct {
+	Config
+	rand *rand.Rand
+	deck []Kind
+	// members is the size of the cluster after the steps so far, and old how many of them run the released version.
+	members, old int
+	// turns counts the faults of each kind, which chooses the variant.
+	turns map[Kind]int
+}
+
+// step returns the next step. It reports false if the kinds make none.
+func (d *dealer) step() (Step, bool) {
+	s := Step{Members: d.members, AtLeader: d.chance(2, 3), Dice: d.rand.Uint64()}
+	if d.old > 0 {
+		return d.upgrade(s), true
+	}
+	if len(d.deck) == 0 {
+		d.shuffle()
+	}
+	if len(d.deck) == 0 {
+		return s, false
+	}
+	want := 1
+	if !d.Alone && d.chance(3, 4) {
+		want = 2 + d.rand.IntN(maxFaults-1)
+	}
+	for i := 0; i < len(d.deck) && len(s.Faults) < want; {
+		if d.add(&s, d.deck[i]) {
+			d.deck = slices.Delete(d.deck, i, i+1)
+		} else {
+			i++
+		}
+	}
+	// A crash point is reached only under load.
+	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
+	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
+		slices.Contains([]Kind{Kill, Pause, Partition, HungDisk, FullDisk}, s.Faults[0].Kind)
+	return s, true
+}
+
+// upgrade makes s replace the program of one more node. The run begins with these steps, and adds only kills to them: the released
+// versions have faults that are mended since.
+func (d *dealer) upgrade(s Step) Step {
+	d.old--
+	s.AtLeader = false // the driver ranks a node of the old version first
+	s.Faults = []Fault{{Kind: Upgrade, Ranks: []int{0}}}
+	if !d.Alone && slices.Contains(d.Kinds, Kill) && d.chance(1, 2) {
+		d.add(&s, Kill)
+	}
+	return s
+}
+
+func (d *dealer) shuffle() {
+	for _, k := range d.Kinds {
+		d.deck = append(d.deck, slices.Repeat([]Kind{k}, k.traits().cards)...)
+	}
+	d.rand.Shuffle(len(d.deck), func(i, j int) { d.deck[i], d.deck[j] = d.deck[j], d.deck[i] })
+}
+
+// add adds a fault of kind k to s, if it goes with those that are there. The first always does.
+func (d *dealer) add(s *Step, k Kind) bool {
+	k = d.possible(k)
+	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
+		return false
+	}
+	t := k.traits()
+	f := Fault{Kind: k}
+	if len(t.variants) > 0 {
+		f.Variant = t.variants[(int(d.Seed%1000)+d.turns[k])%len(t.variants)]
+	}
+	var ok bool
+	if f.Ranks, ok = d.ranks(s, f); !ok {
+		return false
+	}
+	if len(s.Faults) > 0 {
+		f.After = d.between(0, stagger.Seconds())
+	}
+	f.For, f.Dice = d.between(t.shortest, t.longest), d.rand.Uint64()
+	s.Faults = append(s.Faults, f)
+	d.turns[k]++
+	switch k {
+	case Join:
+		d.members++
+	case Leave:
+		d.members--
+	}
+	return true
+}
+
+// possible replaces a change of members that the size of the cluster does not allow by the one that makes way for it.
+func (d *dealer) possible(k Kind) Kind {
+	switch {
+	case k == Join && d.members > d.Nodes:
+		return Leave
+	case k == Leave && d.members == d.Nodes, k == Drain && d.members <= d.Replication:
+		return Join
+	}
+	return k
+}
+
+// clash reports whether a step that has a fault of kind a cannot take one of kind b.
+func clash(a, b Kind) bool {
+	x, y := a.traits().class, b.traits().class
+	switch {
+	case b.Family() == "crash": // it comes first, because rank 0 is chosen to pass the point
+		return true
+	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
+		return true
+	case x == mild || y == mild:
+		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
+	case x == cuts || y == cuts:
+		return x == y
+	case x == destroy || y == destroy:
+		return true
+	}
+	return x == moves && y == moves
+}
+
+// ranks chooses the nodes of f. It reports false if the other faults of s have left too few.
+func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
+	all := make([]int, s.Members)
+	for i := range all {
+		all[i] = i
+	}
+	if len(s.Faults) > 0 && d.chance(1, 2) { // otherwise it strikes rank 0 too, if it may
+		d.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	}
+	switch class := f.Kind.traits().class; {
+	case f.Kind == Join, f.Kind.Family() == "keyspaces":
+		return nil, true
+	case f.Kind == Bridge:
+		return all[:1+(s.Members-1)/2], true
+	case class == cuts:
+		return all[:1+d.rand.IntN((s.Members-1)/2)], true
+	case class == mild && f.Kind.Family() == "network":
+		return all, true
+	case class == mild:
+		return all[:1], true
+	}
+	mortal := s.Members
+	if d.Spare {
+		mortal--
+	}
+	free := slices.DeleteFunc(all, func(rank int) bool { return rank >= mortal || s.taken(rank) })
+	n := 1
+	switch f.Kind {
+	case KillMajority:
+		n = s.Members/2 + 1
+	case KillAll, PowerCutAll:
+		n = mortal
+	case FlipBit, CutFile:
+		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.
+		if (d.Replication >= 5 || f.Variant == KeyspaceFile) && d.chance(1, 2) {
+			n = 2
+		}
+	}
+	return free[:min(n, len(free))], n <= len(free)
+}
+
+// taken reports whether a fault of s has the node of that rank to itself.
+func (s *Step) taken(rank int) bool {
+	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank) })
+}
+
+func (d *dealer) chance(n, of int) bool { return d.rand.IntN(of) < n }
+
+// between draws a duration from a range of seconds.
+func (d *dealer) between(shortest, longest float64) time.Duration {
+	lo, hi := int(shortest*100), int(longest*100)
+	return time.Duration(lo+d.rand.IntN(hi-lo+1)) * 10 * time.Millisecond
+}

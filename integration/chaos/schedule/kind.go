@@ -1,0 +1,200 @@
+package schedule
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/internal/crashpoint"
+)
+
+// Kind names a fault, as --faults does.
+type Kind string
+
+// The kinds. The table below gives each its family.
+const (
+	Kill         Kind = "kill"
+	KillMajority Kind = "kill-majority"
+	KillAll      Kind = "kill-all"
+	Pause        Kind = "pause"
+	Upgrade      Kind = "upgrade"
+
+	Partition Kind = "partition"
+	OneWay    Kind = "one-way"
+	Bridge    Kind = "bridge"
+	Flap      Kind = "flap"
+	Loss      Kind = "loss"
+	Delay     Kind = "delay"
+	Duplicate Kind = "duplicate"
+	SmallMTU  Kind = "small-mtu"
+
+	PowerCut    Kind = "power-cut"
+	PowerCutAll Kind = "power-cut-all"
+	SlowDisk    Kind = "slow-disk"
+	HungDisk    Kind = "hung-disk"
+	FullDisk    Kind = "full-disk"
+	EIO         Kind = "eio"
+	FlipBit     Kind = "flip-bit"
+	CutFile     Kind = "cut-file"
+
+	CrashJournal Kind = "crash-journal"
+	CrashFlush   Kind = "crash-flush"
+	CrashSweep   Kind = "crash-sweep"
+	CrashRewrite Kind = "crash-rewrite"
+	CrashImport  Kind = "crash-import"
+
+	ClockJump  Kind = "clock-jump"
+	ClockDrift Kind = "clock-drift"
+
+	Join     Kind = "join"
+	Drain    Kind = "drain"
+	Leave    Kind = "leave"
+	LoseDisk Kind = "lose-disk"
+
+	CreateKeyspace Kind = "create-keyspace"
+	DeleteKeyspace Kind = "delete-keyspace"
+	ImportKeyspace Kind = "import-keyspace"
+
+	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
+	Sleep Kind = "sleep"
+)
+
+// The kinds of file that FlipBit and CutFile damage.
+const (
+	CatalogFile  = "catalog"
+	LogFile      = "log"
+	JournalFile  = "journal"
+	SnapshotFile = "snapshot"
+	KeyspaceFile = "keyspace"
+	RecordFile   = "record" // the small files beside the catalog, such as starts
+)
+
+// class says what a fault may be combined with.
+type class int
+
+const (
+	mild    class = iota // goes with anything
+	cuts                 // cuts links; one in a step
+	stops                // stops a node, or may: the node is this fault's alone
+	destroy              // loses data: the docs let no other node be stopped until that is repaired
+	moves                // changes the members: one in a step
+)
+
+// traits are what the schedule knows of a kind.
+type traits struct {
+	kind   Kind
+	family string
+	class  class
+	// cards is how often the kind is in the deck.
+	cards int
+	// shortest and longest bound Fault.For, in seconds.
+	shortest, longest float64
+	// variants are taken in turn, so that a long run has them all.
+	variants []string
+}
+
+var files = []string{CatalogFile, LogFile, JournalFile, SnapshotFile, KeyspaceFile, RecordFile}
+
+var table = []traits{
+	{Kill, "process", stops, 30, 0.1, 3, nil},
+	{KillMajority, "process", stops, 4, 0.1, 2, nil},
+	{KillAll, "process", stops, 3, 0.1, 1, nil},
+	{Pause, "process", stops, 4, 1.5, 5, nil},
+	{Upgrade, "process", stops, 0, 0, 0, nil},
+
+	{Partition, "network", cuts, 8, 2, 5, nil},
+	{OneWay, "network", cuts, 6, 2, 5, []string{"deaf", "mute"}},
+	{Bridge, "network", cuts, 5, 2, 5, nil},
+	{Flap, "network", cuts, 2, 4, 6, nil},
+	{Loss, "network", mild, 2, 3, 5, nil},
+	{Delay, "network", mild, 2, 3, 5, nil},
+	{Duplicate, "network", mild, 1, 3, 5, nil},
+	{SmallMTU, "network", mild, 1, 3, 5, nil},
+
+	{PowerCut, "disk", stops, 7, 0.1, 2, nil},
+	{PowerCutAll, "disk", stops, 3, 0.1, 1, nil},
+	{SlowDisk, "disk", mild, 4, 3, 5, nil},
+	{HungDisk, "disk", stops, 4, 2, 5, nil},
+	{FullDisk, "disk", stops, 4, 2, 5, nil},
+	{EIO, "disk", stops, 4, 1, 3, nil},
+	{FlipBit, "disk", destroy, 4, 0.1, 1, files},
+	{CutFile, "disk", destroy, 4, 0.1, 1, files},
+
+	{CrashJournal, "crash", stops, 1, 0.1, 1, points(crashpoint.JournalWritten, crashpoint.JournalSynced, crashpoint.JournalFed)},
+	{CrashFlush, "crash", stops, 1, 0.1, 1, points(crashpoint.FlushMerged, crashpoint.FlushHeader, crashpoint.FlushCommitted)},
+	{CrashSweep, "crash", stops, 1, 0.1, 1, points(crashpoint.SweepPlanned, crashpoint.SweepCommitted)},
+	{CrashRewrite, "crash", stops, 1, 0.1, 1, points(crashpoint.RewriteCopied, crashpoint.RewriteCommitted, crashpoint.RewriteRenamed)},
+	{CrashImport, "crash", stops, 1, 0.1, 1, points(
+		crashpoint.ImportStaged, crashpoint.ImportReserved, crashpoint.ImportMade, crashpoint.ImportEnded,
+	)},
+
+	{ClockJump, "clock", mild, 2, 2, 5, []string{"forward", "back"}},
+	{ClockDrift, "clock", mild, 2, 3, 5, []string{"fast", "slow"}},
+
+	{Join, "members", moves, 1, 0, 0, nil},
+	{Drain, "members", moves, 1, 3, 5, nil},
+	{Leave, "members", moves, 1, 0, 0, nil},
+	{LoseDisk, "members", destroy, 1, 0.1, 1, nil},
+
+	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
+	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
+	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
+
+	{Sleep, "sleep", mild, 0, 0, 0, nil},
+}
+
+func points(list ...crashpoint.Point) (names []string) {
+	for _, p := range list {
+		names = append(names, string(p))
+	}
+	return names
+}
+
+func (k Kind) traits() traits {
+	return table[slices.IndexFunc(table, func(t traits) bool { return t.kind == k })]
+}
+
+// Family returns the name under which --faults takes k and its like.
+func (k Kind) Family() string { return k.traits().family }
+
+// Destroys reports whether k loses data that the node had made durable.
+func (k Kind) Destroys() bool { return k.traits().class == destroy }
+
+// extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows any step.
+func (k Kind) extra() time.Duration {
+	if class := k.traits().class; class == destroy || class == moves {
+		return 4 * time.Second
+	}
+	if k.Family() == "crash" {
+		return 2 * time.Second
+	}
+	return 0
+}
+
+// Kinds returns all kinds, family by family.
+func Kinds() (all []Kind) {
+	for _, t := range table {
+		all = append(all, t.kind)
+	}
+	return all
+}
+
+// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again. The order of the result is that
+// of Kinds, so that two spellings of one set give one schedule.
+func Parse(list string) ([]Kind, error) {
+	chosen := map[Kind]bool{}
+	for item := range strings.SplitSeq(list, ",") {
+		name, without := strings.CutPrefix(strings.TrimSpace(item), "-")
+		known := name == "none"
+		for _, t := range table {
+			if name == "all" || name == t.family || name == string(t.kind) {
+				chosen[t.kind], known = !without, true
+			}
+		}
+		if !known {
+			return nil, fmt.Errorf("%q is no fault and no family of faults", name)
+		}
+	}
+	return slices.DeleteFunc(Kinds(), func(k Kind) bool { return !chosen[k] }), nil
+}

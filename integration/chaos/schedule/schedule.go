@@ -1,0 +1,132 @@
+// Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed and the flags repeat a schedule.
+//
+// A schedule is a row of steps. The faults of a step overlap, and the cluster heals before the next step begins. That is what keeps
+// the faults within the promises: whatever a step destroys is on a minority, and is repaired before anything else is destroyed.
+//
+// Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the members at the start of each step.
+//
+// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of each.
+package schedule
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Config is all that a schedule depends on.
+type Config struct {
+	Seed uint64
+	Time time.Duration
+	// Nodes is the number of founders, 3 at least. The cluster has that many members, or one more.
+	Nodes       int
+	Replication int
+	Kinds       []Kind
+	// Alone gives each fault a step of its own, so that a gap in service has one cause.
+	Alone bool
+	// Spare keeps the last rank from all that ends a process, so that one process lives long enough to show a leak.
+	Spare bool
+}
+
+// Step is a set of faults that overlap.
+type Step struct {
+	// At is when the step begins, unless the cluster is still healing then.
+	At time.Duration
+	// Members is how many nodes there are to rank.
+	Members int
+	// AtLeader gives rank 0 to the leader of a group.
+	AtLeader bool
+	// Asleep stops the load until the groups sleep, and resumes it when the faults are in place.
+	Asleep bool
+	// Witness holds the step's only fault until status and health have reported it.
+	Witness bool
+	// Dice seeds the choices that need the running cluster: the group, and the other ranks.
+	Dice   uint64
+	Faults []Fault
+}
+
+// Fault is one fault of a step.
+type Fault struct {
+	Kind Kind
+	// Variant is the kind of file, the crash point or the direction.
+	Variant string
+	// Ranks are the nodes that it strikes. For a fault that cuts links they are one side. A bridge is the first of them.
+	Ranks []int
+	// After counts from the start of the step. For is how long the fault lasts, or its nodes stay down.
+	After, For time.Duration
+	// Dice seeds its other choices, such as a bit or a delay.
+	Dice uint64
+}
+
+const (
+	// warmUp lets the load write something that a fault could lose.
+	warmUp = 3 * time.Second
+	// healing is the time planned for the cluster to heal after a step, and to serve for a moment.
+	healing = 3500 * time.Millisecond
+	// dozing and witnessing are planned for groups to fall asleep, and for status to notice a fault.
+	dozing, witnessing = 3 * time.Second, 2 * time.Second
+	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
+	stagger = 2 * time.Second
+	// maxFaults bounds the faults of a step.
+	maxFaults = 5
+)
+
+// Plan returns the steps that begin within c.Time. A longer time only adds steps.
+func Plan(c Config) (steps []Step) {
+	d := dealer{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 0)), members: c.Nodes, turns: map[Kind]int{}}
+	if slices.Contains(c.Kinds, Upgrade) {
+		d.old = c.Nodes
+	}
+	for at := warmUp; at < c.Time; {
+		s, ok := d.step()
+		if !ok {
+			break
+		}
+		s.At = at
+		steps, at = append(steps, s), at+s.length()
+	}
+	return steps
+}
+
+// length is the time planned for s.
+func (s Step) length() (d time.Duration) {
+	for _, f := range s.Faults {
+		d = max(d, f.After+f.For+f.Kind.extra())
+	}
+	if s.Asleep {
+		d += dozing
+	}
+	if s.Witness {
+		d += witnessing
+	}
+	return d + healing
+}
+
+// String describes s on one line.
+func (s Step) String() string {
+	var parts []string
+	for _, f := range s.Faults {
+		parts = append(parts, fmt.Sprintf("%s %v +%v for %v", f.Name(), f.Ranks, f.After, f.For))
+	}
+	line := fmt.Sprintf("%8v  %s", s.At.Round(time.Second), strings.Join(parts, "; "))
+	if s.AtLeader {
+		line += "; rank 0 leads"
+	}
+	if s.Asleep {
+		line += "; groups sleep"
+	}
+	if s.Witness {
+		line += "; held until reported"
+	}
+	return line
+}
+
+// Name returns the kind with its variant.
+func (f Fault) Name() string {
+	if f.Variant == "" {
+		return string(f.Kind)
+	}
+	return fmt.Sprintf("%s (%s)", f.Kind, f.Variant)
+}

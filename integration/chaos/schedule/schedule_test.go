@@ -1,0 +1,149 @@
+package schedule
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func hour(seed uint64) Config {
+	return Config{Seed: seed, Time: time.Hour, Nodes: 5, Replication: 3 + 2*int(seed%2), Kinds: Kinds()}
+}
+
+func TestSeedAndFlagsDecideTheSchedule(t *testing.T) {
+	c := hour(7)
+	long := Plan(c)
+	if diff := cmp.Diff(long, Plan(c)); diff != "" {
+		t.Errorf("two plans of one seed differ:\n%s", diff)
+	}
+	if cmp.Equal(long, Plan(hour(9))) {
+		t.Error("two seeds give one plan")
+	}
+	c.Time = 5 * time.Minute
+	if short := Plan(c); len(short) == 0 || !cmp.Equal(short, long[:len(short)]) {
+		t.Error("a short run is not the beginning of a long one")
+	}
+}
+
+// The run may lag behind its plan, so the faults must be there after nine tenths of the hour.
+func TestAnHourHasEnoughOfEachFault(t *testing.T) {
+	for seed := range uint64(200) {
+		c := hour(seed)
+		c.Time = c.Time * 9 / 10
+		count, names := map[Kind]int{}, map[string]bool{}
+		var steps, atLeader, asleep, witnessed, alone, onTwo int
+		for _, s := range Plan(c) {
+			for _, f := range s.Faults {
+				count[f.Kind]++
+				names[f.Name()] = true
+				onTwo += one(f.Kind.Destroys() && len(f.Ranks) == 2)
+			}
+			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
+			witnessed, alone = witnessed+one(s.Witness), alone+one(len(s.Faults) == 1)
+		}
+		atLeast := func(want int, kinds ...Kind) {
+			got := 0
+			for _, k := range kinds {
+				got += count[k]
+			}
+			if got < want {
+				t.Errorf("seed %d: %d of %v, want %d", seed, got, kinds, want)
+			}
+		}
+		atLeast(200, Kill, KillMajority, KillAll)
+		atLeast(100, Partition, OneWay, Bridge)
+		atLeast(50, PowerCut, PowerCutAll)
+		atLeast(10, Join, Drain, Leave)
+		for _, k := range []Kind{SlowDisk, HungDisk, FullDisk, EIO, FlipBit, CutFile} {
+			atLeast(20, k)
+		}
+		for _, row := range table {
+			if row.kind != Sleep && row.kind != Drain { // with five replicas, a drain needs a sixth node just then
+				atLeast(1, row.kind)
+			}
+			for _, v := range row.variants {
+				if name := (Fault{Kind: row.kind, Variant: v}).Name(); !names[name] {
+					t.Errorf("seed %d: no %s", seed, name)
+				}
+			}
+		}
+		if 2*atLeader < steps || asleep < 10 || witnessed < 10 || alone < 30 || 2*alone > steps || c.Replication == 5 && onTwo < 5 {
+			t.Errorf("seed %d: of %d steps %d aim at a leader, %d meet sleep, %d are witnessed, %d have one fault, %d damage two nodes",
+				seed, steps, atLeader, asleep, witnessed, alone, onTwo)
+		}
+	}
+}
+
+func one(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+func TestFaultsStayWithinThePromises(t *testing.T) {
+	for seed := range uint64(120) {
+		c := hour(seed)
+		c.Nodes, c.Spare = 3+int(seed%5), seed%3 == 0
+		c.Replication = min(c.Replication, c.Nodes)
+		members := c.Nodes
+		for _, s := range Plan(c) {
+			if s.Members != members || members < c.Nodes || members > c.Nodes+1 {
+				t.Fatalf("seed %d: %d members, after changes that leave %d: %v", seed, s.Members, members, s)
+			}
+			var ended, lost []int
+			destroys := false
+			for _, f := range s.Faults {
+				members += one(f.Kind == Join) - one(f.Kind == Leave)
+				if f.Kind.traits().class >= stops {
+					ended = append(ended, f.Ranks...)
+				}
+				if destroys = destroys || f.Kind.Destroys(); f.Kind.Destroys() && f.Variant != KeyspaceFile {
+					lost = append(lost, f.Ranks...)
+				}
+			}
+			slices.Sort(ended)
+			switch {
+			case 2*len(lost) >= c.Replication:
+				t.Errorf("seed %d: half of %d replicas may lose data: %v", seed, c.Replication, s)
+			case destroys && len(ended) > max(len(lost), 2*one(len(lost) == 0)):
+				t.Errorf("seed %d: a node is stopped while another is repaired: %v", seed, s)
+			case len(slices.Compact(slices.Clone(ended))) < len(ended):
+				t.Errorf("seed %d: two faults stop one node: %v", seed, s)
+			case c.Spare && slices.Contains(ended, s.Members-1):
+				t.Errorf("seed %d: the spared node is stopped: %v", seed, s)
+			}
+		}
+	}
+}
+
+func TestEachKindMakesAScheduleByItself(t *testing.T) {
+	for _, k := range Kinds() {
+		steps := Plan(Config{Seed: 1, Time: time.Minute, Nodes: 3, Replication: 3, Kinds: []Kind{k}, Alone: true})
+		found := slices.ContainsFunc(steps, func(s Step) bool { return s.Faults[0].Kind == k })
+		if found == (k == Sleep) || slices.ContainsFunc(steps, func(s Step) bool { return len(s.Faults) != 1 }) {
+			t.Errorf("%s: %v", k, steps)
+		}
+	}
+}
+
+func TestParse(t *testing.T) {
+	for list, want := range map[string][]Kind{
+		"all":                  Kinds(),
+		"none":                 {},
+		"pause, kill":          {Kill, Pause},
+		"clock,eio":            {EIO, ClockJump, ClockDrift},
+		"members,-join,-leave": {Drain, LoseDisk},
+	} {
+		if got, err := Parse(list); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%q: %v, %v; want %v", list, got, err, want)
+		}
+	}
+	for _, list := range []string{"", "kil", "all,"} {
+		if got, err := Parse(list); err == nil {
+			t.Errorf("%q: %v", list, got)
+		}
+	}
+}

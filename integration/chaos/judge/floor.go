@@ -9,13 +9,16 @@ type Floor struct {
 	judge Name
 	what  string
 
-	mu      sync.Mutex
-	highest int64
-	resets  int
+	mu        sync.Mutex
+	highest   int64
+	resets    int
+	suspended int
 }
 
 // NewFloor returns a floor at zero. what names the number in faults.
-func (b *Board) NewFloor(judge Name, what string) *Floor { return &Floor{board: b, judge: judge, what: what} }
+func (b *Board) NewFloor(judge Name, what string) *Floor {
+	return &Floor{board: b, judge: judge, what: what}
+}
 
 // Ask notes that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to answered.
 // That must exceed all numbers known before the request by at least rise, which is 1 for a write and 0 for a read.
@@ -26,7 +29,7 @@ func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
 	return func(number, rise int64) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if resets != f.resets {
+		if resets != f.resets || f.suspended > 0 {
 			return
 		}
 		f.highest = max(f.highest, number)
@@ -37,10 +40,16 @@ func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
 	}
 }
 
-// Reset lets the number begin anew. Answers to earlier requests no longer count.
-func (f *Floor) Reset() {
+// Suspend lets the number fall until end is called. It then begins anew, and answers to earlier requests no longer count.
+func (f *Floor) Suspend() (end func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.highest = 0
-	f.resets++
+	f.suspended++
+	return sync.OnceFunc(func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.highest = 0
+		f.suspended--
+		f.resets++
+	})
 }

@@ -147,7 +147,9 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 
 // reports returns the round as etcd's judges want it, without the unanswered transactions that wrote nothing.
 func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
-	wrote := func(o model.EtcdOperation) bool { return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0 }
+	wrote := func(o model.EtcdOperation) bool {
+		return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0
+	}
 	void := func(op porcupine.Operation) bool {
 		txn := op.Input.(model.EtcdRequest).Txn
 		return txn != nil && op.Output.(model.MaybeEtcdResponse).Error != "" && !slices.ContainsFunc(txn.AllOperations(), wrote)

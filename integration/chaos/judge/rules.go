@@ -64,24 +64,24 @@ func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 type Effort struct {
 	// Outcomes counts the requests of each workload that was to run, by Outcome.
 	Outcomes map[string][3]int
-	// Due is the number of requests that would have been made if nothing had failed, roughly.
-	Due int
+	// Due is the number of requests that each workload would have made if nothing had failed, roughly.
+	Due map[string]int
 	// Judges are those that the workloads were to feed.
 	Judges []Name
 }
 
-// Effort judges that the other verdicts mean something. Each workload must have succeeded and each judge must have had something to
-// check. A fifth of the requests that were made must have succeeded, and as many of those that were due.
+// Effort judges that the other verdicts mean something. A fifth of all requests must have succeeded, and in each workload more than a
+// tenth of those that were due. Each judge must have had something to check.
 func (b *Board) Effort(e Effort) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
 		n := e.Outcomes[workload]
-		if ok, all = ok+n[OK], all+n[OK]+n[Refused]+n[Unknown]; n[OK] == 0 {
-			b.Reject(RealLoad, "no request of the workload %s succeeded", workload)
+		if ok, all = ok+n[OK], all+n[OK]+n[Refused]+n[Unknown]; 10*n[OK] <= e.Due[workload] {
+			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[OK], workload, e.Due[workload])
 		}
 	}
-	if b.Count(RealLoad, all); 5*ok < max(all, e.Due) {
-		b.Reject(RealLoad, "%d requests succeeded, of %d that were made and %d that were due", ok, all, e.Due)
+	if b.Count(RealLoad, all); 5*ok < all {
+		b.Reject(RealLoad, "%d requests succeeded, of %d that were made", ok, all)
 	}
 	verdicts := b.Verdicts()
 	for _, judge := range e.Judges {

@@ -35,7 +35,10 @@ func (l *Load) epochFloor(node int) *judge.Floor {
 }
 
 // NewDisk says that a node has lost its data, so that its epoch begins anew. The caller calls it while the node is down.
-func (l *Load) NewDisk(node int) { l.epochFloor(node).Reset() }
+func (l *Load) NewDisk(node int) { l.DiskInDoubt(node)() }
+
+// DiskInDoubt says that a node may empty its directory at any moment until end is called. Its epoch is not judged meanwhile.
+func (l *Load) DiskInDoubt(node int) (end func()) { return l.epochFloor(node).Suspend() }
 
 // startEpochs looks at every node at a fixed pace. No look waits for another, so a paused node hides no other.
 func (l *Load) startEpochs(context.Context) error {

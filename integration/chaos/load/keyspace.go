@@ -42,7 +42,7 @@ func (l *Load) newKeyspace(name string) *keyspace {
 
 // longLived returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
 func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
-	if l.cfg.Etcd {
+	if name = l.own(name); l.cfg.Etcd {
 		name = rig.Default
 	}
 	if i := slices.IndexFunc(l.keyspaces, func(k *keyspace) bool { return k.name == name }); i >= 0 {
@@ -68,15 +68,19 @@ func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
 	return k, nil
 }
 
-// deleteKeyspace tries until the keyspace is gone or the run is given up.
+// deleteKeyspace tries until the keyspace is gone or the run is given up. Keyspaces that stay would in the end stop the rounds.
 func (l *Load) deleteKeyspace(name string) {
+	var err error
 	for l.pace(l.life, retryPause) {
-		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
+		_, err = l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
 			return l.native.DeleteKeyspace(ctx, name)
 		})
 		if err == nil || errors.Is(err, client.ErrNotFound) {
 			return
 		}
+	}
+	if err != nil {
+		l.board.Reject(judge.RealLoad, "keyspace %s could not be deleted: %v", name, err)
 	}
 }
 
@@ -125,7 +129,9 @@ func (k *keyspace) write(w Workload, n Node, send sender) error {
 }
 
 // kvOf returns etcd's client on a connection of ours.
-func kvOf(conn *grpc.ClientConn) clientv3.KV { return clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil) }
+func kvOf(conn *grpc.ClientConn) clientv3.KV {
+	return clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil)
+}
 
 // revision reads the current revision at n.
 func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {

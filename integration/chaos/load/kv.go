@@ -32,7 +32,7 @@ func (l *Load) startKV(context.Context) error {
 			slots <- struct{}{} // a round that waits for its last reads gives up with the run
 			r := &kvRound{load: l, began: time.Now(), calls: map[string][]judge.Call{}, known: map[string]int64{}}
 			for k := range kvKeys {
-				r.keys = append(r.keys, fmt.Sprintf("round/%d/%d", i, k))
+				r.keys = append(r.keys, fmt.Sprintf("%s/%d/%d", l.own("round"), i, k))
 			}
 			r.play()
 			l.tasks.Go(func() {
@@ -47,7 +47,7 @@ func (l *Load) startKV(context.Context) error {
 // play runs a client that is pinned to each node, and two that find the leader by themselves.
 func (r *kvRound) play() {
 	l := r.load
-	ctx, cancel := context.WithTimeout(l.running, roundLength)
+	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
 	nodes := append([]Node{{}, {}}, l.cfg.Nodes()...)
 	pause := pauseFor(len(nodes), l.rateOf(KV))
@@ -60,6 +60,8 @@ func (r *kvRound) play() {
 			}
 		})
 	}
+	l.awaitRound()
+	cancel()
 	clients.Wait()
 }
 

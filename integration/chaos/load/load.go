@@ -72,8 +72,8 @@ var workloads = map[Workload]struct {
 	Epochs:   {(*Load).startEpochs, []judge.Name{judge.Epoch}},
 }
 
-// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and must not have had a load before.
-// ctx bounds only the start.
+// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and any earlier load on it must have had
+// another seed. ctx bounds only the start.
 func Start(ctx context.Context, cfg Config) (*Load, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("start the load: %w", err)
@@ -156,10 +156,10 @@ func (l *Load) Finish(ctx context.Context) []judge.Verdict {
 	l.tasks.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	effort := judge.Effort{Outcomes: l.mu.outcomes}
+	effort := judge.Effort{Outcomes: l.mu.outcomes, Due: map[string]int{}}
 	for _, w := range l.cfg.Workloads {
 		effort.Judges = append(effort.Judges, workloads[w].judges...)
-		effort.Due += int(l.mu.active.Seconds() * l.rateOf(w))
+		effort.Due[string(w)] = int(l.mu.active.Seconds() * l.rateOf(w))
 	}
 	l.board.Effort(effort)
 	return l.board.Verdicts()
@@ -206,6 +206,12 @@ func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
+// awaitRound waits for the length of a round, or until the clients are to stop. Quiet time hardly counts, so a round spans it.
+func (l *Load) awaitRound() {
+	for left := roundLength; left > 0 && l.pace(l.running, time.Second); left -= time.Second {
+	}
+}
+
 // insist repeats try until it succeeds or ctx ends, and returns the last error.
 func insist(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
 	for {
@@ -239,6 +245,11 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 // value returns a value that no other write of the run has. Among few values, a stale read would often look right.
 func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
+// own returns a name for a keyspace or a prefix of keys that a load with another seed does not use.
+func (l *Load) own(name string) string {
+	return fmt.Sprintf("%s-%05x", name, l.random("names").Uint32()>>12)
+}
+
 // random returns the generator of the client with the given name.
 func (l *Load) random(name ...any) *rand.Rand {
 	h := fnv.New64a()
@@ -258,7 +269,9 @@ func (l *Load) nodeAfter(n Node) Node {
 func pick[T any](r *rand.Rand, list []T) T { return list[r.IntN(len(list))] }
 
 // around returns a random duration whose mean is d.
-func around(r *rand.Rand, d time.Duration) time.Duration { return d/2 + time.Duration(r.Int64N(int64(d)+1)) }
+func around(r *rand.Rand, d time.Duration) time.Duration {
+	return d/2 + time.Duration(r.Int64N(int64(d)+1))
+}
 
 // pauseFor returns the mean pause of each of some clients that share a rate.
 func pauseFor(clients int, rate float64) time.Duration {

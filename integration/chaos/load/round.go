@@ -50,7 +50,7 @@ func (l *Load) keepPlayingRounds() {
 		case <-l.running.Done():
 			return
 		}
-		name, played := fmt.Sprintf("round-%d", i), make(chan struct{})
+		name, played := l.own(fmt.Sprintf("round-%d", i)), make(chan struct{})
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
 			if l.createKeyspace(name) {
@@ -121,9 +121,6 @@ func (r *round) play() {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
-	if !l.cfg.Etcd {
-		defer time.AfterFunc(roundLength, cancel).Stop()
-	}
 	nodes := l.cfg.Nodes()
 	pause := pauseFor(2*len(nodes), l.rateOf(Rounds))
 	var clients sync.WaitGroup
@@ -133,6 +130,12 @@ func (r *round) play() {
 		clients.Go(func() { r.newActor("watcher", n).repeat(ctx, retryPause, func(a *actor) { a.listAndWatch(ctx) }) })
 	}
 	clients.Go(func() { r.newActor("compactor", nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
+	if l.cfg.Etcd {
+		<-ctx.Done()
+	} else {
+		l.awaitRound()
+	}
+	cancel()
 	clients.Wait()
 }
 

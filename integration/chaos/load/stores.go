@@ -20,7 +20,8 @@ const (
 	secondKeyspace = "steady-2"
 )
 
-const steadyPrefix = "steady/"
+// steadyPrefix begins the keys of the steady writers.
+func (l *Load) steadyPrefix() string { return l.own("steady") + "/" }
 
 func (l *Load) startSteady(ctx context.Context) error {
 	names := []string{firstKeyspace, secondKeyspace}
@@ -40,7 +41,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 // keyspaceStore is a keyspace as a store.
 type keyspaceStore struct{ *keyspace }
 
-func (keyspaceStore) key(i int) string { return steadyPrefix + strconv.Itoa(i) }
+func (k keyspaceStore) key(i int) string { return k.load.steadyPrefix() + strconv.Itoa(i) }
 
 func (k keyspaceStore) put(ctx context.Context, n Node, key, value string) (int64, error) {
 	conn, err := k.at(ctx, n)
@@ -60,7 +61,7 @@ func (k keyspaceStore) get(ctx context.Context, n Node, key string) (judge.Item,
 }
 
 func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]judge.Item, error) {
-	return k.items(ctx, n, steadyPrefix, clientv3.WithPrefix())
+	return k.items(ctx, n, k.load.steadyPrefix(), clientv3.WithPrefix())
 }
 
 // items reads keys at n, with all rights.
@@ -96,7 +97,7 @@ func (l *Load) startSteadyKV(ctx context.Context) error {
 			return err
 		}
 		if groups[put.Group] == nil {
-			groups[put.Group] = &groupStore{load: l, prefix: fmt.Sprintf("%s%d/", steadyPrefix, put.Group)}
+			groups[put.Group] = &groupStore{load: l, prefix: fmt.Sprintf("%s%d/", l.steadyPrefix(), put.Group)}
 		}
 		groups[put.Group].shards[wire.ShardOf(key)] = true
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// watchLength is the mean life of a watch before its client lists again.
-	watchLength = 4 * time.Second
+	// watchSteps is the most requests for progress in the life of a watch. Quiet holds them back, so a watch outlasts its group's sleep.
+	watchSteps = 20
 	// progressEvery is the mean time between requests for progress. The answer shows an event that was dropped with none after it.
 	progressEvery = 400 * time.Millisecond
 	// logSilence is how long the watch of all keys waits for an event before it goes on at another node.
@@ -27,7 +27,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
 	}
-	ctx, cancel := context.WithTimeout(ctx, around(a.random, watchLength))
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := r.watch(ctx, a.node, w)
 	if err != nil {
@@ -36,8 +36,12 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
+		defer cancel()
 		progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-		for r.load.pace(ctx, around(a.random, progressEvery)) && stream.Send(progress) == nil {
+		for left := a.random.IntN(watchSteps); r.load.pace(ctx, around(a.random, progressEvery)); left-- {
+			if left == 0 || stream.Send(progress) != nil {
+				return
+			}
 		}
 	}()
 	for {

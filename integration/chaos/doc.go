@@ -1,2 +1,28 @@
-// Command chaos runs a cluster of real processes under faults, and judges what its clients saw. See scripts/chaos.sh.
+// Command chaos runs a cluster of real processes under faults, and judges what its clients saw. Start it with scripts/chaos.sh.
+//
+// A run builds the programs, moves into namespaces of its own, founds a cluster and puts load on it. Then it takes the steps of its
+// schedule one by one: it ranks the nodes, injects the step's faults, ends them, and waits until the cluster has healed. At the end
+// it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
+//
+// Package schedule plans, cluster runs the nodes, network, disk and clock make the faults, load and judge are the clients and their
+// judges, and report draws the page.
+//
+// # Files
+//
+//	main.go      the order of things, and signals
+//	options.go   the flags, and what this machine has to leave out
+//	build.go     builds the program, its released versions and etcd
+//	run.go       a run, from the first start to the last check
+//	step.go      one step: ranks, sleep, and the record of its faults
+//	process.go   kills, pauses, upgrades and crash points
+//	links.go     faults of the network
+//	machine.go   faults of disks and clocks
+//	members.go   nodes that join, drain and leave
+//	tenants.go   keyspaces that are made, imported and deleted, and their judge
+//	ballast.go   a writer that keeps snapshots, flushes, sweeps and rewrites going
+//	exits.go     judges nodes that end by themselves, and takes the operator's step
+//	healing.go   judges healing, status and health, divergence and the files
+//	observer.go  follows leaders and samples what the processes hold
+//	leaks.go     judges those samples
+//	result.go    the verdict, the page and the evidence
 package main

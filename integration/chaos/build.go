@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"flotilla/integration/chaos/clock"
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/gobuild"
+	"flotilla/internal/mutant"
+)
+
+// The names in a run's folder. What is in workDir matters only while the run lasts, or if it has failed.
+const (
+	workDir     = "work"
+	programFile = "program"
+	releaseFile = "release"
+)
+
+// build puts the program under test into dir, and the released version if the run begins with one.
+func build(ctx context.Context, o options, dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	fmt.Printf("building %s; the first time takes minutes\n", o.subject)
+	if o.subject == cluster.Etcd {
+		return linkEtcd(o.source, filepath.Join(dir, programFile))
+	}
+	overlay, err := writeOverlay(ctx, o, filepath.Join(dir, "overlay"))
+	if err != nil {
+		return err
+	}
+	if err := compile(ctx, o.source, filepath.Join(dir, programFile), "-tags=crashpoints", "-overlay="+overlay); err != nil {
+		return err
+	}
+	if !o.has(schedule.Upgrade) {
+		return nil
+	}
+	commit := releases[o.from]
+	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		return ctx.Err() // the run finds no release, and says that it leaves the upgrade out
+	}
+	release, err := buildRelease(ctx, o.source, commit)
+	if err != nil {
+		return fmt.Errorf("build version %s: %w", o.from, err)
+	}
+	return os.Symlink(release, filepath.Join(dir, releaseFile))
+}
+
+func compile(ctx context.Context, source, out string, flags ...string) error {
+	args := append([]string{"build", "-C", source, "-buildvcs=false", "-ldflags=-w", "-o", out}, flags...)
+	_, err := rig.Output(exec.CommandContext(ctx, "go", append(args, gobuild.Program)...))
+	return err
+}
+
+// linkEtcd builds etcd in the module that has it as a tool.
+func linkEtcd(source, link string) error {
+	here, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	if err := os.Chdir(filepath.Join(source, "integration", "etcd")); err != nil {
+		return err
+	}
+	path, err := rig.Etcd.Path()
+	if err := errors.Join(err, os.Chdir(here)); err != nil {
+		return err
+	}
+	return os.Symlink(path, link)
+}
+
+// writeOverlay writes the patched files for false clocks and for the planted fault. It returns their index, for go build.
+func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
+	overlay := struct{ Replace map[string]string }{map[string]string{}}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	if o.has(schedule.ClockJump) || o.has(schedule.ClockDrift) {
+		flag, err := clock.Overlay(ctx, dir)
+		if err != nil {
+			return "", fmt.Errorf("%w; or add -clock to --faults", err)
+		}
+		index, err := os.ReadFile(strings.TrimPrefix(flag, "-overlay="))
+		if err != nil {
+			return "", err
+		}
+		if err := json.Unmarshal(index, &overlay); err != nil {
+			return "", err
+		}
+	}
+	if o.plant != "" {
+		row, _ := mutant.Find(plants[o.plant])
+		patched, err := mutant.Plant(os.DirFS(o.source), []mutant.Mutant{row})
+		if err != nil {
+			return "", err
+		}
+		for file, text := range patched {
+			path := filepath.Join(dir, strings.ReplaceAll(file, "/", "-")+".txt")
+			if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+				return "", err
+			}
+			overlay.Replace[filepath.Join(o.source, file)] = path
+		}
+	}
+	index, err := json.Marshal(overlay)
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "all.json")
+	return path, os.WriteFile(path, index, 0o644)
+}
+
+// buildRelease returns the program of a commit. It never changes, so it is kept beside the driver, in bin/.
+func buildRelease(ctx context.Context, source, commit string) (string, error) {
+	path := filepath.Join(source, "bin", "flotilla-"+commit)
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	tree, err := os.MkdirTemp("", "flotilla-"+commit+"-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(tree)
+	archive := filepath.Join(tree, "source.tar")
+	if _, err := rig.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit)); err != nil {
+		return "", err
+	}
+	if _, err := rig.Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", tree)); err != nil {
+		return "", err
+	}
+	partial := fmt.Sprintf("%s.%d", path, os.Getpid()) // another run may look for it meanwhile
+	if err := compile(ctx, tree, partial); err != nil {
+		return "", err
+	}
+	return path, os.Rename(partial, path)
+}

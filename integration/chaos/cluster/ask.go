@@ -1,0 +1,222 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/etcd/rig"
+	"flotilla/raft/wire"
+)
+
+// answerTime bounds a request over HTTP. A survey waits two seconds for a silent peer.
+const answerTime = 5 * time.Second
+
+// bearer adds the nodes' token to requests.
+type bearer struct {
+	token string
+	*http.Transport
+}
+
+// RoundTrip implements http.RoundTripper.
+func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set("Authorization", "Bearer "+b.token)
+	return b.Transport.RoundTrip(r)
+}
+
+// ErrRefused is wrapped by the error of a request that got an answer, but not 200.
+var ErrRefused = errors.New("refused")
+
+// Get fetches a path from the node.
+func (n *Node) Get(ctx context.Context, path string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+path, nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := n.cluster.HTTP.Do(request)
+	if err != nil {
+		return "", fmt.Errorf("node %d: %w", n.ID, err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		words := strings.Join(strings.Fields(string(body)), " ")
+		err = fmt.Errorf("node %d has %w %s with %d: %s", n.ID, ErrRefused, path, response.StatusCode, words)
+	}
+	return string(body), err
+}
+
+// Ready returns nil if the node says that it should get requests.
+func (n *Node) Ready(ctx context.Context) error {
+	_, err := n.Get(ctx, "/readyz?verbose")
+	return err
+}
+
+// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 gives no verdict.
+func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) { return n.status(ctx, "/v1/status") }
+
+func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error) {
+	body, err := n.Get(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	status := new(protocol.Status)
+	return status, json.Unmarshal([]byte(body), status)
+}
+
+// Leads returns the groups that the node believes it leads, each with its term. Etcd's only group is 0.
+func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
+	terms := map[uint64]uint64{}
+	if n.cluster.IsEtcd() {
+		return terms, n.etcdLeads(ctx, terms)
+	}
+	status, err := n.status(ctx, "/v1/status?local")
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range status.Groups {
+		if int(g.Leader) == n.ID {
+			terms[uint64(g.ID)] = uint64(g.Term)
+		}
+	}
+	return terms, nil
+}
+
+func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, n.URL()+"/v3/maintenance/status", strings.NewReader("{}"))
+	if err != nil {
+		return err
+	}
+	response, err := n.cluster.HTTP.Transport.(bearer).Transport.RoundTrip(request) // etcd would take the token for one of its own
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	var status struct {
+		Header struct {
+			Member string `json:"member_id"`
+		}
+		Leader   string
+		RaftTerm uint64 `json:",string"`
+	}
+	if err := json.NewDecoder(response.Body).Decode(&status); err != nil {
+		return err
+	}
+	if status.Leader != "" && status.Leader == status.Header.Member {
+		terms[0] = status.RaftTerm
+	}
+	return nil
+}
+
+// Metric returns the value of a metric that has no labels.
+func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
+	body, err := n.Get(ctx, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	return number(body, name+" ")
+}
+
+// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does.
+func (n *Node) Asleep(ctx context.Context) error {
+	status, err := n.status(ctx, "/v1/status?local")
+	if err != nil {
+		return err
+	}
+	replicas := 0
+	for _, g := range status.Groups {
+		if g.ID != wire.MetadataGroup && slices.Contains(g.Voters, wire.NodeID(n.ID)) {
+			replicas++
+		}
+	}
+	asleep, err := n.Metric(ctx, "flotilla_sleeping_groups")
+	if err == nil && int(asleep) < replicas {
+		err = fmt.Errorf("only %v of the %d replicas of node %d sleep", asleep, replicas, n.ID)
+	}
+	return err
+}
+
+// number returns the first word after prefix, on the first line that begins with it.
+func number(text, prefix string) (float64, error) {
+	for line := range strings.Lines(text) {
+		if rest, ok := strings.CutPrefix(line, prefix); ok {
+			word, _, _ := strings.Cut(strings.TrimSpace(rest), " ")
+			return strconv.ParseFloat(word, 64)
+		}
+	}
+	return 0, fmt.Errorf("no line begins with %q", prefix)
+}
+
+// Usage is what one process holds at one moment.
+type Usage struct {
+	Pid               int
+	Goroutines, Files float64
+	// MemoryMiB leaves out mapped files, whose pages the kernel can take back.
+	MemoryMiB float64
+}
+
+// Usage measures the process of a node that has been started.
+func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
+	u.Pid = n.current().cmd.Process.Pid
+	profile, err := n.Get(ctx, "/debug/pprof/goroutine?debug=1")
+	if err != nil {
+		return u, err
+	}
+	files, filesErr := os.ReadDir(fmt.Sprintf("/proc/%d/fd", u.Pid))
+	status, statusErr := os.ReadFile(fmt.Sprintf("/proc/%d/status", u.Pid))
+	kib, memoryErr := number(string(status), "RssAnon:")
+	u.Files, u.MemoryMiB = float64(len(files)), kib/1024
+	u.Goroutines, err = number(profile, "goroutine profile: total ")
+	return u, errors.Join(err, filesErr, statusErr, memoryErr)
+}
+
+// Dial returns a connection to a keyspace at the node's etcd port.
+func (n *Node) Dial(keyspace string) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+n.Etcd(), grpc.WithNoProxy(), grpc.WithAuthority(rig.ServerName(keyspace)),
+		grpc.WithTransportCredentials(credentials.NewTLS(n.cluster.EtcdTLS)))
+}
+
+// Run runs a command of the program under test, and returns what it printed. ExitCode reads the error.
+func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, c.Program.Path, args...)
+	cmd.Env, cmd.SysProcAttr = environment(), &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("flotilla %s: %w: %s", strings.Join(args[:2], " "), err, strings.TrimSpace(string(out)))
+	}
+	return string(out), err
+}
+
+// Command runs a client command that begins at the given nodes.
+func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error {
+	_, err := c.Run(ctx, append(args, "--endpoints", list(at, (*Node).Peer), "--tls-dir", c.path("tls-client"), "--timeout", "10s")...)
+	return err
+}
+
+// ExitCode returns the code with which a command ended: 0 for no error, and -1 if it was not run to its end.
+func ExitCode(err error) int {
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
+		return failed.ExitCode()
+	}
+	if err != nil {
+		return -1
+	}
+	return 0
+}

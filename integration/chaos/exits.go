@@ -1,0 +1,118 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"flotilla/integration/chaos/cluster"
+)
+
+// The exit codes of flotilla that matter here; see docs/INTERFACES.md.
+const (
+	exitPrecondition = 4
+	exitUnhealthy    = 5
+	exitAuth         = 6
+	exitUnknown      = 7
+	exitCorrupt      = 9
+	exitRemoved      = 10
+)
+
+// remedy is the step that the docs give an operator whose node has ended.
+type remedy int
+
+const (
+	restart     remedy = iota + 1
+	wipeAndJoin        // docs/recovery.md, for a damaged catalog
+	stayDown
+)
+
+// excuse says that a fault may make a node end with a code.
+type excuse struct {
+	node   *cluster.Node
+	code   int
+	fault  *strike
+	remedy remedy
+}
+
+// exits knows which ends of nodes the faults of this step explain. Any other end fails the run.
+type exits struct {
+	mu      sync.Mutex
+	excuses []excuse
+	due     map[*cluster.Node]excuse // by the nodes that have ended, and wait for their remedy
+}
+
+func (e *exits) excuse(n *cluster.Node, x *strike, then remedy, code int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.excuses = append(e.excuses, excuse{n, code, x, then})
+}
+
+// forget ends the excuses, once the cluster has healed.
+func (e *exits) forget() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.excuses, e.due = nil, nil
+}
+
+// explain finds the excuse for an end, and makes its remedy due.
+func (e *exits) explain(n *cluster.Node, code int) (excuse, bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	i := slices.IndexFunc(e.excuses, func(x excuse) bool { return x.node == n && x.code == code })
+	if i < 0 {
+		return excuse{}, false
+	}
+	if e.due == nil {
+		e.due = map[*cluster.Node]excuse{}
+	}
+	e.due[n] = e.excuses[i]
+	return e.due[n], true
+}
+
+// isDue reports whether n has ended of a fault that is over, and waits for an operator.
+func (e *exits) isDue(n *cluster.Node) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	x, ok := e.due[n]
+	return ok && x.remedy != stayDown && x.fault.over.Load()
+}
+
+// take returns the remedy that is due for n, or 0.
+func (e *exits) take(n *cluster.Node) remedy {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer delete(e.due, n)
+	return e.due[n].remedy
+}
+
+// exited judges a node that has ended by itself.
+func (r *run) exited(n *cluster.Node, exit cluster.Exit) {
+	x, ok := r.exits.explain(n, exit.Code)
+	if !ok {
+		r.board.Reject(judgeExits, "node %d ended with code %d: %s", n.ID, exit.Code, exit.LastWords)
+		r.fail() // at once, so that nobody starts the node again
+		return
+	}
+	r.board.Count(judgeExits, 1)
+	r.note("node %d ended with code %d, which %s explains", n.ID, exit.Code, x.fault.Name())
+}
+
+// revive starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
+func (r *run) revive(n *cluster.Node) error {
+	r.reviving.Lock()
+	defer r.reviving.Unlock()
+	if n.Running() {
+		return nil
+	}
+	if len(r.board.Faults()) > 0 {
+		return fmt.Errorf("node %d is down", n.ID)
+	}
+	if r.exits.take(n) == wipeAndJoin {
+		r.say("node %d has a damaged catalog, so it gets an empty directory and joins", n.ID)
+		if err := r.wipe(n); err != nil {
+			return err
+		}
+	}
+	return n.Start()
+}

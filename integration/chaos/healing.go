@@ -1,0 +1,221 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/schedule"
+)
+
+// awaitHealing waits until every member is ready, every steady writer has been served, and status says that all is well.
+// No fault is in force. It starts the members that are down.
+func (r *run) awaitHealing(ctx context.Context) error {
+	since := time.Now()
+	serves := func(ctx context.Context) error {
+		var errs []error
+		for _, n := range r.cluster.Members() {
+			errs = append(errs, r.revive(n))
+		}
+		for _, n := range r.cluster.Members() {
+			errs = append(errs, n.Ready(ctx))
+		}
+		return errors.Join(append(errs, r.observer.servedSince(since))...)
+	}
+	if err := r.within(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil || r.cluster.IsEtcd() {
+		return err
+	}
+	var status *protocol.Status
+	err := r.within(ctx, judgeTruth, "a cluster that serves is reported healthy", func(ctx context.Context) (err error) {
+		if err := serves(ctx); err != nil { // a node may have found its damage only now
+			return err
+		}
+		if status, err = r.survey(ctx, r.cluster.Members()); err != nil {
+			return err
+		}
+		return r.settled(status)
+	})
+	if err != nil {
+		return err
+	}
+	r.observer.learn(status)
+	for _, n := range r.cluster.Members() {
+		if err := r.searchLog(n); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take turns, and upgraded ones come first.
+func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
+	if upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Version() != "" }); len(upgraded) > 0 {
+		nodes = upgraded
+	}
+	status, err := nodes[int(r.surveys.Add(1))%len(nodes)].Survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.board.Count(judgeDiverged, 1)
+	for _, f := range status.Findings {
+		if f.Code == "replica_diverged" || f.Code == "replicas_disagree" {
+			r.board.Reject(judgeDiverged, "status has %s: %s", f.Code, f.Text)
+		}
+	}
+	return status, nil
+}
+
+// settled returns nil if status shows a healthy cluster of exactly the members, with every replica in its place.
+func (r *run) settled(status *protocol.Status) error {
+	if status.Verdict != protocol.Healthy && status.Verdict != "" { // version 0.1 has none
+		return errors.New(describe(status))
+	}
+	var active []int
+	for _, n := range status.Nodes {
+		if n.State != "removed" {
+			active = append(active, int(n.ID))
+		}
+	}
+	if members := cluster.IDs(r.cluster.Members()); !slices.Equal(active, members) {
+		return fmt.Errorf("node %d lists the members %v, not %v", status.Node, active, members)
+	}
+	for _, g := range status.Groups {
+		if g.Moving {
+			return fmt.Errorf("group %d has the voters %v and learners %v, and wants %v", g.ID, g.Voters, g.Learners, g.WantedVoters)
+		}
+	}
+	return nil
+}
+
+func describe(status *protocol.Status) string {
+	text := fmt.Sprintf("node %d says %s", status.Node, status.Verdict)
+	for _, f := range status.Findings {
+		text += fmt.Sprintf("; %s: %s", f.Code, f.Text)
+	}
+	return text
+}
+
+// reportTime is how long status and health may take to tell of a fault. The docs give a few election timeouts for each.
+const reportTime = 20 * time.Second
+
+// symptoms has for each fault the findings that tell the truth about it, if they name its node.
+var symptoms = map[schedule.Kind][]string{
+	schedule.Kill:      {"node_down"},
+	schedule.Pause:     {"node_down", "node_silent"},
+	schedule.Partition: {"node_down"},
+	schedule.HungDisk:  {"disk", "node_failed"},
+	schedule.FullDisk:  {"disk", "node_failed", "node_down"},
+}
+
+// witness waits until the node that x has struck is not ready, and another node's status says what is wrong with it.
+// x is the only fault in force.
+func (r *run) witness(ctx context.Context, x *strike) error {
+	n := x.nodes[0]
+	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
+		return nil // nothing may be written there
+	}
+	err := retry(ctx, reportTime, func(ctx context.Context) error {
+		if x.Kind != schedule.Pause && n.Running() {
+			if err := n.Ready(ctx); err == nil {
+				return errors.New("it says that it is ready")
+			} else if !errors.Is(err, cluster.ErrRefused) {
+				return err
+			}
+		}
+		status, err := r.survey(ctx, x.others)
+		if err == nil && !reports(status, symptoms[x.Kind], n.ID) {
+			err = errors.New(describe(status))
+		}
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		r.board.Reject(judgeTruth, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, reportTime, err)
+		return errRejected
+	}
+	r.board.Count(judgeTruth, 1)
+	return err
+}
+
+// namedNodes finds "node 3" and "nodes 1, 3" in the text of a finding.
+var namedNodes = regexp.MustCompile(`\bnodes? (\d+(?:, \d+)*)`)
+
+// reports says whether status is not healthy, and has a finding with one of the codes about the node.
+func reports(status *protocol.Status, codes []string, id int) bool {
+	return status.Verdict != protocol.Healthy && slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+		named := namedNodes.FindStringSubmatch(f.Text)
+		about := int(f.Node) == id || named != nil && slices.Contains(strings.Split(named[1], ", "), strconv.Itoa(id))
+		return about && slices.Contains(codes, f.Code)
+	})
+}
+
+// searchLog rejects a divergence in what n has logged since the last search. A replica whose log differs is made anew within
+// seconds, so status may never show it.
+func (r *run) searchLog(n *cluster.Node) error {
+	log, err := os.Open(n.LogPath())
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	if _, err := log.Seek(r.logsRead[n.ID], io.SeekStart); err != nil {
+		return err
+	}
+	for lines := bufio.NewReader(log); ; {
+		line, err := lines.ReadString('\n')
+		if err == io.EOF { // the rest of that line comes later
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if r.logsRead[n.ID] += int64(len(line)); strings.Contains(line, "diverged") {
+			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, strings.TrimSpace(line))
+			return errRejected
+		}
+	}
+}
+
+// lastChecks judges the cluster at rest, stops it and has its files verified.
+func (r *run) lastChecks(ctx context.Context) error {
+	r.ballast.quiet.Store(true)
+	if err := r.awaitHealing(ctx); err != nil {
+		return err
+	}
+	r.judgeLeaks()
+	if r.cluster.IsEtcd() {
+		return nil
+	}
+	if err := r.checkTenants(ctx, everyTenant); err != nil {
+		return err
+	}
+	r.say("stopping the nodes, and verifying their files")
+	var stopping errgroup.Group
+	for _, n := range r.cluster.Members() {
+		stopping.Go(func() error { return r.stop(ctx, n) })
+	}
+	if err := stopping.Wait(); err != nil {
+		return err
+	}
+	for _, n := range r.cluster.Members() {
+		r.board.Count(judgeExits, 1)
+		r.board.Count(judgeFiles, 1)
+		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.DataDir()); err != nil && ctx.Err() == nil {
+			r.board.Reject(judgeFiles, "node %d: %v", n.ID, err)
+			return errRejected
+		}
+		if err := r.searchLog(n); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+)
+
+// soakTime is how long a process must have lived before its samples can tell a leak from caches that fill.
+const soakTime = 10 * time.Minute
+
+// life names one process of a node.
+type life struct{ node, pid int }
+
+type usageSample struct {
+	at time.Duration
+	cluster.Usage
+}
+
+// gauges are what must stay flat. Faults make them swing, so each may grow by a quarter and by its slack.
+var gauges = []struct {
+	name  string
+	slack float64
+	read  func(cluster.Usage) float64
+}{
+	{"goroutines", 30, func(u cluster.Usage) float64 { return u.Goroutines }},
+	{"open files", 15, func(u cluster.Usage) float64 { return u.Files }},
+	{"MiB of memory", 24, func(u cluster.Usage) float64 { return u.MemoryMiB }},
+}
+
+func (o *observer) noteUsage(node int, at time.Duration, u cluster.Usage) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.usage == nil {
+		o.usage = map[life][]usageSample{}
+	}
+	o.usage[life{node, u.Pid}] = append(o.usage[life{node, u.Pid}], usageSample{at, u})
+}
+
+// judgeLeaks judges every process that has lived long enough.
+func (r *run) judgeLeaks() {
+	r.observer.mu.Lock()
+	defer r.observer.mu.Unlock()
+	judged := false
+	for who, samples := range r.observer.usage {
+		lived := samples[len(samples)-1].at - samples[0].at
+		if lived < soakTime || len(samples) < 8 {
+			continue
+		}
+		judged = true
+		words, flat := trend(samples)
+		words = fmt.Sprintf("node %d in %v: %s", who.node, lived.Round(time.Second), words)
+		r.record.fact("soak", words)
+		if r.board.Count(judgeLeaks, len(samples)); !flat {
+			r.board.Reject(judgeLeaks, "%s", words)
+		}
+	}
+	if !judged {
+		r.record.fact("soak", fmt.Sprintf("not judged, because no process lived for %v; see --spare", soakTime))
+	}
+}
+
+// trend compares the median of the second quarter of a life with that of the last. The first quarter is for warming up.
+func trend(samples []usageSample) (words string, flat bool) {
+	quarter, flat := len(samples)/4, true
+	for i, g := range gauges {
+		median := func(part []usageSample) float64 {
+			var values []float64
+			for _, s := range part {
+				values = append(values, g.read(s.Usage))
+			}
+			slices.Sort(values)
+			return values[len(values)/2]
+		}
+		early, late := median(samples[quarter:2*quarter]), median(samples[len(samples)-quarter:])
+		if i > 0 {
+			words += ", "
+		}
+		words += fmt.Sprintf("%.0f to %.0f %s", early, late, g.name)
+		flat = flat && late <= early*1.25+g.slack
+	}
+	return words, flat
+}

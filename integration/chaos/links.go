@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/network"
+	"flotilla/integration/chaos/schedule"
+)
+
+// disturb injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
+func (r *run) disturb(ctx context.Context, x *strike) error {
+	fault, links := linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others))
+	before := r.network.Counts()
+	heal, err := r.network.Inject(fault, links)
+	if err != nil {
+		return err
+	}
+	err = r.hold(ctx, x)
+	after := r.network.Counts()
+	x.missed = after.Seen == before.Seen
+	x.detail = fmt.Sprintf("%+v; meanwhile %d packets were dropped, %d delayed and %d doubled",
+		fault, after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
+	return errors.Join(err, heal())
+}
+
+// linkFault says what x does to which links. side has the ids of its nodes, and rest those of the other members.
+func linkFault(x *strike, side, rest []int) (network.Fault, []network.Link) {
+	between := func(least, most int) int { return least + x.rand.IntN(most-least+1) }
+	cut, everywhere := network.Fault{Cut: true}, network.OneWay(side, side)
+	switch x.Kind {
+	case schedule.OneWay:
+		if x.Variant == "deaf" {
+			return cut, network.OneWay(rest, side)
+		}
+		return cut, network.OneWay(side, rest)
+	case schedule.Bridge:
+		// The first node is cut off from all but the bridge and its own side, so a leader there loses its direct majority.
+		last := len(side) - 1
+		return cut, network.Between(side[:last], rest)
+	case schedule.Flap:
+		cut.Flap = time.Duration(between(200, 1500)) * time.Millisecond
+	case schedule.Loss:
+		return network.Fault{Loss: float64(between(2, 20)) / 100}, everywhere
+	case schedule.Delay:
+		delay := time.Duration(between(5, 80)) * time.Millisecond
+		return network.Fault{Delay: delay, Jitter: delay / 2}, everywhere
+	case schedule.Duplicate:
+		return network.Fault{Duplicate: float64(between(10, 50)) / 100}, everywhere
+	case schedule.SmallMTU: // from the least that IPv6 allows to that of a tunnel
+		return network.Fault{MTU: between(1280, 1420)}, everywhere
+	}
+	return cut, network.Between(side, rest)
+}

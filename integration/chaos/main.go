@@ -1,0 +1,96 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"flotilla/integration/chaos/network"
+	"flotilla/integration/chaos/schedule"
+)
+
+// The exit codes.
+const (
+	exitPassed      = 0
+	exitFailed      = 1
+	exitUsage       = 2
+	exitBroken      = 3 // the run itself could not go on, which says nothing of the cluster
+	exitInterrupted = 130
+)
+
+// network.Isolate starts the program again. These variables tell it there what the first process has chosen and built.
+const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
+
+func main() {
+	o, err := parseOptions(os.Args[1:], os.Getenv(seedVariable))
+	switch {
+	case errors.Is(err, flag.ErrHelp):
+		fmt.Print(usage())
+		return
+	case err != nil:
+		fmt.Fprintf(os.Stderr, "chaos: %v\n  -> see: scripts/chaos.sh --help\n", err)
+		os.Exit(exitUsage)
+	case o.plan:
+		for _, s := range schedule.Plan(o.Config) {
+			fmt.Println(s)
+		}
+		return
+	}
+	code, err := work(o)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "chaos:", err)
+	}
+	os.Exit(code)
+}
+
+func work(o options) (code int, err error) {
+	// The build comes first, because no module can be downloaded inside the namespaces.
+	if os.Getenv(dirVariable) == "" {
+		if code, err := prepare(o); err != nil {
+			return code, err
+		}
+	}
+	isolation := network.Isolate()
+
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Ignore(syscall.SIGPIPE) // Ctrl-C also ends a tee that reads the output
+	ctx, abandon := context.WithCancel(context.Background())
+	defer abandon()
+	r := newRun(o, os.Getenv(dirVariable))
+	go func() {
+		<-signals
+		fmt.Println("interrupted: the run ends after this step and is judged; a second Ctrl-C ends it at once")
+		close(r.interrupted)
+		<-signals
+		abandon()
+	}()
+	return r.execute(ctx, isolation)
+}
+
+// prepare makes the run's folder and builds the programs into it.
+func prepare(o options) (code int, err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return exitUsage, err
+	}
+	dir, err := os.MkdirTemp(o.out, fmt.Sprintf("chaos-%d-", o.Seed))
+	if err != nil {
+		return exitUsage, err
+	}
+	if err := build(ctx, o, filepath.Join(dir, workDir)); err != nil {
+		code = exitBroken
+		if ctx.Err() != nil {
+			code, err = exitInterrupted, errors.New("interrupted")
+		}
+		return code, errors.Join(err, os.RemoveAll(dir))
+	}
+	return exitBroken, errors.Join(os.Setenv(dirVariable, dir), os.Setenv(seedVariable, strconv.FormatUint(o.Seed, 10)))
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"flotilla/integration/chaos/cluster"
+)
+
+func (r *run) join(ctx context.Context, x *strike) error {
+	n, err := r.cluster.Add(ctx)
+	if err != nil {
+		return err
+	}
+	x.nodes, x.detail = []*cluster.Node{n}, fmt.Sprint("node ", n.ID)
+	return n.Start()
+}
+
+// drain moves all replicas off a node, and lets them come back.
+func (r *run) drain(ctx context.Context, x *strike) error {
+	id := strconv.Itoa(x.nodes[0].ID)
+	if err := r.insist(ctx, "member", "drain", id, "--wait"); err != nil {
+		return err
+	}
+	if err := r.hold(ctx, x); err != nil {
+		return err
+	}
+	return r.insist(ctx, "member", "drain", id, "--undo")
+}
+
+// leave removes a node, which must then end by itself.
+func (r *run) leave(ctx context.Context, x *strike) error {
+	n := x.nodes[0]
+	r.exits.excuse(n, x, stayDown, exitRemoved)
+	x.then = func(ctx context.Context) error {
+		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d ends after its removal", n.ID), func(context.Context) error {
+			if n.Running() {
+				return errors.New("it runs")
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return errors.Join(r.searchLog(n), r.cluster.Retire(n))
+	}
+	return r.insist(ctx, "member", "remove", strconv.Itoa(n.ID), "--wait")
+}
+
+func (r *run) loseDisk(ctx context.Context, x *strike) error {
+	cluster.Kill(x.nodes...)
+	if err := r.wipe(x.nodes[0]); err != nil {
+		return err
+	}
+	return r.restartLater(ctx, x)
+}
+
+func (r *run) wipe(n *cluster.Node) error {
+	r.load.NewDisk(n.ID)
+	return n.Wipe()
+}
+
+// insist repeats a command until it succeeds, as an operator would while other faults make it fail. If a try has had an unknown
+// outcome, "exists already" and "not found" count as success.
+func (r *run) insist(ctx context.Context, args ...string) error {
+	unknown := false
+	return r.within(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
+		for _, n := range r.cluster.Members() { // a change of members may wait for a node that a failed disk has ended
+			if r.exits.isDue(n) {
+				if err := r.revive(n); err != nil {
+					return err
+				}
+			}
+		}
+		err := r.cluster.Command(ctx, r.cluster.Members(), args...)
+		code := cluster.ExitCode(err)
+		if unknown = unknown || code == exitUnknown; unknown && code == exitPrecondition {
+			return nil
+		}
+		return err
+	})
+}

@@ -1,0 +1,190 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/chaos/load"
+	"flotilla/integration/chaos/report"
+	"flotilla/integration/etcd/rig"
+	"flotilla/raft/wire"
+)
+
+const (
+	// lookEvery is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
+	lookEvery = 400 * time.Millisecond
+	// usageEvery is the pause between two samples of what the processes hold.
+	usageEvery = 10 * time.Second
+)
+
+// observer is what the driver knows of the running cluster. Groups go by the names that the load gives them.
+type observer struct {
+	mu sync.Mutex
+	// names and voters are as of the last time that the cluster had healed.
+	names  map[uint64]string
+	voters map[string][]wire.NodeID
+	// leaders has the latest leader of each group that has one. history has every change, for the report.
+	leaders map[string]int
+	history []report.Leader
+	// written has for each group with a steady writer when its latest acknowledged write began.
+	written map[string]time.Time
+	usage   map[life][]usageSample
+}
+
+// observe follows leaders and samples the processes until ctx ends.
+func (r *run) observe(ctx context.Context) {
+	for sampled := time.Now(); rig.Pause(ctx, lookEvery); {
+		members := r.cluster.Members()
+		claims := make([]map[uint64]uint64, len(members))
+		sample := time.Since(sampled) >= usageEvery
+		if sample {
+			sampled = time.Now()
+		}
+		var asking sync.WaitGroup
+		for i, n := range members {
+			if !n.Running() {
+				continue
+			}
+			asking.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, lookEvery)
+				defer cancel()
+				claims[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
+				if !sample {
+					return
+				}
+				if u, err := n.Usage(ctx); err == nil {
+					r.observer.noteUsage(n.ID, time.Since(r.began), u)
+				}
+			})
+		}
+		asking.Wait()
+		r.observer.noteLeaders(time.Since(r.began), members, claims, r.cluster.IsEtcd())
+	}
+}
+
+// noteLeaders takes for each group the claim with the highest term.
+func (o *observer) noteLeaders(at time.Duration, members []*cluster.Node, claims []map[uint64]uint64, isEtcd bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.leaders = map[string]int{}
+	terms := map[string]uint64{}
+	for i, claim := range claims {
+		for group, term := range claim {
+			name := o.names[group]
+			if isEtcd {
+				name = rig.Default
+			}
+			if term >= terms[name] {
+				o.leaders[name], terms[name] = members[i].ID, term
+			}
+		}
+	}
+	for _, name := range o.aimsLocked() {
+		last := len(o.history) - 1
+		for last >= 0 && o.history[last].Group != name {
+			last--
+		}
+		if last < 0 || o.history[last].Node != o.leaders[name] {
+			o.history = append(o.history, report.Leader{Group: name, At: at, Node: o.leaders[name]})
+		}
+	}
+}
+
+// learn takes the names and voters of the groups from the status of a healed cluster.
+func (o *observer) learn(status *protocol.Status) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.names, o.voters = map[uint64]string{}, map[string][]wire.NodeID{}
+	for _, g := range status.Groups {
+		o.names[uint64(g.ID)] = fmt.Sprint("group ", uint64(g.ID))
+	}
+	for _, k := range status.Keyspaces {
+		o.names[uint64(k.Group)] = k.Name
+	}
+	for _, g := range status.Groups {
+		o.voters[o.names[uint64(g.ID)]] = g.Voters
+	}
+}
+
+// aims returns the groups whose leaders faults aim at: those with a steady writer, and the catalog's. There is one at least.
+func (o *observer) aims() []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.aimsLocked()
+}
+
+func (o *observer) aimsLocked() []string {
+	names := slices.Sorted(maps.Keys(o.written))
+	if o.names == nil { // etcd
+		return []string{rig.Default}
+	}
+	return append(names, "group 0")
+}
+
+// leader returns the id of the node that leads a group, or 0.
+func (o *observer) leader(group string) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.leaders[group]
+}
+
+func (o *observer) votes(id int, group string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Contains(o.voters[group], wire.NodeID(id))
+}
+
+func (o *observer) steadyGroups() []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Collect(maps.Keys(o.written))
+}
+
+func (o *observer) leadsSteadyGroup(id int) bool {
+	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool { return o.leader(group) == id })
+}
+
+func (o *observer) votesInSteadyGroup(id int) bool {
+	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool { return o.votes(id, group) })
+}
+
+// noteWrite takes a write of a steady writer.
+func (o *observer) noteWrite(s load.Sample) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if _, known := o.written[s.Group]; !known || s.Outcome == judge.OK {
+		o.written[s.Group] = s.Begin
+	}
+}
+
+// forgetWrites is for the start and the end of a load.
+func (o *observer) forgetWrites() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.written = map[string]time.Time{}
+}
+
+// servedSince returns nil if each steady writer has had a write acknowledged that began after t.
+func (o *observer) servedSince(t time.Time) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var waiting []string
+	for group, last := range o.written {
+		if last.Before(t) {
+			waiting = append(waiting, group)
+		}
+	}
+	if len(waiting) > 0 {
+		slices.Sort(waiting)
+		return fmt.Errorf("no write is acknowledged in %s", strings.Join(waiting, ", "))
+	}
+	return nil
+}

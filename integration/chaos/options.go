@@ -1,0 +1,201 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/internal/mutant"
+)
+
+const help = `Runs real nodes under load and faults, and judges what their clients saw.
+
+  scripts/chaos.sh --time 10m --nodes 5 --faults all --seed 1
+
+  --time DURATION    how long faults are injected (default 10m)
+  --nodes N          founders of the cluster, 3 to 9 (default 5)
+  --faults LIST      kinds and families from below, all or none; -NAME takes one out again (default all)
+  --seed N           decides the schedule (default: a random one, which is printed)
+  --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
+  --from VERSION     where the fault upgrade begins: 0.1 or 0.2 (default: the seed chooses)
+  --alone            one fault at a time, so that each gap in service has one cause
+  --spare            never end the last founder's process, so that a soak can show a leak
+  --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
+  --plant NAME       build flotilla with a fault, which the run must then find: %s
+  --rate N           requests per second of the clients whose histories are checked (default 100)
+  --heal DURATION    how long the cluster may take to heal after a step (default 1m)
+  --out DIR          where the run makes its folder (default: the directory for temporary files)
+  --plan             print the schedule and run nothing
+
+The faults, by family:
+%s
+Faults of the network need root and ip(8). Power cuts and slow, hung, full or failing disks need root and /dev/fuse.
+A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.
+Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted.
+`
+
+// releases has the commit of each released version; see docs/upgrading.md.
+var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
+
+// plants has the rows of internal/mutant that --plant takes.
+var plants = map[string]mutant.Name{
+	"no-fsync": "journal-unsynced", "read-without-quorum": "read-without-quorum", "watch-drops-event": "keyspace-watch-drops-event",
+}
+
+// options are the flags, with every default filled in.
+type options struct {
+	schedule.Config
+	faults, from, subject, plant string
+	rate                         int
+	heal                         time.Duration
+	// source is the root of the repository, which scripts/chaos.sh passes.
+	source, out string
+	plan        bool
+	// leftOut says which of the faults that were asked for are not in Kinds, and why.
+	leftOut []string
+}
+
+func usage() string {
+	var families strings.Builder
+	last := ""
+	for _, k := range schedule.Kinds() {
+		if k.Family() != last {
+			last = k.Family()
+			fmt.Fprintf(&families, "\n  %-10s", last)
+		}
+		fmt.Fprint(&families, " ", k)
+	}
+	return fmt.Sprintf(help, names(plants), families.String()[1:]+"\n")
+}
+
+func names[V any](table map[string]V) string { return strings.Join(slices.Sorted(maps.Keys(table)), ", ") }
+
+// parseOptions reads args. Without --seed it takes chosenSeed, or a random one if that is empty.
+func parseOptions(args []string, chosenSeed string) (o options, err error) {
+	seed, err := strconv.ParseUint(chosenSeed, 10, 64)
+	if err != nil {
+		seed = rand.Uint64N(1_000_000)
+	}
+	flags := flag.NewFlagSet("chaos", flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.DurationVar(&o.Time, "time", 10*time.Minute, "")
+	flags.IntVar(&o.Nodes, "nodes", 5, "")
+	flags.StringVar(&o.faults, "faults", "all", "")
+	flags.Uint64Var(&o.Seed, "seed", seed, "")
+	flags.IntVar(&o.Replication, "replication", 0, "")
+	flags.StringVar(&o.from, "from", "", "")
+	flags.BoolVar(&o.Alone, "alone", false, "")
+	flags.BoolVar(&o.Spare, "spare", false, "")
+	flags.StringVar(&o.subject, "subject", "flotilla", "")
+	flags.StringVar(&o.plant, "plant", "", "")
+	flags.IntVar(&o.rate, "rate", 100, "")
+	flags.DurationVar(&o.heal, "heal", time.Minute, "")
+	flags.StringVar(&o.out, "out", os.TempDir(), "")
+	flags.StringVar(&o.source, "source", ".", "")
+	flags.BoolVar(&o.plan, "plan", false, "")
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+	if flags.NArg() > 0 {
+		return o, fmt.Errorf("%q is no flag", flags.Arg(0))
+	}
+	if o.Kinds, err = schedule.Parse(o.faults); err != nil {
+		return o, err
+	}
+	if o.out, err = filepath.Abs(o.out); err != nil {
+		return o, err
+	}
+	if o.source, err = filepath.Abs(o.source); err != nil {
+		return o, err
+	}
+	o.fillDefaults()
+	return o, o.validate()
+}
+
+func (o *options) fillDefaults() {
+	if o.subject == cluster.Etcd {
+		o.leaveOut("etcd gets only kills, pauses and faults of the network", func(k schedule.Kind) bool {
+			return k == schedule.Upgrade || k.Family() != "process" && k.Family() != "network"
+		})
+	}
+	switch {
+	case o.Replication != 0:
+	case o.subject == cluster.Etcd:
+		o.Replication = o.Nodes
+	case o.Seed%2 == 0 && o.Nodes >= 5:
+		o.Replication = 5
+	default:
+		o.Replication = 3
+	}
+	if o.from == "" && o.has(schedule.Upgrade) {
+		o.from = []string{"0.1", "0.2"}[o.Seed/2%2]
+	}
+}
+
+func (o *options) validate() error {
+	var faults []error
+	refuse := func(wrong bool, format string, args ...any) {
+		if wrong {
+			faults = append(faults, fmt.Errorf(format, args...))
+		}
+	}
+	isEtcd := o.subject == cluster.Etcd
+	refuse(o.Time <= 0 || o.heal <= 0 || o.rate <= 0, "--time, --heal and --rate must be above 0")
+	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
+	refuse(o.Nodes < 3 || o.Nodes > 9, "--nodes must be from 3 to 9")
+	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")
+	refuse(isEtcd && o.Replication != o.Nodes, "every node of etcd has a replica: leave --replication out")
+	refuse(!isEtcd && o.subject != "flotilla", "--subject must be flotilla or etcd")
+	refuse(o.from != "" && releases[o.from] == "", "--from must be one of %s", names(releases))
+	refuse(o.from != "" && !o.has(schedule.Upgrade), "--from needs flotilla, and the fault upgrade")
+	refuse(o.plant != "" && plants[o.plant] == "", "--plant must be one of %s", names(plants))
+	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
+	return errors.Join(faults...)
+}
+
+func (o *options) has(k schedule.Kind) bool { return slices.Contains(o.Kinds, k) }
+
+// leaveOut takes the kinds that match out of the run, and notes why.
+func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
+	var left []string
+	o.Kinds = slices.DeleteFunc(slices.Clone(o.Kinds), func(k schedule.Kind) bool {
+		if matches(k) {
+			left = append(left, string(k))
+			o.faults += ",-" + string(k)
+		}
+		return matches(k)
+	})
+	if len(left) > 0 {
+		o.leftOut = append(o.leftOut, fmt.Sprintf("%s (%s)", strings.Join(left, ", "), why))
+	}
+}
+
+// command returns the command that repeats the schedule, also on a machine that has to leave out less.
+func (o *options) command() string {
+	line := fmt.Sprintf("scripts/chaos.sh --time %v --nodes %d --faults %s --seed %d --replication %d",
+		o.Time, o.Nodes, strings.ReplaceAll(o.faults, " ", ""), o.Seed, o.Replication)
+	add := func(given bool, flag string) {
+		if given {
+			line += " --" + flag
+		}
+	}
+	add(o.has(schedule.Upgrade), "from "+o.from)
+	add(o.Alone, "alone")
+	add(o.Spare, "spare")
+	add(o.subject != "flotilla", "subject "+o.subject)
+	add(o.plant != "", "plant "+o.plant)
+	add(o.rate != 100, fmt.Sprint("rate ", o.rate))
+	add(o.heal != time.Minute, fmt.Sprint("heal ", o.heal))
+	return line
+}

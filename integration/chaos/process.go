@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/internal/crashpoint"
+)
+
+func (r *run) kill(ctx context.Context, x *strike) error {
+	cluster.Kill(x.nodes...)
+	return r.restartLater(ctx, x)
+}
+
+// restartLater keeps the nodes of x down for its time, and starts them.
+func (r *run) restartLater(ctx context.Context, x *strike) error {
+	if err := r.hold(ctx, x); err != nil {
+		return err
+	}
+	for _, n := range x.nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) pause(ctx context.Context, x *strike) error {
+	x.nodes[0].Signal(syscall.SIGSTOP)
+	defer x.nodes[0].Signal(syscall.SIGCONT)
+	return r.hold(ctx, x)
+}
+
+// upgrade replaces one node's program as docs/operations.md says.
+func (r *run) upgrade(ctx context.Context, x *strike) error {
+	n := x.nodes[0]
+	x.detail = "from " + n.Version()
+	if err := r.stop(ctx, n); err != nil {
+		return err
+	}
+	n.Upgrade()
+	return n.Start()
+}
+
+// stop ends n with SIGTERM, and judges how it ends.
+func (r *run) stop(ctx context.Context, n *cluster.Node) error {
+	bounded, cancel := context.WithTimeout(ctx, r.heal)
+	defer cancel()
+	err := n.Stop(bounded)
+	if err != nil && ctx.Err() == nil {
+		r.board.Reject(judgeExits, "%v", err)
+		return errRejected
+	}
+	return err
+}
+
+// crashTime bounds the wait for a node to pass a crash point. The ballast makes it pass each within a few seconds.
+const crashTime = 10 * time.Second
+
+// crash has a node kill itself at a crash point. Every other time, the power fails at that moment too.
+func (r *run) crash(ctx context.Context, x *strike) error {
+	n := x.nodes[0]
+	r.exits.excuse(n, x, restart, cluster.Killed)
+	if err := n.CrashAt(crashpoint.Point(x.Variant)); err != nil {
+		return err
+	}
+	if x.Kind == schedule.CrashImport {
+		r.importAt(ctx, x.nodes)
+	}
+	x.missed = nil != retry(ctx, crashTime, func(context.Context) error {
+		if n.Running() {
+			return errors.New("it runs")
+		}
+		return nil
+	})
+	switch {
+	case x.missed:
+		x.detail = "the node did not pass the point"
+		return n.CrashAt("")
+	case n.Disk.Mounted() && x.rand.IntN(2) == 0:
+		return r.cutPower(ctx, x)
+	}
+	return r.restartLater(ctx, x)
+}
+
+// cutPower kills the nodes, and has their disks forget what was not synced.
+func (r *run) cutPower(ctx context.Context, x *strike) error {
+	cluster.Kill(x.nodes...)
+	var losses []string
+	for _, n := range x.nodes {
+		loss, err := n.Disk.PowerCut()
+		if err != nil {
+			return err
+		}
+		losses = append(losses, loss)
+	}
+	x.detail = "power cut: " + strings.Join(losses, "; ")
+	return r.restartLater(ctx, x)
+}

@@ -1,0 +1,324 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/disk"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/chaos/load"
+	"flotilla/integration/chaos/network"
+	"flotilla/integration/chaos/report"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/mutant/active"
+)
+
+// The driver's own judges. Those of the clients are in package judge.
+const (
+	judgeExits    judge.Name = "no node ends without a cause"
+	judgeHealing  judge.Name = "the cluster heals in time"
+	judgeTruth    judge.Name = "status and health tell the truth"
+	judgeDiverged judge.Name = "no replica diverges"
+	judgeFiles    judge.Name = "offline verify is clean"
+	judgeTenants  judge.Name = "keyspaces come and go whole"
+	judgeLeaks    judge.Name = "goroutines, files and memory stay flat"
+)
+
+// errRejected ends the work of a run after a judge has spoken. The board has the reason.
+var errRejected = errors.New("rejected")
+
+// finishTime bounds the reading back, and the checks of the last histories.
+const finishTime = 3 * time.Minute
+
+// run is one run. One goroutine takes the steps, and starts one for each fault of a step. Fields without a lock of their own change
+// only between steps.
+type run struct {
+	options
+	dir         string
+	began       time.Time
+	interrupted chan struct{}
+	// fail ends the run's context, because a judge has rejected something.
+	fail func()
+
+	network *network.Network
+	cluster *cluster.Cluster
+	board   *judge.Board
+	samples report.Samples
+	// load is nil while none runs. verdicts are those of the loads that have ended, and loads counts all.
+	load     *load.Load
+	verdicts []judge.Verdict
+	loads    int
+	// loadFailed says that it was a judge of the load that ended the run.
+	loadFailed atomic.Bool
+
+	exits    exits
+	reviving sync.Mutex
+	observer observer
+	tenants  tenants
+	ballast  ballast
+	record   record
+	// background has the goroutines that last until the run's context ends.
+	background sync.WaitGroup
+	// surveys counts the surveys, so that the nodes can take turns.
+	surveys atomic.Int64
+	// logsRead is how much of each node's log has been searched for divergence.
+	logsRead map[int]int64
+}
+
+func newRun(o options, dir string) *run {
+	return &run{
+		options: o, dir: dir, began: time.Now(), interrupted: make(chan struct{}), logsRead: map[int]int64{},
+		board: judge.NewBoard(filepath.Join(dir, "histories")),
+	}
+}
+
+// execute does the whole run, and returns the exit code.
+func (r *run) execute(outer context.Context, isolation network.Isolation) (int, error) {
+	ctx, cancel := context.WithCancel(outer)
+	defer cancel()
+	r.fail = cancel
+	if err := r.setUp(ctx, isolation); err != nil {
+		return exitBroken, errors.Join(err, os.RemoveAll(r.dir))
+	}
+	r.when(ctx, r.board.Failed(), cancel)
+	err := r.drive(ctx)
+	cancel()
+	r.background.Wait()
+	if r.load != nil {
+		r.keepFaults(r.load.Faults())
+		r.load.Close()
+	}
+	return r.conclude(err, outer.Err() != nil)
+}
+
+// when calls f once closed is closed, unless ctx ends before.
+func (r *run) when(ctx context.Context, closed <-chan struct{}, f func()) {
+	r.background.Go(func() {
+		select {
+		case <-closed:
+			f()
+		case <-ctx.Done():
+		}
+	})
+}
+
+// setUp finds out what this machine can do, and prepares the cluster.
+func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error) {
+	if r.network, err = network.New(isolation, r.Seed); err != nil {
+		return err
+	}
+	if why := r.network.LeftOut(); why != "" {
+		r.leaveOut(why, func(k schedule.Kind) bool { return k.Family() == "network" })
+	}
+	work := filepath.Join(r.dir, workDir)
+	cfg := cluster.Config{
+		Dir: work, LogDir: filepath.Join(r.dir, "logs"), Program: cluster.Program{Path: filepath.Join(work, programFile)},
+		Nodes: r.Nodes, Replication: r.Replication, Network: r.network, Disk: disk.Mount, Seed: r.Seed, Exited: r.exited,
+	}
+	trial, err := disk.Mount(filepath.Join(work, "trial"), 0)
+	switch {
+	case err == nil:
+		err = trial.Close()
+	case errors.Is(err, disk.ErrNoFUSE):
+		r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k.Family() == "disk" && !k.Destroys() })
+		cfg.Disk, err = disk.Plain, nil
+	}
+	if err != nil {
+		return err
+	}
+	if r.subject == cluster.Etcd {
+		cfg.Program.Version = cluster.Etcd
+	}
+	if r.plant != "" {
+		cfg.Env = []string{active.Variable + "=" + string(plants[r.plant])}
+	}
+	cfg.Founder = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
+	if _, err := os.Stat(cfg.Founder.Path); err != nil {
+		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool { return k == schedule.Upgrade })
+		cfg.Founder = cfg.Program
+	}
+	r.cluster, err = cluster.New(ctx, cfg)
+	return err
+}
+
+// drive takes the cluster from its first start to its last stop.
+func (r *run) drive(ctx context.Context) error {
+	fmt.Printf("%s\nthe run's folder is %s\n", r.command(), r.dir)
+	for _, what := range r.leftOut {
+		fmt.Println("LEFT OUT:", what)
+	}
+	if err := os.WriteFile(filepath.Join(r.dir, "command"), []byte(r.command()+"\n"), 0o644); err != nil {
+		return err
+	}
+	if err := r.awaitHealing(ctx); err != nil { // this starts the nodes
+		return err
+	}
+	r.background.Go(func() { r.observe(ctx) })
+	if err := r.startLoad(ctx); err != nil {
+		return err
+	}
+	start, steps := time.Now(), schedule.Plan(r.Config)
+	r.record.planned = len(steps)
+	for _, s := range steps {
+		if !r.waitUntil(ctx, start.Add(s.At)) || time.Since(start) > r.Time {
+			break
+		}
+		if err := r.take(ctx, s); err != nil {
+			return err
+		}
+		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" { // now the cluster takes every workload
+			if err := r.finishLoad(ctx); err != nil {
+				return err
+			}
+			if err := r.startLoad(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	r.waitUntil(ctx, start.Add(r.Time))
+	if err := r.finishLoad(ctx); err != nil {
+		return err
+	}
+	return r.lastChecks(ctx)
+}
+
+// waitUntil reports false if the run is to end before t.
+func (r *run) waitUntil(ctx context.Context, t time.Time) bool {
+	select {
+	case <-time.After(time.Until(t)):
+	case <-ctx.Done():
+	case <-r.interrupted:
+	}
+	return ctx.Err() == nil && !r.wasInterrupted()
+}
+
+func (r *run) wasInterrupted() bool {
+	select {
+	case <-r.interrupted:
+		return true
+	default:
+		return false
+	}
+}
+
+// oldVersion returns the released version that some member still runs, if any.
+func (r *run) oldVersion() string {
+	for _, n := range r.cluster.Members() {
+		if n.Version() != r.cluster.Program.Version {
+			return n.Version()
+		}
+	}
+	return ""
+}
+
+// startLoad starts the workloads that every member takes.
+func (r *run) startLoad(ctx context.Context) (err error) {
+	r.loads++
+	cfg := load.Config{
+		Nodes: r.loadNodes, NativeTLS: r.cluster.NativeTLS, EtcdTLS: r.cluster.EtcdTLS, HTTP: r.cluster.HTTP, Etcd: r.cluster.IsEtcd(),
+		Rate: r.rate, Seed: r.Seed + uint64(r.loads)<<32, Dir: filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)), Sample: r.sample,
+	}
+	switch r.oldVersion() {
+	case "0.1":
+		cfg.Workloads = []load.Workload{load.SteadyKV, load.KV, load.Epochs}
+	case "0.2":
+		cfg.Workloads = []load.Workload{load.Steady, load.SteadyKV, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs}
+	}
+	setUp, cancel := context.WithTimeout(ctx, r.heal)
+	defer cancel()
+	if r.oldVersion() == "" && !r.cluster.IsEtcd() {
+		if err := errors.Join(r.prepareTenants(setUp), r.startBallast(ctx)); err != nil {
+			return err
+		}
+	}
+	r.observer.forgetWrites()
+	if r.load, err = load.Start(setUp, cfg); err != nil {
+		return fmt.Errorf("start the load: %w", err)
+	}
+	r.when(ctx, r.load.Failed(), func() {
+		r.loadFailed.Store(ctx.Err() == nil)
+		r.fail()
+	})
+	return r.awaitHealing(ctx) // this learns the new keyspaces
+}
+
+func (r *run) loadNodes() (nodes []load.Node) {
+	for _, n := range r.cluster.Members() {
+		nodes = append(nodes, load.Node{ID: n.ID, Native: n.Peer(), Etcd: n.Etcd(), HTTP: n.URL()})
+	}
+	return nodes
+}
+
+// sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves.
+func (r *run) sample(s load.Sample) {
+	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != judge.OK}
+	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
+		op.Group = s.Group
+		r.observer.noteWrite(s)
+	}
+	r.samples.Add(op)
+}
+
+// finishLoad has the load read everything back and judge it.
+func (r *run) finishLoad(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	r.say("reading back, and judging the histories")
+	bounded, cancel := context.WithTimeout(ctx, finishTime)
+	defer cancel()
+	verdicts := r.load.Finish(bounded)
+	r.load.Close()
+	r.load = nil
+	r.observer.forgetWrites()
+	if ctx.Err() != nil && !r.loadFailed.Load() { // what it could not read back then is no fault of the cluster
+		return ctx.Err()
+	}
+	r.verdicts = append(r.verdicts, verdicts...)
+	if slices.ContainsFunc(verdicts, func(v judge.Verdict) bool { return !v.OK() }) {
+		return errRejected
+	}
+	return nil
+}
+
+// keepFaults keeps what a load has found that is abandoned before its end.
+func (r *run) keepFaults(faults []judge.Fault) {
+	for _, f := range faults {
+		r.verdicts = append(r.verdicts, judge.Verdict{Judge: f.Judge, Rejected: 1, Faults: []judge.Fault{f}})
+	}
+}
+
+// within calls try until it succeeds, and counts that for a judge. If the time for healing passes first, the judge rejects.
+func (r *run) within(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
+	err := retry(ctx, r.heal, try)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		r.board.Reject(name, "%s: not within %v: %v", what, r.heal, err)
+		return errRejected
+	}
+	r.board.Count(name, 1)
+	return nil
+}
+
+// retry calls try until it succeeds or the limit has passed. A try that is under way then may end, so that its error names a cause.
+func retry(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
+	for end := time.Now().Add(limit); ; {
+		bounded, cancel := context.WithTimeout(ctx, max(limit, 15*time.Second))
+		err := try(bounded)
+		cancel()
+		if err == nil || time.Now().After(end) || !rig.Pause(ctx, 200*time.Millisecond) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
+)
+
+// strike is one fault on its way: the planned fault with the nodes that its ranks stand for.
+type strike struct {
+	schedule.Fault
+	nodes, others []*cluster.Node
+	rand          *rand.Rand
+	witness       bool
+	// detail says what the fault did, for the report. missed is set if it found nothing to act on, and then it is not counted.
+	detail string
+	missed bool
+	// over is set when the fault has ended.
+	over atomic.Bool
+	// then, if set, runs when all faults of the step have ended.
+	then func(context.Context) error
+}
+
+// injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
+var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
+	schedule.Kill: (*run).kill, schedule.KillMajority: (*run).kill, schedule.KillAll: (*run).kill,
+	schedule.Pause: (*run).pause, schedule.Upgrade: (*run).upgrade,
+
+	schedule.Partition: (*run).disturb, schedule.OneWay: (*run).disturb, schedule.Bridge: (*run).disturb, schedule.Flap: (*run).disturb,
+	schedule.Loss: (*run).disturb, schedule.Delay: (*run).disturb, schedule.Duplicate: (*run).disturb, schedule.SmallMTU: (*run).disturb,
+
+	schedule.PowerCut: (*run).cutPower, schedule.PowerCutAll: (*run).cutPower,
+	schedule.SlowDisk: (*run).slowDisk, schedule.HungDisk: (*run).hangDisk, schedule.FullDisk: (*run).fillDisk, schedule.EIO: (*run).failDisk,
+	schedule.FlipBit: (*run).damage, schedule.CutFile: (*run).damage,
+
+	schedule.CrashJournal: (*run).crash, schedule.CrashFlush: (*run).crash, schedule.CrashSweep: (*run).crash,
+	schedule.CrashRewrite: (*run).crash, schedule.CrashImport: (*run).crash,
+
+	schedule.ClockJump: (*run).jumpClock, schedule.ClockDrift: (*run).driftClock,
+
+	schedule.Join: (*run).join, schedule.Drain: (*run).drain, schedule.Leave: (*run).leave, schedule.LoseDisk: (*run).loseDisk,
+
+	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
+}
+
+// take does one step, and returns when the cluster has healed from it.
+func (r *run) take(ctx context.Context, s schedule.Step) error {
+	dice := rand.New(rand.NewPCG(s.Dice, 0))
+	wake := func() {}
+	if s.Asleep {
+		wake = r.lull(ctx, time.Duration(dice.IntN(5000))*time.Millisecond)
+	}
+	ranked := r.rank(s, dice)
+	var strikes []*strike
+	faults, faultsCtx := errgroup.WithContext(ctx)
+	for _, f := range s.Faults {
+		x := &strike{Fault: f, rand: rand.New(rand.NewPCG(f.Dice, 0)), witness: s.Witness}
+		for _, rank := range f.Ranks {
+			x.nodes = append(x.nodes, ranked[rank])
+		}
+		x.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool { return slices.Contains(x.nodes, n) })
+		strikes = append(strikes, x)
+		faults.Go(func() error { return r.inject(faultsCtx, x) })
+	}
+	err := faults.Wait()
+	wake()
+	if err != nil {
+		return err
+	}
+	ended := time.Now()
+	for _, x := range strikes {
+		if x.then != nil {
+			if err := x.then(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	if err := r.awaitHealing(ctx); err != nil {
+		return err
+	}
+	r.exits.forget()
+	r.record.healed(time.Since(ended))
+	r.note("healed after %.1f s", time.Since(ended).Seconds())
+	return r.checkTenants(ctx, onlyChanged)
+}
+
+// rank orders the members. Rank 0 is the node that the step aims at, and the spared one comes last.
+func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
+	nodes := r.cluster.Members()
+	dice.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	mortal := len(nodes)
+	if r.Spare {
+		mortal--
+		i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.ID == r.Nodes })
+		nodes[i], nodes[mortal] = nodes[mortal], nodes[i]
+	}
+	prefer := func(among int, wanted func(*cluster.Node) bool) {
+		if i := slices.IndexFunc(nodes[:among], wanted); i >= 0 {
+			nodes[0], nodes[i] = nodes[i], nodes[0]
+		}
+	}
+	switch first := s.Faults[0].Kind; {
+	case first == schedule.Upgrade:
+		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
+	case first == schedule.CrashFlush, first == schedule.CrashSweep, first == schedule.CrashRewrite:
+		prefer(mortal, func(n *cluster.Node) bool { return r.observer.votes(n.ID, ballastName) })
+		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(ballastName) == n.ID })
+	case s.AtLeader:
+		groups := r.observer.aims()
+		leader := r.observer.leader(groups[dice.IntN(len(groups))])
+		prefer(mortal, func(n *cluster.Node) bool { return n.ID == leader })
+	}
+	return nodes
+}
+
+// inject carries out x at its time, and records it.
+func (r *run) inject(ctx context.Context, x *strike) error {
+	if !rig.Pause(ctx, x.After) {
+		return ctx.Err()
+	}
+	ids := cluster.IDs(x.nodes)
+	leads := slices.ContainsFunc(ids, r.observer.leadsSteadyGroup)
+	line := x.Name()
+	if len(ids) > 0 {
+		line += " at " + strings.Trim(fmt.Sprint(ids), "[]")
+	}
+	r.say("%s", line)
+	start := time.Since(r.began)
+	err := injectors[x.Kind](r, ctx, x)
+	x.over.Store(true)
+	r.record.add(x, leads, start, time.Since(r.began))
+	if x.detail != "" {
+		r.note("%s: %s", line, x.detail)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", line, err)
+	}
+	return nil
+}
+
+// hold lets a fault act for its time, and if it is to be witnessed, until status and health report it.
+func (r *run) hold(ctx context.Context, x *strike) error {
+	if !rig.Pause(ctx, x.For) {
+		return ctx.Err()
+	}
+	if x.witness && !r.cluster.IsEtcd() {
+		return r.witness(ctx, x)
+	}
+	return nil
+}
+
+// dozeTime bounds the wait for groups to sleep. They need two election timeouts after the last request has ended.
+const dozeTime = 8 * time.Second
+
+// lull stops the load and waits until the groups sleep. The load goes on after quiet, or when wake is called.
+func (r *run) lull(ctx context.Context, quiet time.Duration) (wake func()) {
+	r.load.Quiet()
+	r.ballast.quiet.Store(true)
+	err := retry(ctx, dozeTime, func(ctx context.Context) error {
+		for _, n := range r.cluster.Members() {
+			if err := n.Asleep(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		r.say("the load has stopped, but %v", err)
+	} else {
+		r.say("the groups sleep")
+		r.record.slept()
+	}
+	waiting, stop := context.WithTimeout(ctx, quiet)
+	resumed := make(chan struct{})
+	context.AfterFunc(waiting, func() {
+		r.ballast.quiet.Store(false)
+		r.load.Resume()
+		close(resumed)
+	})
+	return func() {
+		stop()
+		<-resumed
+	}
+}

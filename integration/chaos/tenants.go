@@ -1,0 +1,224 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/cluster"
+)
+
+// Every tenant's keyspace has the same keys, whether it was made and filled or imported.
+const (
+	originName = "origin"
+	tenantKeys = 50
+	// maxTenants keeps a long run from growing, which would look like a leak.
+	maxTenants = 4
+)
+
+func tenantPair(i int) (key, value []byte) {
+	key = fmt.Appendf(nil, "key-%03d", i)
+	return key, bytes.Repeat(key, 100)
+}
+
+// presence is what the commands' answers allow of a keyspace.
+type presence int
+
+const (
+	present presence = iota
+	absent
+	perhaps // it is there with all its keys, or not at all
+)
+
+type tenant struct {
+	name    string
+	is      presence
+	changed bool // since the last check
+}
+
+// tenants are the keyspaces that come and go during the faults.
+type tenants struct {
+	mu   sync.Mutex
+	list []*tenant
+	made int
+}
+
+func (t *tenants) newName() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.made++
+	return fmt.Sprint("tenant-", t.made)
+}
+
+func (t *tenants) note(name string, is presence) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.list = slices.DeleteFunc(t.list, func(old *tenant) bool { return old.name == name })
+	t.list = append(t.list, &tenant{name, is, true})
+}
+
+// present returns the names of those that exist, oldest first.
+func (t *tenants) present() (names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, x := range t.list {
+		if x.is == present && x.name != originName {
+			names = append(names, x.name)
+		}
+	}
+	return names
+}
+
+func (r *run) exportPath() string { return filepath.Join(r.dir, workDir, "origin.db") }
+
+// prepareTenants makes the file that imports read.
+func (r *run) prepareTenants(ctx context.Context) error {
+	if err := r.makeTenant(ctx, originName); err != nil {
+		return err
+	}
+	return r.insist(ctx, "keyspace", "export", originName, r.exportPath(), "--force")
+}
+
+func (r *run) createTenant(ctx context.Context, x *strike) error {
+	x.detail = r.tenants.newName()
+	return r.makeTenant(ctx, x.detail)
+}
+
+func (r *run) makeTenant(ctx context.Context, name string) error {
+	if err := r.insist(ctx, "keyspace", "create", name); err != nil {
+		return err
+	}
+	var fill pb.TxnRequest
+	for i := range tenantKeys {
+		key, value := tenantPair(i)
+		fill.Success = append(fill.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}})
+	}
+	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) error {
+		_, err := kv.Txn(ctx, &fill)
+		return err
+	})
+	if err == nil {
+		r.tenants.note(name, present)
+	}
+	return err
+}
+
+// callKeyspace tries call at one node after the other.
+func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
+	turn := int(r.surveys.Load())
+	return r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
+		members := r.cluster.Members()
+		turn++
+		conn, err := members[turn%len(members)].Dial(name)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // the node may be paused
+		defer cancel()
+		return call(ctx, pb.NewKVClient(conn))
+	})
+}
+
+// deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes one first.
+func (r *run) deleteTenant(ctx context.Context, x *strike) error {
+	if len(r.tenants.present()) == 0 {
+		if err := r.createTenant(ctx, x); err != nil {
+			return err
+		}
+	}
+	names := r.tenants.present()
+	names = names[:max(1, len(names)-maxTenants)]
+	x.detail = fmt.Sprint(names)
+	for _, name := range names {
+		if err := r.insist(ctx, "keyspace", "delete", name, "--yes"); err != nil {
+			return err
+		}
+		r.tenants.note(name, absent)
+	}
+	return nil
+}
+
+func (r *run) importTenant(ctx context.Context, x *strike) error {
+	x.detail = r.importAt(ctx, x.others)
+	return nil
+}
+
+// importAt tries one import, notes what its exit code promises, and says how it went.
+func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
+	ctx, cancel := context.WithTimeout(ctx, r.heal)
+	defer cancel()
+	name := r.tenants.newName()
+	err := r.cluster.Command(ctx, nodes, "keyspace", "import", name, r.exportPath())
+	switch cluster.ExitCode(err) {
+	case 0:
+		r.tenants.note(name, present)
+		return name
+	case exitUnknown, -1:
+		r.tenants.note(name, perhaps)
+	default:
+		r.tenants.note(name, absent)
+	}
+	return fmt.Sprintf("%s: %v", name, err)
+}
+
+func onlyChanged(t *tenant) bool { return t.changed }
+func everyTenant(*tenant) bool   { return true }
+
+// checkTenants judges the chosen keyspaces in a healed cluster. No fault runs meanwhile.
+func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error {
+	for _, t := range r.tenants.list {
+		if !chosen(t) {
+			continue
+		}
+		t.changed = false
+		listed := false
+		// A node's catalog may be a moment behind, so the answer has its time.
+		err := r.within(ctx, judgeTenants, "the list of keyspaces fits the answers to the commands", func(ctx context.Context) error {
+			status, err := r.survey(ctx, r.cluster.Members())
+			if err != nil {
+				return err
+			}
+			listed = slices.ContainsFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == t.name })
+			if listed && t.is == absent || !listed && t.is == present {
+				return fmt.Errorf("%s is listed: %v", t.name, listed)
+			}
+			return nil
+		})
+		if err == nil && listed {
+			t.is, err = present, r.checkKeys(ctx, t.name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) checkKeys(ctx context.Context, name string) error {
+	var answer *pb.RangeResponse
+	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) (err error) {
+		answer, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	whole := len(answer.Kvs) == tenantKeys
+	for i, got := range answer.Kvs {
+		key, value := tenantPair(i)
+		whole = whole && bytes.Equal(got.Key, key) && bytes.Equal(got.Value, value)
+	}
+	if !whole {
+		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given", len(answer.Kvs), name, tenantKeys)
+		return errRejected
+	}
+	return nil
+}

@@ -27,7 +27,8 @@ import (
 
 const (
 	// variable names the shared file to a patched runtime. Without it, that has the machine's clocks.
-	variable = "FLOTILLA_CHAOS_CLOCK"
+	// It lacks the prefix FLOTILLA_, because a node warns of such variables if they are no settings.
+	variable = "CHAOS_CLOCK"
 	// million is the unit of a rate: the runtime reads the time in places where it must not use floating point.
 	million = 1_000_000
 

@@ -118,7 +118,8 @@ func (b bench) send(from, to, count, size int) []arrival {
 			break
 		}
 		if time.Since(began) > patience {
-			b.t.Fatalf("from %d to %d, %d of %d datagrams arrived; the counts went from %+v to %+v", from, to, len(arrivals), count, before, c)
+			b.t.Fatalf("from %d to %d, %d of %d datagrams arrived; the counts went from %+v to %+v",
+				from, to, len(arrivals), count, before, c)
 		}
 	}
 	must(b.t, out.SetReadDeadline(time.Now().Add(time.Millisecond)))

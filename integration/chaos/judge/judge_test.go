@@ -150,7 +150,7 @@ func TestRules(t *testing.T) {
 		{"holder after its successor", Locks, "later holder 7", hold(7, 5, 7)},
 		{"holder without a claim", Locks, "without", hold(0)},
 		{"equal hashes", "", "", func(b *Board) { b.Hashes("k", 9, map[int]Hash{1: {7, 2}, 2: {7, 2}, 3: {7, 2}}) }},
-		{"one hash differs", Hashes, "keyspace k", func(b *Board) { b.Hashes("k", 9, map[int]Hash{1: {7, 2}, 2: {8, 2}, 3: {7, 2}}) }},
+		{"odd hash", Hashes, "keyspace k", func(b *Board) { b.Hashes("k", 9, map[int]Hash{1: {7, 2}, 2: {8, 2}, 3: {7, 2}}) }},
 		{"number stays", "", "", floor(func(f *Floor) { f.Ask(1)(5, 0) })},
 		{"number falls", Epoch, "was 5", floor(func(f *Floor) { f.Ask(1)(4, 0) })},
 		{"write repeats a number", Epoch, "write", floor(func(f *Floor) { f.Ask(1)(5, 1) })},

@@ -48,7 +48,8 @@ func (b *Board) register(key string, calls []Call, limit time.Duration) {
 	b.Count(KVLinearizable, len(ops))
 	switch result, info := porcupine.CheckOperationsVerbose(registerModel, ops, limit); result {
 	case porcupine.Illegal:
-		b.reject(KVLinearizable, fmt.Sprintf("key %s: no order of its %d calls is legal", key, len(ops)), picture(registerModel, info), asJSON(calls))
+		text := fmt.Sprintf("key %s: no order of its %d calls is legal", key, len(ops))
+		b.reject(KVLinearizable, text, picture(registerModel, info), asJSON(calls))
 	case porcupine.Unknown:
 		b.reject(KVLinearizable, fmt.Sprintf("key %s: undecided after %v", key, limit), asJSON(calls))
 	}

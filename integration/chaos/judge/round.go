@@ -138,7 +138,7 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 				continue
 			}
 			if n++; written[o.Put.Value.Value] != answer.Revision {
-				return n, fmt.Errorf("%s=%s was acknowledged at revision %d, and is not there", o.Put.Key, o.Put.Value.Value, answer.Revision)
+				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d", o.Put.Key, o.Put.Value.Value, answer.Revision)
 			}
 		}
 	}
@@ -188,7 +188,8 @@ func (r Round) persisted() (requests []model.EtcdRequest) {
 		key := string(e.Kv.Key)
 		op := model.EtcdOperation{Type: model.DeleteOperation, Delete: model.DeleteOptions{Key: key}}
 		if e.Type == mvccpb.Event_PUT {
-			op = model.EtcdOperation{Type: model.PutOperation, Put: model.PutOptions{Key: key, Value: model.ToValueOrHash(string(e.Kv.Value))}}
+			put := model.PutOptions{Key: key, Value: model.ToValueOrHash(string(e.Kv.Value))}
+			op = model.EtcdOperation{Type: model.PutOperation, Put: put}
 		}
 		txn.OperationsOnSuccess = append(txn.OperationsOnSuccess, op)
 	}

@@ -29,6 +29,8 @@ const (
 	// successive writes of one group that are OK is a gap in service, exact to about 100 ms. Their reads say nothing of gaps.
 	Steady   Workload = "steady"
 	SteadyKV Workload = "steady-kv"
+	// Sleepers is a write every few seconds to some keyspaces that sleep in between, each followed by a read at every node.
+	Sleepers Workload = "sleepers"
 	// Rounds is transactions, lists, watches and compactions in a fresh keyspace for each round.
 	Rounds Workload = "rounds"
 	// KV is reads, puts and conditional puts on fresh keys of kv for each round.
@@ -110,5 +112,5 @@ func (c Config) possible() []Workload {
 	if c.Etcd {
 		return []Workload{Steady, Leases, Locks}
 	}
-	return []Workload{Steady, SteadyKV, Rounds, KV, Leases, Locks, Logins, Epochs}
+	return []Workload{Steady, SteadyKV, Sleepers, Rounds, KV, Leases, Locks, Logins, Epochs}
 }

@@ -16,5 +16,5 @@
 //	stores.go    a keyspace and a group of kv as that writer sees them
 //	keyspace.go  creating, deleting, compacting and hashing keyspaces
 //	round.go     the life of a round's keyspace; its clients are in traffic.go and its watches in watch.go
-//	kv.go, lease.go, lock.go, login.go, epoch.go  one workload each
+//	sleeper.go, kv.go, lease.go, lock.go, login.go, epoch.go  one workload each
 package load

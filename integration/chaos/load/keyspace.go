@@ -64,7 +64,6 @@ func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
 			return nil, fmt.Errorf("read keyspace %s at node %d: %w", name, n.ID, err)
 		}
 	}
-	l.tasks.Go(k.keepCompacting)
 	return k, nil
 }
 
@@ -144,6 +143,16 @@ func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
 		return 0, err
 	}
 	return got.Header.Revision, nil
+}
+
+// busy is longLived for a keyspace that gets so many writes that it has to be compacted.
+func (l *Load) busy(ctx context.Context, name string) (*keyspace, error) {
+	known := len(l.keyspaces)
+	k, err := l.longLived(ctx, name)
+	if err == nil && len(l.keyspaces) > known {
+		l.tasks.Go(k.keepCompacting)
+	}
+	return k, err
 }
 
 // keepCompacting keeps the history short. It is no workload, so it makes no samples.

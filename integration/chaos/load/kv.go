@@ -76,9 +76,8 @@ func (r *kvRound) call(n Node, key string, c judge.Call) (err error) {
 	r.mu.Unlock()
 	c.Begin = time.Since(r.began)
 	// The patience is long enough for the client to repeat a write in its session, under a new leader.
-	c.Outcome, err = l.request(Sample{Workload: KV, Group: "kv", Node: n.ID, Write: c.Write}, refusalTimeout, func(ctx context.Context) error {
-		return r.send(ctx, n, key, &c)
-	})
+	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: c.Write}
+	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, key, &c) })
 	if c.End = time.Since(r.began); c.Conflict {
 		c.Outcome = judge.Refused
 	}

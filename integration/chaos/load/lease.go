@@ -63,7 +63,7 @@ func (c *clocks) fastestSince(t time.Time) float64 {
 }
 
 func (l *Load) startLeases(ctx context.Context) error {
-	k, err := l.longLived(ctx, firstKeyspace)
+	k, err := l.busy(ctx, firstKeyspace)
 	if err != nil {
 		return err
 	}

@@ -64,6 +64,7 @@ var workloads = map[Workload]struct {
 }{
 	Steady:   {(*Load).startSteady, []judge.Name{judge.Fresh, judge.NothingLost, judge.Hashes}},
 	SteadyKV: {(*Load).startSteadyKV, []judge.Name{judge.Fresh, judge.NothingLost}},
+	Sleepers: {(*Load).startSleepers, []judge.Name{judge.Fresh, judge.NothingLost, judge.Hashes}},
 	Rounds:   {(*Load).startRounds, []judge.Name{judge.Linearizable, judge.Watches}},
 	KV:       {(*Load).startKV, []judge.Name{judge.KVLinearizable}},
 	Leases:   {(*Load).startLeases, []judge.Name{judge.Leases}},

@@ -25,7 +25,7 @@ const (
 )
 
 func (l *Load) startLocks(ctx context.Context) error {
-	k, err := l.longLived(ctx, secondKeyspace)
+	k, err := l.busy(ctx, secondKeyspace)
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ type logins struct {
 }
 
 func (l *Load) startLogins(ctx context.Context) error {
-	k, err := l.longLived(ctx, guardedKeyspace)
+	k, err := l.busy(ctx, guardedKeyspace)
 	if err != nil {
 		return err
 	}

@@ -63,14 +63,20 @@ type steady struct {
 	}
 }
 
-func (l *Load) runSteady(w Workload, group string, st store) {
+// newSteady returns a writer that has not begun, whose keys Finish reads back.
+func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
 		load: l, workload: w, group: group, store: st,
 		ledger: l.board.NewLedger(group), floor: l.board.NewFloor(judge.Fresh, "the revision of "+group),
 	}
+	l.readBacks = append(l.readBacks, s.readBack)
+	return s
+}
+
+func (l *Load) runSteady(w Workload, group string, st store) {
+	s := l.newSteady(w, group, st)
 	l.tasks.Go(s.keepWriting)
 	l.tasks.Go(s.keepAuditing)
-	l.readBacks = append(l.readBacks, s.readBack)
 }
 
 func (s *steady) keepWriting() {

@@ -29,7 +29,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 		names = names[:1]
 	}
 	for _, name := range names {
-		k, err := l.longLived(ctx, name)
+		k, err := l.busy(ctx, name)
 		if err != nil {
 			return err
 		}

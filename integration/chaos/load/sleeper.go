@@ -1,0 +1,51 @@
+package load
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+const (
+	// sleepers is the number of keyspaces that mostly sleep. With several, most nodes lead one.
+	sleepers = 6
+	// nap is the mean time between the writes to one. A group falls asleep after two election timeouts, of a second by default.
+	nap = 6 * time.Second
+)
+
+// startSleepers hunts the stale reads that a steady writer cannot cause.
+//
+// A leader that is awake and cut off steps down after one election timeout, before its successor can begin. So its reads would be
+// right even if it asked no majority. A sleeping leader counts no time, and still leads when a read wakes it. If that read follows
+// the first write of its successor, only the question to a majority keeps it from a stale answer.
+func (l *Load) startSleepers(ctx context.Context) error {
+	for i := range sleepers {
+		k, err := l.longLived(ctx, fmt.Sprintf("sleeper-%d", i+1))
+		if err != nil {
+			return err
+		}
+		l.tasks.Go(l.newSteady(Sleepers, k.name, keyspaceStore{k}).keepNapping)
+	}
+	return nil
+}
+
+// keepNapping asks one node after the other until a write is acknowledged, and then leaves the group alone.
+func (s *steady) keepNapping() {
+	l := s.load
+	r := l.random("sleeper", s.group)
+	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = around(r, nap) {
+		woken, done := context.WithCancel(l.running)
+		for node := l.anyNode(r); l.pace(woken, 0); node = l.nodeAfter(node) {
+			i++
+			n, i := node, i
+			l.tasks.Go(func() {
+				if key, ok := s.write(n, i); ok {
+					done()
+					s.probeIfDue(key)
+				}
+			})
+			l.pace(woken, 2*moveOnAfter)
+		}
+		done()
+	}
+}

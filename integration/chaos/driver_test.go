@@ -1,0 +1,140 @@
+package main
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/network"
+	"flotilla/integration/chaos/schedule"
+	"flotilla/internal/mutant"
+)
+
+func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
+	for _, args := range []string{
+		"", "--seed 2 --nodes 7 --spare", "--faults disk,-eio,upgrade --alone --time 90s", "--subject etcd", "--plant no-fsync --from 0.2",
+	} {
+		first, err := parseOptions(strings.Fields(args), "")
+		if err != nil {
+			t.Fatalf("%q: %v", args, err)
+		}
+		first.leaveOut("no root", func(k schedule.Kind) bool { return k == schedule.PowerCut })
+		second, err := parseOptions(strings.Fields(first.command())[1:], "")
+		if err != nil {
+			t.Fatalf("%s: %v", first.command(), err)
+		}
+		if diff := cmp.Diff(schedule.Plan(first.Config), schedule.Plan(second.Config)); diff != "" {
+			t.Errorf("%s plans another run than %q:\n%s", first.command(), args, diff)
+		}
+		if first.from != second.from || first.plant != second.plant || first.subject != second.subject {
+			t.Errorf("%s runs another program than %q", first.command(), args)
+		}
+	}
+}
+
+func TestWrongFlagsAreRefused(t *testing.T) {
+	for _, args := range []string{
+		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed", "--from 0.9",
+		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
+	} {
+		if _, err := parseOptions(strings.Fields(args), ""); err == nil {
+			t.Errorf("%q is taken", args)
+		}
+	}
+}
+
+func TestTablesAreComplete(t *testing.T) {
+	for _, k := range schedule.Kinds() {
+		if k != schedule.Sleep && (injectors[k] == nil || colours[k.Family()] == "") {
+			t.Errorf("%s has no injector or no colour", k)
+		}
+	}
+	for name, row := range plants {
+		if _, ok := mutant.Find(row); !ok {
+			t.Errorf("--plant %s: internal/mutant has no row %s", name, row)
+		}
+	}
+}
+
+func TestShapesOfPartitions(t *testing.T) {
+	for _, c := range []struct {
+		kind    schedule.Kind
+		variant string
+		want    []network.Link
+	}{
+		{schedule.Partition, "", []network.Link{{From: 1, To: 3}, {From: 2, To: 3}, {From: 3, To: 1}, {From: 3, To: 2}}},
+		{schedule.OneWay, "mute", []network.Link{{From: 1, To: 3}, {From: 2, To: 3}}},
+		{schedule.OneWay, "deaf", []network.Link{{From: 3, To: 1}, {From: 3, To: 2}}},
+		{schedule.Bridge, "", []network.Link{{From: 1, To: 3}, {From: 3, To: 1}}},
+	} {
+		x := &strike{Fault: schedule.Fault{Kind: c.kind, Variant: c.variant}, rand: rand.New(rand.NewPCG(1, 1))}
+		if fault, links := linkFault(x, []int{1, 2}, []int{3}); !fault.Cut || !slices.Equal(links, c.want) {
+			t.Errorf("%s: %+v on %v, want a cut of %v", x.Name(), fault, links, c.want)
+		}
+	}
+}
+
+func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
+	var e exits
+	struck, other := &cluster.Node{ID: 1}, &cluster.Node{ID: 2}
+	e.excuse(struck, &strike{}, wipeAndJoin, exitCorrupt)
+	if _, ok := e.explain(other, exitCorrupt); ok {
+		t.Error("the fault of one node explains the end of another")
+	}
+	if _, ok := e.explain(struck, 2); ok {
+		t.Error("damage explains a panic")
+	}
+	if _, ok := e.explain(struck, exitCorrupt); !ok || e.take(struck) != wipeAndJoin || e.take(struck) != 0 {
+		t.Error("the documented end does not lead to its remedy, once")
+	}
+	e.forget()
+	if _, ok := e.explain(struck, exitCorrupt); ok {
+		t.Error("a fault that has healed explains an end")
+	}
+}
+
+func TestAReportMustNameTheNodeAndTheFault(t *testing.T) {
+	for _, c := range []struct {
+		verdict string
+		finding protocol.Finding
+		want    bool
+	}{
+		{protocol.Degraded, protocol.Finding{Code: "node_down", Text: "no contact with nodes 1, 3"}, true},
+		{protocol.Degraded, protocol.Finding{Code: "node_down", Node: 3}, true},
+		{protocol.Degraded, protocol.Finding{Code: "node_down", Text: "no contact with node 13"}, false},
+		{protocol.Degraded, protocol.Finding{Code: "link_down", Text: "node 3"}, false},
+		{protocol.Healthy, protocol.Finding{Code: "node_down", Text: "no contact with node 3"}, false},
+	} {
+		status := &protocol.Status{Verdict: c.verdict, Findings: []protocol.Finding{c.finding}}
+		if got := reports(status, symptoms[schedule.Kill], 3); got != c.want {
+			t.Errorf("%s: %v, want %v", describe(status), got, c.want)
+		}
+	}
+}
+
+func TestALeakIsToldFromWarmingUpAndFromSwings(t *testing.T) {
+	for name, c := range map[string]struct {
+		usage func(i float64) cluster.Usage
+		flat  bool
+	}{
+		"warming up": {func(i float64) cluster.Usage { return cluster.Usage{MemoryMiB: min(10*i, 200)} }, true},
+		"swings":     {func(i float64) cluster.Usage { return cluster.Usage{Goroutines: 100 + 900*float64(int(i)%10/9)} }, true},
+		"goroutines": {func(i float64) cluster.Usage { return cluster.Usage{Goroutines: 100 + 2*i} }, false},
+		"files":      {func(i float64) cluster.Usage { return cluster.Usage{Files: 30 + i} }, false},
+		"memory":     {func(i float64) cluster.Usage { return cluster.Usage{MemoryMiB: 50 + 2*i} }, false},
+	} {
+		var samples []usageSample
+		for i := range 100 {
+			samples = append(samples, usageSample{time.Duration(i) * usageEvery, c.usage(float64(i))})
+		}
+		if words, flat := trend(samples); flat != c.flat {
+			t.Errorf("%s: flat is %v for %s", name, flat, words)
+		}
+	}
+}

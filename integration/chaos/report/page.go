@@ -17,8 +17,9 @@ const (
 	closeUpLength = 90 * time.Second
 	closeUps      = 3
 
-	longestShown = 8 // outages that are listed without a click
-	namesShown   = 4 // of the groups or causes of one outage
+	longestShown = 8    // outages that are listed without a click
+	maxOutages   = 1500 // on a busy machine there is a short one every second
+	namesShown   = 4    // of the groups or causes of one outage
 )
 
 //go:embed page.html
@@ -38,6 +39,7 @@ type page struct {
 	Kinds     []kindRow
 	Markdown  string
 	Outages   []outage // by start
+	Omitted   int      // outages beyond maxOutages
 	Longest   []outage // nil if Outages is short enough
 }
 
@@ -99,6 +101,11 @@ func (r Run) page() page {
 	if len(longest) > 2*longestShown {
 		p.Longest = longest[:longestShown]
 	}
+	all := p.Outages
+	if len(all) > maxOutages {
+		p.Omitted = len(all) - maxOutages
+		p.Outages = slices.SortedFunc(slices.Values(longest[:maxOutages]), func(a, b outage) int { return cmp.Compare(a.Start, b.Start) })
+	}
 	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
 	for _, o := range longest {
 		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
@@ -108,7 +115,7 @@ func (r Run) page() page {
 			continue
 		}
 		from := min(max(o.Start-closeUpLength/3, 0), whole.to-closeUpLength).Truncate(binWidth)
-		t := r.timeline(span{from, from + closeUpLength}, p.Outages)
+		t := r.timeline(span{from, from + closeUpLength}, all)
 		t.Caption = fmt.Sprintf("Close-up of the gap of %s at %s: %s", o.Lasted, o.At, o.Cause)
 		p.Timelines = append(p.Timelines, t)
 	}

@@ -112,6 +112,14 @@ func TestPageShowsAGapWithItsCauseOnOneAxis(t *testing.T) {
 		`class="c1" d="M230 `, `class="gap" d="M230 `, `class="leader0" d="M230 `)
 }
 
+func TestPageLeavesOutTheShortestOfVeryManyGaps(t *testing.T) {
+	page := render(t, "busy", Run{Samples: samplesOf(writesOf(0, 7_000_000, 1000, 300), writesOf(7_100_000, 7_100_001, 1, 4000))})
+	wantIn(t, page, "The 5501 shortest", "<td>1:58:20.0<td>4.00 s")
+	if len(page) > 800_000 {
+		t.Errorf("the page has %d bytes", len(page))
+	}
+}
+
 func TestVerdict(t *testing.T) {
 	wantIn(t, render(t, "empty", Run{}), "<title>Failed", "No judge")
 	r := madeUp(20 * time.Second)

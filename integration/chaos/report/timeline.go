@@ -49,9 +49,10 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.gaps(outages)
 	t.charts(r.Samples)
 	t.axis()
-	shade := shape{Class: "shade"} // one path, so that it is no darker where outages overlap
+	const leastShaded = 500 * time.Millisecond // a busy machine has so many shorter gaps that their stripes hide the rest
+	shade := shape{Class: "shade"}             // one path, so that it is no darker where outages overlap
 	for _, o := range outages {
-		if !t.dense() && window.overlaps(o.during) {
+		if !t.dense() && o.Length() >= leastShaded && window.overlaps(o.during) {
 			shade.Path += t.bar(o.during, 18, t.Height-18)
 		}
 	}

@@ -101,7 +101,7 @@ func (r *run) damage(ctx context.Context, x *strike) error {
 			return err
 		}
 		harms, scrubs[n] = append(harms, fmt.Sprintf("node %d: %s", n.ID, words)), 1
-		r.load.NewDisk(n.ID) // it may give up its directory
+		x.healed = append(x.healed, r.load.DiskInDoubt(n.ID)) // it may give up its directory
 		if running {
 			passes, _ := n.Metric(ctx, scrubPasses) // without an answer, two passes since its start will have to do
 			scrubs[n] = passes + 2
@@ -132,7 +132,6 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 		if err != nil {
 			return err
 		}
-		r.load.NewDisk(n.ID)
 	}
 	return nil
 }

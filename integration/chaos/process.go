@@ -9,6 +9,7 @@ import (
 
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
 	"flotilla/internal/crashpoint"
 )
 
@@ -83,14 +84,28 @@ func (r *run) crash(ctx context.Context, x *strike) error {
 		x.detail = "the node did not pass the point"
 		return n.CrashAt("")
 	case n.Disk.Mounted() && x.rand.IntN(2) == 0:
-		return r.cutPower(ctx, x)
+		return r.forgetUnsynced(ctx, x)
 	}
 	return r.restartLater(ctx, x)
 }
 
-// cutPower kills the nodes, and has their disks forget what was not synced.
+// cutPower kills the nodes, and has their disks forget what was not synced. A sync in memory takes microseconds, so the cut would
+// hardly ever meet one. That is why the disks are slowed for a moment first.
 func (r *run) cutPower(ctx context.Context, x *strike) error {
+	var errs []error
+	for _, n := range x.nodes {
+		errs = append(errs, n.Disk.Slow(15*time.Millisecond))
+	}
+	rig.Pause(ctx, 200*time.Millisecond)
 	cluster.Kill(x.nodes...)
+	for _, n := range x.nodes {
+		errs = append(errs, n.Disk.Slow(0))
+	}
+	return errors.Join(append(errs, r.forgetUnsynced(ctx, x))...)
+}
+
+// forgetUnsynced is the power cut of nodes that have ended.
+func (r *run) forgetUnsynced(ctx context.Context, x *strike) error {
 	var losses []string
 	for _, n := range x.nodes {
 		loss, err := n.Disk.PowerCut()

@@ -67,8 +67,6 @@ func (c *record) count(k schedule.Kind, missed bool) {
 	}
 }
 
-func (c *record) slept() { c.count(schedule.Sleep, false) }
-
 func (c *record) healed(after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

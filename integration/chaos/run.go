@@ -231,7 +231,9 @@ func (r *run) startLoad(ctx context.Context) (err error) {
 	case "0.1":
 		cfg.Workloads = []load.Workload{load.SteadyKV, load.KV, load.Epochs}
 	case "0.2":
-		cfg.Workloads = []load.Workload{load.Steady, load.SteadyKV, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs}
+		cfg.Workloads = []load.Workload{
+			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
+		}
 	}
 	setUp, cancel := context.WithTimeout(ctx, r.heal)
 	defer cancel()

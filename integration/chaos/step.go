@@ -29,6 +29,8 @@ type strike struct {
 	over atomic.Bool
 	// then, if set, runs when all faults of the step have ended.
 	then func(context.Context) error
+	// healed run when the cluster has healed from the step.
+	healed []func()
 }
 
 // injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
@@ -87,6 +89,11 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 	}
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
+	}
+	for _, x := range strikes {
+		for _, f := range x.healed {
+			f()
+		}
 	}
 	r.exits.forget()
 	r.record.healed(time.Since(ended))
@@ -178,8 +185,8 @@ func (r *run) lull(ctx context.Context, quiet time.Duration) (wake func()) {
 		r.say("the load has stopped, but %v", err)
 	} else {
 		r.say("the groups sleep")
-		r.record.slept()
 	}
+	r.record.count(schedule.Sleep, err != nil)
 	waiting, stop := context.WithTimeout(ctx, quiet)
 	resumed := make(chan struct{})
 	context.AfterFunc(waiting, func() {

@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// reported are the faults that status and health must tell of.
+var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
+
 // dealer makes one step after the other.
 type dealer struct {
 	Config
@@ -30,8 +33,13 @@ func (d *dealer) step() (Step, bool) {
 		return s, false
 	}
 	want := 1
-	if !d.Alone && d.chance(3, 4) {
-		want = 2 + d.rand.IntN(maxFaults-1)
+	switch {
+	case d.Alone:
+	case d.chance(3, 4):
+		want = 3 + d.rand.IntN(maxFaults-2)
+	case d.chance(1, 2): // by the deck alone, few steps could be witnessed, and most of those would be kills
+		i := max(0, slices.Index(d.deck, reported[d.rand.IntN(len(reported))]))
+		d.deck[0], d.deck[i] = d.deck[i], d.deck[0]
 	}
 	for i := 0; i < len(d.deck) && len(s.Faults) < want; {
 		if d.add(&s, d.deck[i]) {
@@ -43,7 +51,7 @@ func (d *dealer) step() (Step, bool) {
 	// A crash point is reached only under load.
 	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
 	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
-		slices.Contains([]Kind{Kill, Pause, Partition, HungDisk, FullDisk}, s.Faults[0].Kind)
+		slices.Contains(reported, s.Faults[0].Kind)
 	return s, true
 }
 

@@ -103,7 +103,7 @@ var table = []traits{
 	{Pause, "process", stops, 4, 1.5, 5, nil},
 	{Upgrade, "process", stops, 0, 0, 0, nil},
 
-	{Partition, "network", cuts, 8, 2, 5, nil},
+	{Partition, "network", cuts, 8, 3, 6, nil},
 	{OneWay, "network", cuts, 6, 2, 5, []string{"deaf", "mute"}},
 	{Bridge, "network", cuts, 5, 2, 5, nil},
 	{Flap, "network", cuts, 2, 4, 6, nil},

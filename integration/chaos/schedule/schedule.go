@@ -64,13 +64,13 @@ const (
 	// warmUp lets the load write something that a fault could lose.
 	warmUp = 3 * time.Second
 	// healing is the time planned for the cluster to heal after a step, and to serve for a moment.
-	healing = 3500 * time.Millisecond
+	healing = 5 * time.Second
 	// dozing and witnessing are planned for groups to fall asleep, and for status to notice a fault.
 	dozing, witnessing = 3 * time.Second, 2 * time.Second
 	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults of a step.
-	maxFaults = 5
+	maxFaults = 6
 )
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.

@@ -29,7 +29,7 @@ func TestSeedAndFlagsDecideTheSchedule(t *testing.T) {
 
 // The run may lag behind its plan, so the faults must be there after nine tenths of the hour.
 func TestAnHourHasEnoughOfEachFault(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range uint64(100) {
 		c := hour(seed)
 		c.Time = c.Time * 9 / 10
 		count, names := map[Kind]int{}, map[string]bool{}

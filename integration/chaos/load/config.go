@@ -70,7 +70,7 @@ type Config struct {
 	// Workloads are those to run; nil means all. For etcd, all is Steady, Leases and Locks. An empty etcd also takes Rounds alone,
 	// as one round that lasts the whole run.
 	Workloads []Workload
-	// Rate is the requests per second of Rounds and KV together; 0 means 100. Each steady group adds 10 writes and 10 reads.
+	// Rate is the requests per second of Rounds and KV together; 0 means 100. Each steady group adds 10 writes, and 10 or more reads.
 	Rate int
 	// Seed decides what each client asks. The order among clients is left to chance.
 	Seed uint64

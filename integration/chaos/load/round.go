@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/tests/v3/robustness/identity"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
 )
@@ -72,9 +73,15 @@ func (l *Load) createKeyspace(name string) bool {
 	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryPause {
 		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
 			_, err := l.native.CreateKeyspace(ctx, name)
+			if errors.Is(err, client.ErrPrecondition) { // an earlier try may have made it
+				list, _ := l.native.Keyspaces(ctx)
+				if slices.ContainsFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == name }) {
+					return nil
+				}
+			}
 			return err
 		})
-		if err == nil || errors.Is(err, client.ErrPrecondition) { // an earlier try has made it
+		if err == nil {
 			return true
 		}
 	}

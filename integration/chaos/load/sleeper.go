@@ -8,16 +8,13 @@ import (
 
 const (
 	// sleepers is the number of keyspaces that mostly sleep. With several, most nodes lead one.
-	sleepers = 6
+	sleepers = 4
 	// nap is the mean time between the writes to one. A group falls asleep after two election timeouts, of a second by default.
 	nap = 6 * time.Second
 )
 
-// startSleepers hunts the stale reads that a steady writer cannot cause.
-//
-// A leader that is awake and cut off steps down after one election timeout, before its successor can begin. So its reads would be
-// right even if it asked no majority. A sleeping leader counts no time, and still leads when a read wakes it. If that read follows
-// the first write of its successor, only the question to a majority keeps it from a stale answer.
+// startSleepers lets every fault meet some groups that sleep, also while the load is not quiet. The write that wakes one may reach
+// a leader that has been replaced in its sleep, and so may the probe that follows it.
 func (l *Load) startSleepers(ctx context.Context) error {
 	for i := range sleepers {
 		k, err := l.longLived(ctx, fmt.Sprintf("sleeper-%d", i+1))

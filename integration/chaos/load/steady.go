@@ -46,8 +46,9 @@ type store interface {
 // steady writes to one group at a fixed pace, so that the times between its acknowledgements are the gaps in service.
 //
 // It also hunts stale reads. A leader that is cut off or paused believes in itself only for a moment after its successor has begun,
-// and reads at random would mostly miss that. So a probe follows the first acknowledgements after each gap: a read of the key just
-// written, at every node at once. No probe waits for another, so a paused node finds some in its queue when it goes on.
+// and reads at random would mostly miss that. So a probe follows each late acknowledgement, and the first few after a gap: a read
+// of the key just written, at every node at once.
+// No probe waits for another, so a paused node finds some in its queue when it goes on.
 type steady struct {
 	load     *Load
 	workload Workload
@@ -130,10 +131,12 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 func (s *steady) probeIfDue(key string) {
 	now := time.Now()
 	s.mu.Lock()
-	if now.Sub(s.mu.acknowledged) > 3*steadyPace {
+	waited := now.Sub(s.mu.acknowledged)
+	if waited > 3*steadyPace {
 		s.mu.probesDue = afterGap
 	}
-	due := s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeEvery
+	late := waited > steadyPace+moveOnAfter/2 // a hand-over makes no gap, but delays a write
+	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeEvery
 	if s.mu.acknowledged = now; due {
 		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
 	}

@@ -40,6 +40,19 @@ type exits struct {
 	mu      sync.Mutex
 	excuses []excuse
 	due     map[*cluster.Node]excuse // by the nodes that have ended, and wait for their remedy
+	damaged []*cluster.Node          // these may give up their directories
+}
+
+func (e *exits) noteDamage(n *cluster.Node) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.damaged = append(e.damaged, n)
+}
+
+func (e *exits) isDamaged(n *cluster.Node) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Contains(e.damaged, n)
 }
 
 func (e *exits) excuse(n *cluster.Node, x *strike, then remedy, code int) {
@@ -52,7 +65,7 @@ func (e *exits) excuse(n *cluster.Node, x *strike, then remedy, code int) {
 func (e *exits) forget() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.excuses, e.due = nil, nil
+	e.excuses, e.due, e.damaged = nil, nil, nil
 }
 
 // explain finds the excuse for an end, and makes its remedy due.

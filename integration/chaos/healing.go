@@ -27,7 +27,7 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	serves := func(ctx context.Context) error {
 		var errs []error
 		for _, n := range r.cluster.Members() {
-			errs = append(errs, r.revive(n))
+			errs = append(errs, r.searchLog(n), r.revive(n))
 		}
 		for _, n := range r.cluster.Members() {
 			errs = append(errs, n.Ready(ctx))
@@ -51,11 +51,6 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		return err
 	}
 	r.observer.learn(status)
-	for _, n := range r.cluster.Members() {
-		if err := r.searchLog(n); err != nil {
-			return err
-		}
-	}
 	return ctx.Err()
 }
 
@@ -160,8 +155,11 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 	})
 }
 
-// searchLog rejects a divergence in what n has logged since the last search. A replica whose log differs is made anew within
-// seconds, so status may never show it.
+// givingUp finds the lines with which a node says that its directory lacks what it has stored.
+var givingUp = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is given up`)
+
+// searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
+// never show it.
 func (r *run) searchLog(n *cluster.Node) error {
 	log, err := os.Open(n.LogPath())
 	if err != nil {
@@ -171,6 +169,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 	if _, err := log.Seek(r.logsRead[n.ID], io.SeekStart); err != nil {
 		return err
 	}
+	r.board.Count(judgeKept, 1)
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
 		if err == io.EOF { // the rest of that line comes later
@@ -178,8 +177,13 @@ func (r *run) searchLog(n *cluster.Node) error {
 		} else if err != nil {
 			return err
 		}
-		if r.logsRead[n.ID] += int64(len(line)); strings.Contains(line, "diverged") {
-			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, strings.TrimSpace(line))
+		r.logsRead[n.ID] += int64(len(line))
+		switch line = strings.TrimSpace(line); {
+		case strings.Contains(line, "replicas have diverged"):
+			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, line)
+			return errRejected
+		case givingUp.MatchString(line) && !r.exits.isDamaged(n):
+			r.board.Reject(judgeKept, "node %d logged: %s", n.ID, line)
 			return errRejected
 		}
 	}

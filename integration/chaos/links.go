@@ -9,6 +9,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/network"
 	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
 )
 
 // disturb injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
@@ -24,6 +25,18 @@ func (r *run) disturb(ctx context.Context, x *strike) error {
 	x.missed = after.Seen == before.Seen
 	x.detail = fmt.Sprintf("%+v; meanwhile %d packets were dropped, %d delayed and %d doubled",
 		fault, after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
+	return errors.Join(err, heal())
+}
+
+// pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps
+// down before its successor begins. A paused one counts no time, so afterwards only its question to a majority keeps its reads fresh.
+func (r *run) pauseCut(ctx context.Context, x *strike) error {
+	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
+	if err != nil {
+		return err
+	}
+	err = r.pause(ctx, x)
+	rig.Pause(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
 }
 

@@ -60,6 +60,7 @@ func (r *run) loseDisk(ctx context.Context, x *strike) error {
 
 func (r *run) wipe(n *cluster.Node) error {
 	r.load.NewDisk(n.ID)
+	r.exits.noteDamage(n)
 	return n.Wipe()
 }
 

@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
@@ -37,6 +40,8 @@ type observer struct {
 	// written has for each group with a steady writer when its latest acknowledged write began.
 	written map[string]time.Time
 	usage   map[life][]usageSample
+	// busiest is the highest load average of the machine.
+	busiest float64
 }
 
 // observe follows leaders and samples the processes until ctx ends.
@@ -47,6 +52,7 @@ func (r *run) observe(ctx context.Context) {
 		sample := time.Since(sampled) >= usageEvery
 		if sample {
 			sampled = time.Now()
+			r.observer.noteLoadAverage()
 		}
 		var asking sync.WaitGroup
 		for i, n := range members {
@@ -68,6 +74,26 @@ func (r *run) observe(ctx context.Context) {
 		asking.Wait()
 		r.observer.noteLeaders(time.Since(r.began), members, claims, r.cluster.IsEtcd())
 	}
+}
+
+func (o *observer) noteLoadAverage() {
+	var info unix.Sysinfo_t
+	if unix.Sysinfo(&info) == nil {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.busiest = max(o.busiest, float64(info.Loads[0])/(1<<unix.SI_LOAD_SHIFT))
+	}
+}
+
+// machine describes how busy the machine was. Nodes that get no processor miss their timeouts, like nodes that are paused.
+func (o *observer) machine() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	words := fmt.Sprintf("%d processors, load average up to %.1f", runtime.NumCPU(), o.busiest)
+	if o.busiest > 4*float64(runtime.NumCPU()) {
+		words += ": that lengthens gaps, and can make healing or the load fail without a fault of the cluster"
+	}
+	return words
 }
 
 // noteLeaders takes for each group the claim with the highest term.

@@ -146,6 +146,7 @@ func (r *run) judges() (judges []report.Judge) {
 
 // conclude ends the cluster, writes the page and prints the verdict. cause is why the run has ended early, if it has.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
+	r.record.fact("machine", r.observer.machine())
 	page := report.Run{
 		Title: fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject), Seed: r.Seed, Command: r.command(), Length: time.Since(r.began),
 		Facts: r.record.summary(), LeftOut: r.leftOut, Judges: r.judges(), Faults: r.record.faults, Leaders: r.observer.history, Samples: &r.samples,

@@ -36,7 +36,7 @@ type strike struct {
 // injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
 var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 	schedule.Kill: (*run).kill, schedule.KillMajority: (*run).kill, schedule.KillAll: (*run).kill,
-	schedule.Pause: (*run).pause, schedule.Upgrade: (*run).upgrade,
+	schedule.Pause: (*run).pause, schedule.PauseCut: (*run).pauseCut, schedule.Upgrade: (*run).upgrade,
 
 	schedule.Partition: (*run).disturb, schedule.OneWay: (*run).disturb, schedule.Bridge: (*run).disturb, schedule.Flap: (*run).disturb,
 	schedule.Loss: (*run).disturb, schedule.Delay: (*run).disturb, schedule.Duplicate: (*run).disturb, schedule.SmallMTU: (*run).disturb,

@@ -48,6 +48,7 @@ func (d *dealer) step() (Step, bool) {
 			i++
 		}
 	}
+	s.AtLeader = s.AtLeader || s.Faults[0].Kind == PauseCut
 	// A crash point is reached only under load.
 	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
 	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
@@ -120,6 +121,8 @@ func clash(a, b Kind) bool {
 	x, y := a.traits().class, b.traits().class
 	switch {
 	case b.Family() == "crash": // it comes first, because rank 0 is chosen to pass the point
+		return true
+	case a == PauseCut, b == PauseCut: // it tests something only if the others can replace the leader meanwhile
 		return true
 	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
 		return true

@@ -24,6 +24,7 @@ const (
 	OneWay    Kind = "one-way"
 	Bridge    Kind = "bridge"
 	Flap      Kind = "flap"
+	PauseCut  Kind = "pause-cut" // a leader is paused and cut off, and goes on while it is still cut off
 	Loss      Kind = "loss"
 	Delay     Kind = "delay"
 	Duplicate Kind = "duplicate"
@@ -107,6 +108,7 @@ var table = []traits{
 	{OneWay, "network", cuts, 6, 2, 5, []string{"deaf", "mute"}},
 	{Bridge, "network", cuts, 5, 2, 5, nil},
 	{Flap, "network", cuts, 2, 4, 6, nil},
+	{PauseCut, "network", stops, 3, 3, 4, nil},
 	{Loss, "network", mild, 2, 3, 5, nil},
 	{Delay, "network", mild, 2, 3, 5, nil},
 	{Duplicate, "network", mild, 1, 3, 5, nil},
@@ -166,7 +168,7 @@ func (k Kind) extra() time.Duration {
 	if class := k.traits().class; class == destroy || class == moves {
 		return 4 * time.Second
 	}
-	if k.Family() == "crash" {
+	if k.Family() == "crash" || k == PauseCut {
 		return 2 * time.Second
 	}
 	return 0

@@ -222,7 +222,7 @@ func (r *run) oldVersion() string {
 }
 
 // startLoad starts the workloads that every member takes.
-func (r *run) startLoad(ctx context.Context) (err error) {
+func (r *run) startLoad(ctx context.Context) error {
 	r.loads++
 	cfg := load.Config{
 		Nodes: r.loadNodes, NativeTLS: r.cluster.NativeTLS, EtcdTLS: r.cluster.EtcdTLS, HTTP: r.cluster.HTTP, Etcd: r.cluster.IsEtcd(),
@@ -236,16 +236,20 @@ func (r *run) startLoad(ctx context.Context) (err error) {
 			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
 		}
 	}
-	setUp, cancel := context.WithTimeout(ctx, r.heal)
-	defer cancel()
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() {
-		if err := errors.Join(r.prepareTenants(setUp), r.startBallast(ctx)); err != nil {
+		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx)); err != nil {
 			return err
 		}
 	}
-	r.observer.forgetWrites()
-	if r.load, err = load.Start(setUp, cfg); err != nil {
-		return fmt.Errorf("start the load: %w", err)
+	// On a busy machine a request of the set-up can time out. With another seed, the next try meets nothing that is left over.
+	err := retry(ctx, r.heal, func(ctx context.Context) (err error) {
+		cfg.Seed++
+		r.observer.forgetWrites()
+		r.load, err = load.Start(ctx, cfg)
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	r.when(ctx, r.load.Failed(), func() {
 		r.loadFailed.Store(ctx.Err() == nil)

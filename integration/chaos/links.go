@@ -29,13 +29,15 @@ func (r *run) disturb(ctx context.Context, x *strike) error {
 }
 
 // pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps
-// down before its successor begins. A paused one counts no time, so afterwards only its question to a majority keeps its reads fresh.
+// down before its successor begins. So the leader is paused with its clock, like a suspended virtual machine. Afterwards only its
+// question to a majority keeps its reads fresh. In a run without faults of clocks, it sees that time has passed.
 func (r *run) pauseCut(ctx context.Context, x *strike) error {
 	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
 	if err != nil {
 		return err
 	}
-	err = r.pause(ctx, x)
+	err = errors.Join(x.nodes[0].Clock.Drift(0.01), r.pause(ctx, x))
+	x.nodes[0].Clock.Heal()
 	rig.Pause(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
 }

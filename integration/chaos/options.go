@@ -79,7 +79,9 @@ func usage() string {
 	return fmt.Sprintf(help, names(plants), families.String()[1:]+"\n")
 }
 
-func names[V any](table map[string]V) string { return strings.Join(slices.Sorted(maps.Keys(table)), ", ") }
+func names[V any](table map[string]V) string {
+	return strings.Join(slices.Sorted(maps.Keys(table)), ", ")
+}
 
 // parseOptions reads args. Without --seed it takes chosenSeed, or a random one if that is empty.
 func parseOptions(args []string, chosenSeed string) (o options, err error) {

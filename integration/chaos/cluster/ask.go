@@ -70,7 +70,9 @@ func (n *Node) Ready(ctx context.Context) error {
 }
 
 // Survey returns the status of the whole cluster, as the node sees it. Version 0.1 gives no verdict.
-func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) { return n.status(ctx, "/v1/status") }
+func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) {
+	return n.status(ctx, "/v1/status")
+}
 
 func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error) {
 	body, err := n.Get(ctx, path)

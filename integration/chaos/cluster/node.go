@@ -82,7 +82,9 @@ func (n *Node) path(what string) string { return n.cluster.path(fmt.Sprintf("%s-
 func (n *Node) DataDir() string { return filepath.Join(n.Disk.Dir(), "data") }
 
 // LogPath returns the file with the output of all the node's processes.
-func (n *Node) LogPath() string { return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID)) }
+func (n *Node) LogPath() string {
+	return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID))
+}
 
 // Version returns that of the node's Program.
 func (n *Node) Version() string {

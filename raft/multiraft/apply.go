@@ -180,11 +180,15 @@ func (a *applier) gather(g *group, job *applyJob) error {
 		}
 		a.spans = append(a.spans, s)
 		a.bytes += e.Size()
-		if a.bytes >= maxApplyBytes {
-			if err := a.flush(g); err != nil {
-				job.entries = job.entries[i+1:]
-				return err
-			}
+		if s.count == 0 {
+			err = a.sampleAt(g, e.Index)
+		}
+		if err == nil && a.bytes >= maxApplyBytes {
+			err = a.flush(g)
+		}
+		if err != nil {
+			job.entries = job.entries[i+1:]
+			return err
 		}
 	}
 	job.entries = nil
@@ -217,7 +221,7 @@ func (a *applier) flush(g *group) error {
 		if results, err = a.apply(g); err != nil {
 			return err
 		}
-		g.run.given = a.commands[len(a.commands)-1].Index
+		g.run.given.Store(uint64(a.commands[len(a.commands)-1].Index))
 	}
 	g.spaceAgain()
 	g.applied.Store(uint64(last.index))

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"flotilla/raft/wire"
 )
@@ -29,8 +30,8 @@ type applyState struct {
 	running   bool       // guarded by the pool
 
 	// Owned by the applier that runs the group.
-	given   wire.Index // of the last command applied, or of the last snapshot restored
-	parked  []*read    // by rising index
+	given   atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
+	parked  []*read       // by rising index
 	sweepAt int
 	held    heldWork
 }

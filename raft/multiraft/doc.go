@@ -59,6 +59,7 @@
 //	applypool.go        the queue of jobs of each group
 //	applylane.go        the queue of groups with jobs; starting more appliers
 //	machinecall.go      calls into the embedder's code: containing panics, finding calls that are stuck
+//	sample.go           a replica's state at an index that all replicas pass, to compare them
 //	filemachine.go      finding a machine whose read of its own file hangs
 //
 // Snapshots:

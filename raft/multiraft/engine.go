@@ -47,6 +47,8 @@ type Engine struct {
 	claimed   sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
 	feeds     sync.Map // set of *Feed: who is told when the status of a replica changes
 
+	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
+
 	// Memory that is reused, so that a request or a frame of messages need not allocate.
 	proposals sync.Pool // of *proposal
 	reads     sync.Pool // of *read

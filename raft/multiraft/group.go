@@ -182,7 +182,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	g.handed = cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
 	g.kept.Store(uint64(cfg.Applied))
-	g.run.given = cfg.Applied
+	g.run.given.Store(uint64(cfg.Applied))
 	g.commit.Store(uint64(cfg.Applied))
 	g.view.Store(&view{term: state.HardState.Term, members: state.Membership})
 	if err == nil {

@@ -106,7 +106,7 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 	case err != nil:
 		g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
 	default:
-		g.kept.Store(uint64(g.run.given))
+		g.kept.Store(g.run.given.Load())
 		a.e.saverOf(g).put(errand{
 			do:     func() { a.e.save(g, state, frozen) },
 			refuse: func() { a.e.discard(g, frozen) },

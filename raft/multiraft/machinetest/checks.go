@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"testing/iotest"
 	"time"
 
@@ -22,6 +23,41 @@ func sameLog(t *trial) {
 	state := t.stateOf(one)
 	t.isState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
 	t.isState(other, state, "the same log in other batches")
+}
+
+// compared checks that sound replicas of a Comparable machine give the same bytes and format, whether they have applied the log in
+// other batches or were restored, and however far they have gone on since. Otherwise a cluster would discard one of them.
+func compared(t *trial) {
+	first := t.next(history)
+	one := t.machine(first)
+	if _, can := one.(multiraft.Comparable); !can {
+		return
+	}
+	other, restored := t.machine(nil), t.restored(t.stateOf(one))
+	rest := t.next(onward)
+	t.apply(one, rest)
+	t.apply(restored, rest)
+	_, err := apply(other, slices.Concat(first, rest), 7)
+	t.must(err, "the same log in other batches")
+	later := t.next(onward)
+	sample := func(m multiraft.Snapshotter, meanwhile []multiraft.Command) string {
+		frozen, format, err := m.(multiraft.Comparable).FreezeToCompare()
+		t.must(err, "FreezeToCompare")
+		t.apply(m, meanwhile)
+		state := bytes.NewBufferString(format + "\n")
+		t.must(errors.Join(write(frozen, state), frozen.Close()), "write the state of FreezeToCompare")
+		return state.String()
+	}
+	want := sample(one, nil)
+	if sample(one, later) != want {
+		t.Fatalf("the state of FreezeToCompare changes with later commands, or from call to call")
+	}
+	if sample(other, nil) != want {
+		t.Fatalf("FreezeToCompare gives another state after the same log in other batches")
+	}
+	if sample(restored, nil) != want {
+		t.Fatalf("FreezeToCompare gives another state after Restore")
+	}
 }
 
 // queries checks that queries change nothing, and that equal states give equal answers.

@@ -1,6 +1,6 @@
 // Package machinetest checks a state machine against its contract: multiraft.StateMachine, multiraft.Snapshotter, and the
-// durability of a machine on disk. A violation would make replicas differ unnoticed, because nothing compares the states of a
-// running cluster.
+// durability of a machine on disk. A violation would make replicas differ. A running cluster notices that only if the machine is
+// a multiraft.Comparable, and only after it may have given wrong answers.
 //
 // The checks compare snapshot bytes and the results of later commands, and inject read errors, write errors and crashes. They
 // call the machine as the loop does: from one goroutine at a time, with rising indexes and immutable commands. A frozen state is

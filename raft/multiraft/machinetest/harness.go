@@ -55,6 +55,7 @@ func checks() []check {
 		{name: "queries change nothing", run: queries},
 		{name: "frozen state stays", run: frozenStays},
 		{name: "restored goes on alike", run: restoredGoesOn},
+		{name: "sound replicas compare equal", run: compared},
 		{name: "restore is all or nothing", run: allOrNothing},
 		{name: "damage does not panic", run: damage},
 		{name: "any reader", run: anyReader},

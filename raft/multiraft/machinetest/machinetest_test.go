@@ -90,6 +90,13 @@ func (c *cells) Freeze() (multiraft.Frozen, error) {
 	return &frozenCells{c, maps.Clone(c.set)}, nil
 }
 
+func (c *cells) FreezeToCompare() (multiraft.Frozen, string, error) {
+	if c.fault == "compares what is not frozen" {
+		return &frozenCells{c, c.set}, "cells", nil
+	}
+	return &frozenCells{c, maps.Clone(c.set)}, "cells", nil
+}
+
 func (f *frozenCells) Close() error { return nil }
 
 func (f *frozenCells) WriteTo(w io.Writer) (int64, error) {
@@ -200,23 +207,24 @@ func TestMachineWithoutResults(t *testing.T) { Run(t, harness("no results")) }
 // TestFaultyMachines: each fault is found by the demand that it breaks.
 func TestFaultyMachines(t *testing.T) {
 	for fault, by := range map[string]string{
-		"results of the batch":     "same log, same state",
-		"drops a result":           "same log, same state",
-		"unordered":                "same log, same state",
-		"counts wrongly":           "same log, same state",
-		"query writes":             "queries change nothing",
-		"not frozen":               "frozen state stays",
-		"merges":                   "restored goes on alike",
-		"forgets on restore":       "restored goes on alike",
-		"restores in place":        "restore is all or nothing",
-		"stops early":              "restore is all or nothing",
-		"no end":                   "restore is all or nothing",
-		"hides errors":             "errors of the writer",
-		"panics":                   "damage does not panic",
-		"never durable":            "reopened where it was",
-		"restored without a trace": "reopened where it was",
-		"durable in part":          "crash leaves a state that was",
-		"index apart":              "crash leaves a state that was",
+		"results of the batch":        "same log, same state",
+		"drops a result":              "same log, same state",
+		"unordered":                   "same log, same state",
+		"counts wrongly":              "same log, same state",
+		"query writes":                "queries change nothing",
+		"not frozen":                  "frozen state stays",
+		"compares what is not frozen": "sound replicas compare equal",
+		"merges":                      "restored goes on alike",
+		"forgets on restore":          "restored goes on alike",
+		"restores in place":           "restore is all or nothing",
+		"stops early":                 "restore is all or nothing",
+		"no end":                      "restore is all or nothing",
+		"hides errors":                "errors of the writer",
+		"panics":                      "damage does not panic",
+		"never durable":               "reopened where it was",
+		"restored without a trace":    "reopened where it was",
+		"durable in part":             "crash leaves a state that was",
+		"index apart":                 "crash leaves a state that was",
 	} {
 		t.Run(fault, func(t *testing.T) {
 			h := harness(fault)

@@ -1,0 +1,127 @@
+package multiraft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+
+	"flotilla/raft/wire"
+)
+
+// Comparable is a state machine whose replicas can be compared with each other.
+type Comparable interface {
+	StateMachine
+	// FreezeToCompare returns a view of the current state that later calls do not change, and the name of the format in which it is
+	// written. It must be cheap and change nothing. An error or a panic, also of the Frozen, fails only this Sample.
+	FreezeToCompare() (state Frozen, format string, err error)
+}
+
+// Sample is one replica's state at one index, on its way to a writer.
+//
+// Replicas apply the log in batches of their own, so they rarely stand still at the same index. They do all pass the same entries.
+// So a sample waits for the first entry without commands after a given index, and the applier ends its batch there and freezes the
+// machine. Barrier appends such an entry, which every version knows. Samples that were begun in time on several nodes are therefore
+// of the same index, and one that was begun late says so by another index.
+//
+// An engine has one waiting sample at most, in Engine.sampling. Whoever takes it from there calls finish.
+type Sample struct {
+	g     *group
+	after wire.Index
+	to    io.Writer
+	done  chan struct{}
+
+	// Set before done is closed.
+	index  wire.Index
+	format string
+	err    error
+}
+
+// LastCommand returns the index from which the state of group id's machine has stayed the same: that of its last command, or of the
+// snapshot that it has restored since. ok is false if there is no replica, or its machine is not Comparable. It wakes no group.
+func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
+	g := e.lookup(id)
+	if g == nil {
+		return 0, false
+	}
+	_, ok = g.machine.(Comparable)
+	return wire.Index(g.run.given.Load()), ok
+}
+
+// Sample has the state of group id at its first entry without commands after the index after written to w, by another goroutine and
+// while the machine goes on. ctx ends the wait for that entry, and an error of w ends the writing. It wakes no group.
+func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
+	g, err := e.receiver(id)
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := g.machine.(Comparable); !ok {
+		return nil, g.errorf(wire.CodeBadRequest, "its state machine cannot be compared")
+	}
+	s := &Sample{g: g, after: after, to: w, done: make(chan struct{})}
+	if !e.sampling.CompareAndSwap(nil, s) {
+		return nil, g.errorf(wire.CodeOverloaded, "another sample waits on this node")
+	}
+	context.AfterFunc(ctx, func() {
+		if e.sampling.CompareAndSwap(s, nil) {
+			s.finish(context.Cause(ctx))
+		}
+	})
+	return s, nil
+}
+
+// Done is closed when the sample has ended, and its writer is no longer used.
+func (s *Sample) Done() <-chan struct{} { return s.done }
+
+// Result returns the index and format of the state that was written. After an error, what was written means nothing. Call it after Done.
+func (s *Sample) Result() (index wire.Index, format string, err error) {
+	return s.index, s.format, s.err
+}
+
+// InService reports whether the very replica that was sampled still serves. One that has taken its place does not count.
+func (s *Sample) InService() bool { return s.g.fault.Load() == nil }
+
+// Quarantine takes the replica that was sampled out of service, and never one that has taken its place.
+func (s *Sample) Quarantine(cause error) { s.g.quarantine(cause) }
+
+func (s *Sample) finish(err error) {
+	s.to, s.err = nil, err
+	close(s.done)
+}
+
+// sampleAt takes the waiting sample, if it is due at the entry at index. That entry has no commands and is the last of the batch.
+// The error is that of applying the batch.
+func (a *applier) sampleAt(g *group, index wire.Index) error {
+	s := a.e.sampling.Load()
+	if s == nil || s.g != g || index <= s.after {
+		return nil
+	}
+	if err := a.flush(g); err != nil || !a.e.sampling.CompareAndSwap(s, nil) {
+		return err
+	}
+	var frozen Frozen
+	err := a.e.callIsolated(g.id, "FreezeToCompare", func(*machineCall) (err error) {
+		frozen, s.format, err = g.machine.(Comparable).FreezeToCompare()
+		return err
+	})
+	s.index = index
+	switch {
+	case err != nil || frozen == nil:
+		s.finish(cmp.Or(err, errNotFrozen))
+	case !a.e.appliers.spawn(func() { s.finish(s.write(frozen)) }):
+		s.finish(errors.Join(errStopped, a.e.closeFrozen(g, frozen)))
+	}
+	return nil
+}
+
+// write writes and closes the frozen state.
+func (s *Sample) write(frozen Frozen) error {
+	g := s.g
+	to, counted := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}, int64(0)
+	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
+		c.pause() // nothing waits for a sample, so a slow one must not make the replica count as stuck
+		counted, err = frozen.WriteTo(to)
+		return err
+	})
+	return errors.Join(to.finish(counted, err), g.e.closeFrozen(g, frozen), g.e.ended(g))
+}

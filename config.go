@@ -88,6 +88,9 @@ type Config struct {
 	SnapshotRate      int64
 	// ScrubInterval is the pause between two passes that check all files for corruption. Default an hour; negative means never.
 	ScrubInterval time.Duration
+	// CheckInterval is the pause between two passes in which the groups led here compare their replicas, if their machine is
+	// Comparable and has changed. Default an hour. If it is negative, this node neither begins a check nor takes part in one.
+	CheckInterval time.Duration
 
 	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
 	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
@@ -141,6 +144,7 @@ const (
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
 	defaultScrub       = time.Hour // rot is rare; what counts is that it is found before the second copy rots
+	defaultCheck       = time.Hour // each check reads the whole state of a group
 
 	maxGroups   = 10_000 // tested up to here
 	maxReplicas = 9      // larger quorums only cost
@@ -215,6 +219,7 @@ func (c Config) populated() Config {
 	c.SnapshotRate = cmp.Or(c.SnapshotRate, defaultRate)
 	c.SnapshotChunk = min(c.SnapshotChunk, max(c.SnapshotRate/chunksPerSecond, snapshotstream.MinChunk))
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, defaultScrub)
+	c.CheckInterval = cmp.Or(c.CheckInterval, defaultCheck)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

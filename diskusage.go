@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/crosscheck"
 	"flotilla/internal/diskspace"
 )
 
@@ -17,10 +18,12 @@ type DiskUsage struct {
 	Keyspaces int64
 	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to replace others.
 	Unfinished int64
+	// Evidence is what is kept of replicas that have diverged.
+	Evidence int64
 }
 
 // Total returns the room that the node takes.
-func (u DiskUsage) Total() int64 { return u.Log + u.Snapshots + u.Catalog + u.Keyspaces }
+func (u DiskUsage) Total() int64 { return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence }
 
 const (
 	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
@@ -80,6 +83,7 @@ func (h *Host) measureDisk() {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		u.Keyspaces += u.bytesBelow(dir)
 	}
+	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, crosscheck.EvidenceDir)) // none of it replaces another file
 	if free, err := diskspace.Free(h.cfg.Dir); err == nil {
 		u.Free = free
 	}

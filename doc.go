@@ -75,6 +75,7 @@
 //	restore.go       a new cluster from a backup
 //	restorenotes.go  remembering which snapshot a machine was restored from
 //	repair.go        damaged replicas, and directories that went back in time
+//	crosscheck.go    Comparable; what the comparison of replicas may do to this node
 //	reopen.go        making a machine anew after a failure that may pass
 //	room.go          refusing and freeing when the disk is nearly full
 //

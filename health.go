@@ -30,6 +30,11 @@ type Health struct {
 	Foreign []NodeID
 	// Reverted are the peers that run but take no part, because their data directory went back in time.
 	Reverted []NodeID
+	// Diverged are the groups whose replica on this node has differed from a majority, and is or was made anew (see Comparable).
+	// A group is listed until its report is removed from the directory "diverged" in Config.Dir.
+	Diverged []GroupID
+	// Disputed are the groups with a replica on this node whose replicas differ, while no majority of them agrees.
+	Disputed []GroupID
 }
 
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
@@ -37,6 +42,7 @@ func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk = h.engine.DiskSlow()
 	health.Foreign, health.Reverted = h.estranged()
+	health.Diverged, health.Disputed = h.checker.Diverged(), h.checker.Disputed()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

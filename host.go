@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/internal/calls"
+	"flotilla/internal/crosscheck"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/fanout"
 	"flotilla/internal/latency"
@@ -64,6 +65,7 @@ type Host struct {
 	steward   *steward.Steward
 	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
+	checker   *crosscheck.Checker
 	restores  *restoreNotes
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
@@ -74,7 +76,7 @@ type Host struct {
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
-	// stopSteward ends the steward, and the reopening of replicas, before the node closes.
+	// stopSteward ends the steward, and the reopening and checking of replicas, before the node closes.
 	stopSteward context.CancelFunc
 
 	// machineTypes has the types of the machines made so far.
@@ -226,6 +228,7 @@ func steps() []step {
 			kill:  func(h *Host, _ ctx) error { h.transport.Kill(); return nil },
 		},
 		{name: "calls", open: (*Host).openCalls},
+		{name: "checks", open: (*Host).openChecker},
 		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error { h.courier.Close(); return nil }},
 		{
 			name: "engine", open: (*Host).openEngine,
@@ -391,6 +394,7 @@ func (h *Host) startUp(context.Context) error {
 		h.tasks.Go(h.awaitFounders)
 	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
+	h.tasks.Go(func() { h.checker.Run(stewardship) })
 	h.tasks.Go(func() { h.reclaimRoom(stewardship) })
 	h.tasks.Go(h.watchSplit)
 	if h.cfg.EtcdAddr != "" {

@@ -83,6 +83,7 @@ var storeys = map[string]int{
 	"snapshotstream/courier":      3,
 	"snapshotstream/snapshottest": 2,
 
+	"internal/crosscheck":               3,
 	"internal/scrub":                    3,
 	"raft":                              3,
 	"raft/logstore/journal/journaltest": 2,

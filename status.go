@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/crosscheck"
 	"flotilla/internal/latency"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
@@ -108,6 +109,7 @@ type Stats struct {
 	Transport quictransport.Stats
 	Log       logstore.Stats
 	Scrub     scrub.Stats
+	Checks    crosscheck.Stats
 	Snapshots courier.Stats
 	// CommitTimes has how long the applied proposals took.
 	CommitTimes latency.Counts
@@ -117,7 +119,7 @@ type Stats struct {
 func (h *Host) Stats() Stats {
 	s := Stats{
 		Epoch: h.fence.Stamp(), Engine: h.engine.Stats(), Transport: h.transport.Stats(), Log: h.store.Stats(),
-		Scrub: h.scrub.Stats(), Snapshots: h.courier.Stats(), CommitTimes: h.commitTimes.Counts(),
+		Scrub: h.scrub.Stats(), Checks: h.checker.Stats(), Snapshots: h.courier.Stats(), CommitTimes: h.commitTimes.Counts(),
 	}
 	s.Proposals.Applied, s.Proposals.NotApplied, s.Proposals.Unknown = h.applied.Load(), h.notApplied.Load(), h.unknown.Load()
 	return s

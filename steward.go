@@ -89,8 +89,14 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 // fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
 // and made again, because that state is useless without its log.
 func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
+	_, held := h.store.State(g.ID)
+	if !held {
+		if err := h.checker.Renew(g.ID); err != nil {
+			return multiraft.GroupConfig{}, fmt.Errorf("make a replica of group %d: %w", g.ID, err)
+		}
+	}
 	c := h.groupConfig(g)
-	if _, held := h.store.State(g.ID); !held && c.Applied > 0 {
+	if !held && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
 				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)

@@ -38,6 +38,15 @@ func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	return f, nil
 }
 
+// compareFormat must change with any version that writes another state after the same commands.
+const compareFormat = "kv 1"
+
+// FreezeToCompare implements multiraft.Comparable.
+func (m *Machine) FreezeToCompare() (multiraft.Frozen, string, error) {
+	f, err := m.Freeze()
+	return f, compareFormat, err
+}
+
 // Close implements multiraft.Frozen.
 func (f *frozen) Close() error {
 	*f = frozen{}

@@ -83,7 +83,7 @@
 //	flush.go        writing changes to the file; installing a new file
 //	load.go         opening the file when a machine is made
 //	rewrite.go      copying a file that is mostly garbage
-//	snapshot.go     Freeze: writing the state as a snapshot
+//	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
 //	restore.go      Restore: building a file from a snapshot
 //	ownership.go    the cluster and group in a file's header, which keep one tenant's file from serving another
 //	damage.go       what follows when a read or a write of the file fails

@@ -120,6 +120,17 @@ func (r *replica) state() []byte {
 	return b.Bytes()
 }
 
+// compared returns what a check of the replicas hashes.
+func (r *replica) compared() []byte {
+	frozen, _, err := r.FreezeToCompare()
+	must(r.t, err)
+	defer frozen.Close()
+	var b bytes.Buffer
+	_, err = frozen.WriteTo(&b)
+	must(r.t, err)
+	return b.Bytes()
+}
+
 func request(op mvccwire.Op, m proto.Message) []byte {
 	b, err := proto.Marshal(m)
 	if err != nil {

@@ -65,6 +65,7 @@ type Machine struct {
 var (
 	_ flotilla.Durable           = (*Machine)(nil)
 	_ flotilla.ConcurrentQuerier = (*Machine)(nil)
+	_ flotilla.Comparable        = (*Machine)(nil)
 	_ flotilla.Progressor        = (*Machine)(nil)
 	_ multiraft.FileMachine      = (*Machine)(nil)
 )

@@ -139,7 +139,7 @@ func playSeed(t *testing.T, seed uint64) {
 		if got, err := shaken.Changes(from, 2000, true); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("the changes from %d differ: %v", from, err)
 		}
-		if calm.Summary() != shaken.Summary() || d.one(5) && !bytes.Equal(calm.state(), shaken.state()) {
+		if calm.Summary() != shaken.Summary() || d.one(5) && !bytes.Equal(calm.state(), shaken.compared()) {
 			t.Fatalf("the states differ: %+v and %+v", calm.Summary(), shaken.Summary())
 		}
 	}

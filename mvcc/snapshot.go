@@ -20,6 +20,18 @@ func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	return &frozen{m, d}, nil
 }
 
+// compareFormat must change with any version that writes another state after the same commands.
+const compareFormat = "keyspace 1"
+
+// FreezeToCompare implements flotilla.Comparable. Unlike Freeze it flushes nothing, so Apply does not wait for the disk.
+func (m *Machine) FreezeToCompare() (flotilla.Frozen, string, error) {
+	d, err := m.begin()
+	if err != nil {
+		return nil, "", err
+	}
+	return &frozen{m, d}, compareFormat, nil
+}
+
 // WriteState writes the present state as a stream of package state. However slow w is, it delays nothing else.
 func (m *Machine) WriteState(w io.Writer) error {
 	return m.read(func(d *draft) error { return d.writeState(w) })

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/crosscheck"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -57,11 +58,25 @@ func (j *job) open(ctx context.Context) error {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
 		}
-		if err := errors.Join(j.openFiles(d), j.listKept(d, view.Identity.ClusterID)); err != nil {
+		if err := errors.Join(j.openFiles(d), j.listKept(d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// dropDiverged leaves out the states of the replicas in d that were found to differ from their group. Their logs are still used.
+func (j *job) dropDiverged(d *directory) error {
+	groups, err := crosscheck.CondemnedIn(d.path)
+	for _, g := range groups {
+		j.note("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
+			g, d.path, crosscheck.MarkPath(d.path, g))
+		delete(d.snapshots, g)
+		if len(j.kept[g]) > 0 {
+			j.kept[g] = slices.DeleteFunc(j.kept[g], func(k kept) bool { return k.dir == d })
+		}
+	}
+	return err
 }
 
 func (j *job) openFiles(d *directory) (err error) {

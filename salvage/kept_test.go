@@ -3,9 +3,12 @@ package salvage_test
 import (
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"flotilla"
+	"flotilla/internal/crosscheck"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
 )
@@ -16,6 +19,21 @@ func file(state string, term flotilla.Term, damage error) salvage.Kept {
 		_, err := io.WriteString(w, state)
 		return errors.Join(err, damage)
 	}}
+}
+
+func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
+	cfg := config(t, disk{node: 1, log: "1a 1b", commit: 2, snapshot: "XY"}, disk{node: 2, log: "1a 1b", commit: 2})
+	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
+		return map[string][]salvage.Kept{cfg.Dirs[0]: {file("XYZ", 1, nil)}}[dir], nil
+	}
+	mark := crosscheck.MarkPath(cfg.Dirs[0], 1)
+	check(t, os.MkdirAll(filepath.Dir(mark), 0o700))
+	check(t, os.WriteFile(mark, nil, 0o600))
+	report, err := salvage.Save(t.Context(), cfg)
+	check(t, err)
+	if got := saved(t, cfg.Archive); got != "ab" {
+		t.Errorf("saved %q, want what the logs give: %+v", got, report)
+	}
 }
 
 func TestSaveUsesTheFileOfAMachine(t *testing.T) {

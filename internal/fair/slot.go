@@ -67,18 +67,26 @@ func rest(ctx context.Context, d time.Duration) {
 // Reader returns a reader whose user rests under contention, for as long as it has worked between its reads.
 // It takes no slot, because its user may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
-	return &restingReader{ctx: ctx, share: share, from: r}
+	return &resting{ctx: ctx, share: share, move: r.Read}
 }
 
-type restingReader struct {
+// Writer is Reader for a user that works between its writes.
+func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
+	return &resting{ctx: ctx, share: share, move: w.Write}
+}
+
+type resting struct {
 	ctx      context.Context
 	share    *Share
-	from     io.Reader
-	returned time.Time // of the last Read
+	move     func([]byte) (int, error) // the Read or Write that is wrapped
+	returned time.Time                 // of its last call
 	worked   time.Duration
 }
 
-func (r *restingReader) Read(p []byte) (int, error) {
+func (r *resting) Read(p []byte) (int, error)  { return r.pass(p) }
+func (r *resting) Write(p []byte) (int, error) { return r.pass(p) }
+
+func (r *resting) pass(p []byte) (int, error) {
 	if !r.returned.IsZero() {
 		r.worked += time.Since(r.returned)
 	}
@@ -88,7 +96,7 @@ func (r *restingReader) Read(p []byte) (int, error) {
 		}
 		r.worked = 0
 	}
-	n, err := r.from.Read(p)
+	n, err := r.move(p)
 	r.returned = time.Now()
 	return n, err
 }

@@ -12,6 +12,20 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one real node that runs with it.
+		Name: "keyspace-diverging-apply", Breaks: "stores another value for one put, on one replica",
+		Killer: ". TestSoundReplicasAreNeverAccused",
+		Edits: []Edit{{
+			"mvcc/draft.go",
+			"d.pair = kv.Append(d.pair[:0])",
+			"if FAULT && v.exists() && puts.Add(1) == 50 {\nkv.Value = []byte(\"diverged\")\n}\nd.pair = kv.Append(d.pair[:0])",
+		}, {
+			"mvcc/draft.go",
+			"type span struct{ key, end []byte }",
+			"type span struct{ key, end []byte }\n\nvar puts atomic.Int64",
+		}},
+	},
+	{
 		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{

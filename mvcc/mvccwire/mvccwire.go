@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"flotilla/internal/etcdfield"
 	"flotilla/internal/ownfield"
 )
 
@@ -75,6 +76,13 @@ func Expire(id int64, stamp uint64) []byte {
 // SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
 func SetQuota(quota int64) []byte {
 	return AppendInt([]byte{byte(OpSetQuota)}, ownfield.SetQuotaBytes, quota)
+}
+
+// RaiseCorrupt returns the command that raises etcd's alarm CORRUPT for the whole keyspace.
+func RaiseCorrupt() []byte {
+	const activate, corrupt = 1, 2 // of etcd's AlarmAction and AlarmType
+	command := AppendInt([]byte{byte(OpAlarm)}, etcdfield.AlarmRequestAction, activate)
+	return AppendInt(command, etcdfield.AlarmRequestAlarm, corrupt)
 }
 
 // Answer is what a keyspace says to a request.

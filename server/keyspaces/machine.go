@@ -59,6 +59,26 @@ func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	return m.Machine.Restore(at, m.tenant.Share.Reader(m.node.life, from))
 }
 
+// FreezeToCompare has the hashing count as its keyspace's work.
+func (m machine) FreezeToCompare() (flotilla.Frozen, string, error) {
+	state, format, err := m.Machine.FreezeToCompare()
+	if err != nil {
+		return nil, "", err
+	}
+	return fairFrozen{state, m}, format, nil
+}
+
+// fairFrozen is a state whose writing pauses while keyspaces compete for the processors.
+type fairFrozen struct {
+	flotilla.Frozen
+	machine machine
+}
+
+// WriteTo implements flotilla.Frozen.
+func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
+	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.life, w))
+}
+
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	meter := &allowance{

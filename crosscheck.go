@@ -1,0 +1,99 @@
+package flotilla
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"flotilla/internal/crosscheck"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// Comparable is a StateMachine whose replicas check each other. Every Config.CheckInterval in which the group has changed, they hash
+// their state at one index. A replica that differs from a majority of the voters twice in a row goes out of service and is made anew,
+// as after ErrDamaged. If no majority agrees, nothing is discarded. Health reports both.
+//
+// So replicas that have applied the same commands must write the same bytes, also if one was restored from a snapshot. Otherwise
+// sound replicas are discarded. Package raft/multiraft/machinetest tests that.
+type Comparable interface {
+	StateMachine
+	// FreezeToCompare returns the present state, to be written while Apply goes on. It must be quick and change nothing. A Snapshotter
+	// can return what Freeze returns, if two of those may be open at once. An error or a panic, also of the Frozen, only leaves this
+	// replica out of this check.
+	//
+	// format names the way in which the state is written, in up to 64 bytes. States of different formats are never compared. Change it
+	// with any version of your program that writes other bytes after the same commands.
+	FreezeToCompare() (state Frozen, format string, err error)
+}
+
+// errCondemned is the fault of a replica that an earlier process has found to differ.
+var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, crosscheck.ErrDiverged)
+
+func (h *Host) openChecker(context.Context) (err error) {
+	h.checker, err = crosscheck.Open(crosscheck.Config{
+		Self: h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
+		ElectionTimeout: h.cfg.ElectionTimeout, Node: checkedHost{h}, Log: h.log,
+	})
+	if err == nil {
+		h.Handle(crosscheck.Service, h.checker.Serve)
+	}
+	return err
+}
+
+// checkedHost implements crosscheck.Node.
+type checkedHost struct{ *Host }
+
+func (h checkedHost) Led() (ids []GroupID) {
+	for _, s := range h.engine.Status() {
+		if s.Leader == h.identity.NodeID {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+func (h checkedHost) Replica(id GroupID) (crosscheck.Replica, bool) {
+	s, here := h.engine.GroupStatus(id)
+	changed, can := h.engine.LastCommand(id)
+	return crosscheck.Replica{
+		Able: can && s.Condition.Serves(), Leads: s.Leader == h.identity.NodeID, Changed: changed, Applied: s.Applied, Members: s.Members,
+	}, here
+}
+
+func (h checkedHost) Deleted(id GroupID) bool {
+	_, here := h.engine.GroupStatus(id)
+	return !here && h.placed(id).Deleted
+}
+
+func (h checkedHost) Call(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
+	return h.calls.Call(ctx, to, crosscheck.Service, request)
+}
+
+func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (crosscheck.Sample, error) {
+	return h.engine.Sample(ctx, id, after, w)
+}
+
+func (h checkedHost) Barrier(ctx context.Context, id GroupID) error {
+	_, err := h.engine.Barrier(ctx, id)
+	return err
+}
+
+// Alarm raises etcd's alarm CORRUPT in a keyspace. Other machines know no alarms.
+func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
+	if !h.cfg.isKeyspace(h.placed(id).Kind) {
+		return nil
+	}
+	result, err := h.Group(id).Propose(ctx, mvccwire.RaiseCorrupt())
+	if err == nil {
+		_, err = mvccwire.ReadAnswer(result.Value)
+	}
+	return err
+}
+
+func (h checkedHost) Condemn(s crosscheck.Sample, why error) {
+	s.Quarantine(fmt.Errorf("%w: %w", ErrDamaged, why))
+	h.steward.Wake()
+}
+
+func (h checkedHost) Busy() bool { return h.engine.Busy() }

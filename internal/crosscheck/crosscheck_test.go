@@ -1,0 +1,276 @@
+package crosscheck
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// world is three nodes that each have a replica of every group. Node 1+g%3 leads group g.
+type world struct {
+	mu    sync.Mutex
+	nodes map[wire.NodeID]*fakeNode
+	index wire.Index
+	// intercept sees each request before it is served, and drops it by returning false. It is set before the first pass.
+	intercept func(to *fakeNode, q request) bool
+}
+
+type fakeNode struct {
+	*world
+	*Checker
+	id wire.NodeID
+
+	// Under world.mu.
+	replicas         map[wire.GroupID]*fakeReplica
+	deleted          wire.GroupID
+	writing, busiest int
+}
+
+type fakeReplica struct {
+	state string
+	out   bool
+}
+
+type fakeSample struct {
+	node    *fakeNode
+	replica *fakeReplica
+	done    chan struct{}
+	err     error
+}
+
+func (s *fakeSample) Done() <-chan struct{}               { return s.done }
+func (s *fakeSample) Result() (wire.Index, string, error) { return s.node.index, "text", s.err }
+func (s *fakeSample) InService() (serves bool) {
+	s.node.locked(func() { serves = !s.replica.out })
+	return serves
+}
+func (s *fakeSample) Quarantine(error) { s.node.locked(func() { s.replica.out = true }) }
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (n *fakeNode) Led() (led []wire.GroupID) {
+	for g := range wire.GroupID(20) {
+		if r, _ := n.Replica(g); r.Leads {
+			led = append(led, g)
+		}
+	}
+	return led
+}
+
+func (n *fakeNode) Replica(g wire.GroupID) (r Replica, here bool) {
+	n.locked(func() {
+		if replica := n.replicas[g]; replica != nil {
+			members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+			r, here = Replica{Able: !replica.out, Leads: wire.NodeID(1+g%3) == n.id, Changed: 1, Members: members}, true
+		}
+	})
+	return r, here
+}
+
+func (n *fakeNode) Deleted(g wire.GroupID) (deleted bool) {
+	n.locked(func() { deleted = g == n.deleted })
+	return deleted
+}
+
+func (n *fakeNode) Call(ctx context.Context, to wire.NodeID, encoded []byte) ([]byte, error) {
+	var q request
+	if err := codec.Unmarshal(encoded, &q, protocol); err != nil || n.intercept != nil && !n.intercept(n.nodes[to], q) {
+		return nil, io.ErrClosedPipe
+	}
+	return n.nodes[to].Serve(ctx, n.id, encoded)
+}
+
+func (n *fakeNode) Sample(_ context.Context, g wire.GroupID, _ wire.Index, w io.Writer) (Sample, error) {
+	s := &fakeSample{node: n, done: make(chan struct{})}
+	n.locked(func() {
+		n.writing++
+		s.replica, n.busiest = n.replicas[g], max(n.busiest, n.writing)
+	})
+	go func() {
+		defer close(s.done)
+		defer n.locked(func() { n.writing-- })
+		_, s.err = io.Copy(w, struct{ io.Reader }{strings.NewReader(s.replica.state)}) // in pieces
+	}()
+	return s, nil
+}
+
+func (n *fakeNode) Barrier(context.Context, wire.GroupID) error { return nil }
+func (n *fakeNode) Alarm(context.Context, wire.GroupID) error   { return nil }
+func (n *fakeNode) Condemn(s Sample, why error)                 { s.Quarantine(why) }
+func (n *fakeNode) Busy() bool                                  { return false }
+
+func (n *fakeNode) out() (groups []wire.GroupID) {
+	n.locked(func() {
+		for g, r := range n.replicas {
+			if r.out {
+				groups = append(groups, g)
+			}
+		}
+	})
+	return groups
+}
+
+// newWorld has the groups from 1 on, with the state that stateOf gives each node.
+func newWorld(t *testing.T, groups wire.GroupID, stateOf func(wire.NodeID) string) *world {
+	w := &world{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
+	for id := wire.NodeID(1); id <= 3; id++ {
+		n := &fakeNode{world: w, id: id, replicas: map[wire.GroupID]*fakeReplica{}}
+		for g := range groups {
+			n.replicas[g+1] = &fakeReplica{state: stateOf(id)}
+		}
+		var err error
+		n.Checker, err = Open(Config{
+			Self: id, Dir: t.TempDir(), Interval: time.Minute, ElectionTimeout: time.Second, Node: n, Log: slog.New(slog.DiscardHandler),
+		})
+		must(t, err)
+		n.evidence.free = func(string) (int64, error) { return 1 << 40, nil }
+		w.nodes[id] = n
+	}
+	return w
+}
+
+// run lets the nodes work for d.
+func (w *world) run(t *testing.T, d time.Duration) {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, n := range w.nodes {
+		all.Go(func() { n.Run(ctx) })
+	}
+	all.Wait()
+}
+
+func thirdDiffers(id wire.NodeID) string {
+	return map[bool]string{true: "evil", false: "good"}[id == 3]
+}
+
+func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const groups = 6
+		state := strings.Repeat("x", bytesPerSecond/4)
+		w := newWorld(t, groups, func(wire.NodeID) string { return state })
+		time.AfterFunc(time.Minute+time.Second, func() {
+			if n := w.nodes[1].Stats().Bytes; n == 0 || n > bytesPerSecond*11/10 {
+				t.Errorf("%d bytes were hashed in the first second", n)
+			}
+		})
+		w.run(t, 10*time.Minute)
+		for id, n := range w.nodes {
+			if s := n.Stats(); n.busiest != 1 || s.Agreed != groups {
+				t.Errorf("node %d has hashed %d states at once, and ended with %+v", id, n.busiest, s)
+			}
+		}
+	})
+}
+
+// The replica is replaced after its vote, or between its two rounds. The new one must be outvoted twice itself.
+func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
+	for _, round := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			w, ends := newWorld(t, 1, thirdDiffers), 0
+			w.intercept = func(to *fakeNode, q request) bool {
+				if to.id != 3 || q.Step != stepEnd {
+					return true
+				}
+				if ends++; ends == round {
+					w.locked(func() { to.replicas[1].out, to.replicas[1] = true, &fakeReplica{state: "evil"} })
+				}
+				return true
+			}
+			w.run(t, 90*time.Second)
+			if n := w.nodes[3]; ends != 2 || len(n.out()) > 0 || n.Condemned(1) {
+				t.Errorf("replaced in round %d of %d: the new replica is out of service or marked", round, ends)
+			}
+		})
+	}
+}
+
+func TestMemberOutlivesASilentLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, thirdDiffers)
+		healed := time.Now().Add(90 * time.Second)
+		w.intercept = func(_ *fakeNode, q request) bool { return q.Step <= stepBegin || time.Now().After(healed) }
+		w.run(t, 150*time.Second)
+		if out := w.nodes[3].out(); len(out) != 1 {
+			t.Errorf("the pass after the partition has found %v", out)
+		}
+	})
+}
+
+func TestEvidenceIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const groups = maxStates + 3
+		w := newWorld(t, groups, thirdDiffers)
+		n := w.nodes[3]
+		w.run(t, 10*time.Minute)
+		files, _ := filepath.Glob(filepath.Join(n.evidence.dir, "*"+stateSuffix+"*"))
+		if len(n.out()) != groups || len(n.Diverged()) != groups || len(files) != maxStates {
+			t.Fatalf("out of service: %v, reported: %v, states: %v", n.out(), n.Diverged(), files)
+		}
+		n.deleted = 2
+		w.run(t, time.Minute)
+		if files, _ := filepath.Glob(n.evidence.path(2, ".*")); len(files) > 0 || slices.Contains(n.Diverged(), 2) {
+			t.Errorf("a deleted group has left %v", files)
+		}
+		must(t, n.Renew(1))
+		if marks, err := CondemnedIn(n.cfg.Dir); err != nil || len(marks) != groups-2 || n.Condemned(1) {
+			t.Errorf("marks: %v, %v", marks, err)
+		}
+	})
+}
+
+func TestDivergedReplicaStopsServingOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, thirdDiffers)
+		n := w.nodes[3]
+		n.evidence.free = func(string) (int64, error) { return spareBytes, nil }
+		w.run(t, 90*time.Second)
+		report, err := os.ReadFile(n.evidence.path(1, reportSuffix))
+		must(t, err)
+		if len(n.out()) != 1 || len(n.evidence.listed.Load().states) > 0 || !strings.Contains(string(report), "is not kept") {
+			t.Errorf("out of service: %v, report: %s", n.out(), report)
+		}
+	})
+}
+
+func TestNotesServeOnlyIntactAndInTheirGeneration(t *testing.T) {
+	dir, want := t.TempDir(), note{Group: 4, Index: 9, Disputed: true}
+	n, err := openNotes(dir, 1)
+	must(t, err)
+	n.set(want)
+	must(t, n.save(func(wire.GroupID) bool { return true }))
+	if n, err = openNotes(dir, 1); err != nil || n.of(4) != want {
+		t.Errorf("read %+v, %v", n.of(4), err)
+	}
+	if n, err = openNotes(dir, 2); err != nil || n.of(4) == want {
+		t.Errorf("another generation has read %+v, %v", n.of(4), err)
+	}
+	b, err := os.ReadFile(n.path)
+	must(t, err)
+	b[len(b)-2]++
+	must(t, os.WriteFile(n.path, b, 0o600))
+	if n, err = openNotes(dir, 1); err == nil || n.of(4) != (note{}) {
+		t.Errorf("a damaged file has given %+v, %v", n.of(4), err)
+	}
+}

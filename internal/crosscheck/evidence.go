@@ -1,0 +1,282 @@
+package crosscheck
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/atomicfile"
+	"flotilla/internal/diskspace"
+	"flotilla/raft/wire"
+)
+
+// EvidenceDir is the directory below the data directory that has up to three files for each group whose replica has diverged.
+// A later case of the same group replaces them.
+const EvidenceDir = "diverged"
+
+// The name of each file is the group's id and one of these.
+const (
+	// reportSuffix marks a text for the operator, with all hashes.
+	reportSuffix = ".txt"
+	// stateSuffix marks the bytes whose hash was outvoted.
+	stateSuffix = ".state"
+	// markSuffix marks an empty file which says that the replica in the data directory is still the diverged one. Without it, a
+	// restart would put that replica back into service, from its own file or snapshot.
+	markSuffix = ".out"
+)
+
+const (
+	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a few of them show it.
+	maxStates = 8
+	// A state is kept only if that leaves spareBytes free, and spareCopies times its size for the snapshot and file of the new replica.
+	spareBytes  = 1 << 30
+	spareCopies = 2
+	// syncBytes is how much of a state is written between two syncs, because one large sync would delay those of the log.
+	syncBytes = 4 << 20
+)
+
+// evidence is the directory EvidenceDir. Its methods are safe for concurrent use.
+type evidence struct {
+	dir  string
+	free func(dir string) (int64, error) // diskspace.Free, but for tests
+	// listed is what the directory had at the last look. It is replaced under mu, and read without waiting for the disk.
+	listed atomic.Pointer[listing]
+	// mu is held while the directory changes. So a mark is either set before its replica ends, and then removed before the next
+	// one is made, or not set at all.
+	mu sync.Mutex
+	// marking is set while listed may lack a mark. Otherwise unmark can tell from listed that it has nothing to do.
+	marking atomic.Bool
+}
+
+// listing has the groups with each kind of file, sorted, and the names of the files that were never finished.
+type listing struct {
+	reports, states, marks []wire.GroupID
+	unfinished             []string
+}
+
+func list(dir string) (*listing, error) {
+	files, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l := new(listing)
+	kinds := map[string]*[]wire.GroupID{reportSuffix: &l.reports, stateSuffix: &l.states, markSuffix: &l.marks}
+	for _, f := range files {
+		number, suffix, _ := strings.Cut(f.Name(), ".")
+		g, err := strconv.ParseUint(number, 10, 64)
+		if kind := kinds["."+suffix]; err == nil && kind != nil {
+			*kind = append(*kind, wire.GroupID(g))
+		} else if err == nil && "."+suffix == stateSuffix+unfinishedSuffix {
+			l.unfinished = append(l.unfinished, f.Name())
+		}
+	}
+	for _, kind := range kinds {
+		slices.Sort(*kind)
+	}
+	return l, nil
+}
+
+// CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been made
+// anew. Their logs are sound, but their snapshots and machines' files are not.
+func CondemnedIn(dataDir string) ([]wire.GroupID, error) {
+	l, err := list(filepath.Join(dataDir, EvidenceDir))
+	if err != nil {
+		return nil, err
+	}
+	return l.marks, nil
+}
+
+// MarkPath returns the path of the file that puts a group among those of CondemnedIn.
+func MarkPath(dataDir string, g wire.GroupID) string {
+	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markSuffix)
+}
+
+func openEvidence(dataDir string) (*evidence, error) {
+	e := &evidence{dir: filepath.Join(dataDir, EvidenceDir), free: diskspace.Free}
+	if err := e.look(); err != nil {
+		return nil, err
+	}
+	for _, name := range e.listed.Load().unfinished {
+		_ = os.Remove(filepath.Join(e.dir, name)) // it only takes room
+	}
+	return e, nil
+}
+
+func (e *evidence) path(g wire.GroupID, suffix string) string {
+	return filepath.Join(e.dir, strconv.FormatUint(uint64(g), 10)+suffix)
+}
+
+func (e *evidence) look() error {
+	l, err := list(e.dir)
+	if err == nil {
+		e.listed.Store(l)
+	}
+	return err
+}
+
+func (e *evidence) makeDir() error {
+	if err := os.MkdirAll(e.dir, 0o700); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(e.dir))
+}
+
+func (e *evidence) remove(g wire.GroupID, suffixes ...string) (err error) {
+	for _, suffix := range suffixes {
+		if failed := os.Remove(e.path(g, suffix)); !errors.Is(failed, fs.ErrNotExist) {
+			err = cmp.Or(err, failed)
+		}
+	}
+	return err
+}
+
+// keep stores the state, the report and the mark of the sampled replica, as far as the disk allows.
+func (e *evidence) keep(g wire.GroupID, sample Sample, own vote, votes []vote, state *stateCopy) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.marking.Store(true)
+	if err := e.makeDir(); err != nil {
+		return err
+	}
+	kept := "Its state is in " + filepath.Base(e.path(g, stateSuffix))
+	lost := state.commit()
+	if lost != nil {
+		kept, lost = "Its state is not kept: "+lost.Error(), errors.Join(lost, e.remove(g, stateSuffix)) // an earlier one would mislead
+	}
+	report := fmt.Sprintf("At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n%s.\n\n%s\n",
+		time.Now().UTC().Format(time.RFC3339), g, own.Node, kept, strings.Join(describe(votes), "\n"))
+	err := atomicfile.Write(e.path(g, reportSuffix), []byte(report))
+	if sample.InService() {
+		err = errors.Join(err, atomicfile.Write(e.path(g, markSuffix), nil))
+	}
+	unlisted := e.look()
+	e.marking.Store(unlisted != nil)
+	return errors.Join(lost, err, unlisted)
+}
+
+// describe returns a line for each vote.
+func describe(votes []vote) (lines []string) {
+	for _, v := range votes {
+		lines = append(lines, fmt.Sprintf("node %d: index %d, format %q, SHA-256 %s", v.Node, v.Index, v.Format, v.Sum))
+	}
+	return lines
+}
+
+// unmark durably removes the mark of g, if there is one.
+func (e *evidence) unmark(g wire.GroupID) error {
+	if !e.marking.Load() && !slices.Contains(e.listed.Load().marks, g) {
+		return nil
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err := e.remove(g, markSuffix); err != nil {
+		return err
+	}
+	if err := atomicfile.SyncDir(e.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return e.look()
+}
+
+// tidy removes the files of deleted groups, whose data must not outlast them, and notices what an operator has removed.
+func (e *evidence) tidy(deleted func(wire.GroupID) bool) (err error) {
+	l := e.listed.Load()
+	groups := slices.Concat(l.reports, l.states, l.marks)
+	if len(groups) == 0 {
+		return nil
+	}
+	groups = slices.DeleteFunc(groups, func(g wire.GroupID) bool { return !deleted(g) })
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, g := range groups {
+		err = cmp.Or(err, e.remove(g, stateSuffix, reportSuffix, markSuffix))
+	}
+	return cmp.Or(err, e.look())
+}
+
+// unfinishedSuffix follows stateSuffix while the state is written.
+const unfinishedSuffix = ".new"
+
+// stateCopy is a state that is written to a file while it is hashed. If that fails, the hashing goes on. One goroutine at a time may
+// call its methods, which a nil stateCopy has too.
+type stateCopy struct {
+	evidence        *evidence
+	path            string
+	file            *os.File // nil before the first write, and after discard
+	bytes, unsynced int64
+	err             error // why the copy is given up
+}
+
+// newCopy does not touch the disk.
+func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
+	c := &stateCopy{evidence: e, path: e.path(g, stateSuffix)}
+	if states := e.listed.Load().states; len(states) >= maxStates && !slices.Contains(states, g) {
+		c.err = fmt.Errorf("the node keeps %d others", len(states))
+	}
+	return c
+}
+
+func (c *stateCopy) write(p []byte) {
+	if c == nil || c.err != nil {
+		return
+	}
+	if c.err = c.append(p); c.err != nil {
+		c.discard()
+	}
+}
+
+func (c *stateCopy) append(p []byte) (err error) {
+	c.bytes += int64(len(p))
+	if c.unsynced == 0 {
+		if _, err := diskspace.Check(c.evidence.free, filepath.Dir(c.evidence.dir), spareBytes+spareCopies*c.bytes); err != nil {
+			return err
+		}
+	}
+	if c.file == nil {
+		if err := c.evidence.makeDir(); err != nil {
+			return err
+		}
+		if c.file, err = os.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+			return err
+		}
+	}
+	if _, err := c.file.Write(p); err != nil {
+		return err
+	}
+	if c.unsynced += int64(len(p)); c.unsynced < syncBytes {
+		return nil
+	}
+	c.unsynced = 0
+	return c.file.Sync()
+}
+
+// commit gives the file its name. The caller syncs the directory.
+func (c *stateCopy) commit() error {
+	if c == nil {
+		return errors.New("it was not copied")
+	}
+	if c.write(nil); c.err != nil { // an empty state has had no write
+		return c.err
+	}
+	if err := c.file.Sync(); err != nil {
+		return err
+	}
+	return os.Rename(c.file.Name(), c.path)
+}
+
+// discard closes the file, and removes it unless it is committed.
+func (c *stateCopy) discard() {
+	if c != nil && c.file != nil {
+		_, _ = c.file.Close(), os.Remove(c.file.Name()) // the next start removes what is left
+		c.file = nil
+	}
+}

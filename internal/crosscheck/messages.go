@@ -1,0 +1,101 @@
+package crosscheck
+
+import (
+	"context"
+
+	"flotilla/internal/record"
+	"flotilla/raft/wire"
+)
+
+// Service is the name under which a node must offer Checker.Serve. A version that lacks it refuses the call, and so takes no part.
+const Service = "flotilla.check"
+
+const (
+	// protocol begins every request and reply. It also stands for the hash function.
+	protocol = 1
+	// maxFormat bounds the name of a format, in bytes.
+	maxFormat = 64
+)
+
+var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
+
+// step is what a request asks of a member. The package comment describes the steps.
+type step uint8
+
+const (
+	stepAsk step = iota + 1
+	stepBegin
+	stepPoll
+	stepEnd
+)
+
+type request struct {
+	Step  step
+	Group wire.GroupID
+	// Round is a random number that the steps of one round share.
+	Round uint64
+	// After, in stepBegin, is the index after which the entry without commands comes.
+	After wire.Index
+	// Votes, in stepEnd, are those of all members that have one. Without any, the round is called off.
+	Votes []vote `max:"votes"`
+}
+
+// standing is what a member says of itself.
+type standing uint8
+
+const (
+	unable  standing = iota // it takes no part, or no further part
+	checked                 // after stepAsk: nothing has changed since its last check
+	due                     // after stepAsk: it needs a check
+	busy                    // after stepBegin: its node is in another round
+	working                 // after stepBegin and stepPoll
+	hashed                  // after stepPoll: the reply has its vote
+)
+
+type reply struct {
+	Standing standing
+	// Bytes is how much it has hashed so far.
+	Bytes uint64
+	Vote  vote
+}
+
+// vote is the hash of one replica's state.
+type vote struct {
+	Node   wire.NodeID
+	Index  wire.Index
+	Format string `max:"format"`
+	Sum    string `max:"sum"` // SHA-256, in hexadecimal
+}
+
+// Serve answers a request of the node from, which leads the group or did so a moment ago.
+func (c *Checker) Serve(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
+	var q request
+	if err := codec.Unmarshal(encoded, &q, protocol); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	var r reply
+	switch s := c.current.Load(); {
+	case c.cfg.Interval < 0:
+	case q.Step == stepAsk:
+		r.Standing = c.standingOf(q.Group)
+	case q.Step == stepBegin:
+		r.Standing = c.begin(ctx, from, &q)
+	case s == nil || s.leader != from || s.group != q.Group || s.round != q.Round: // a late request
+	case q.Step == stepPoll:
+		r = s.poll(ctx, c.cfg.ElectionTimeout)
+	case q.Step == stepEnd:
+		s.end(q.Votes)
+	}
+	return codec.Marshal(&r, protocol), nil
+}
+
+// call asks one member. One that fails to answer in any way is unable.
+func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) (r reply) {
+	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
+	defer cancel()
+	encoded, err := c.cfg.Node.Call(ctx, to, codec.Marshal(&q, protocol))
+	if err != nil || codec.Unmarshal(encoded, &r, protocol) != nil {
+		return reply{}
+	}
+	return r
+}

@@ -105,6 +105,14 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if len(h.Rebuilding) > 0 {
 		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), "keep the other nodes running")
 	}
+	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
+		find(protocol.LevelFault, "replicas_disagree", "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
+			`start the members that are down; if all run, choose a replica to keep (docs/recovery.md, "Replicas that differ")`)
+	}
+	if len(h.Diverged) > 0 {
+		find(protocol.LevelWarning, "replica_diverged", fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
+			"the replica is made anew by itself; look for the cause with the files in diverged/ of that data directory, then remove them")
+	}
 	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
 	if expiry.Authority {
 		renew = expiry.Next()

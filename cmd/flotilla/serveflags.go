@@ -26,7 +26,7 @@ var serveSubjects = map[string][]string{
 	"HTTP":                    {"http", "http-tls", "http-token-file", "debug"},
 	"the first start":         {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
 	"elections":               {"heartbeat", "election-timeout"},
-	"snapshots and disks":     {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval"},
+	"snapshots and disks":     {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
 	"the log on stderr":       {"log-level", "log-format"},
 	"the etcd port":           {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-unsafe-plaintext", "etcd-advertise"},
 	"limits of the etcd port": {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
@@ -66,6 +66,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
 		cmdline.Text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
+		cmdline.Text("check-interval", "1h", "time between two comparisons of the replicas of a group that has changed, a `DURATION`; 0 is never"),
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
@@ -112,6 +113,9 @@ func readServe(s *cmdline.Settings) serveOptions {
 	o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
 	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval = -1
+	}
+	if o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour); o.node.CheckInterval == 0 {
+		o.node.CheckInterval = -1
 	}
 	if o.node.Dir == "" {
 		s.Refuse("--data is empty")

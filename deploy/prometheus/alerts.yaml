@@ -31,6 +31,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Stored data was found damaged. Check the disk.
+      - alert: FlotillaReplicaDiverged
+        expr: flotilla_diverged_replicas > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A replica differed from its group and may have given wrong answers. Find the cause with the files in diverged/, then remove them.
+      - alert: FlotillaReplicasDisagree
+        expr: max without (instance) (flotilla_disputed_groups) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The replicas of a group differ and no majority agrees; flotilla status names it. Start missing members, or choose a replica to keep.
       - alert: FlotillaDiskLow
         expr: flotilla_disk_free_bytes < 2^30 + sum without (kind) (flotilla_disk_used_bytes{kind="snapshots"})
         for: 5m

@@ -36,6 +36,7 @@ type reading struct {
 	expires   time.Time // of the node's certificate
 	expiry    pki.Expiry
 	short     int
+	health    flotilla.Health
 	disk      flotilla.DiskUsage
 	transfers []flotilla.Transfer
 }
@@ -53,7 +54,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	view, reached, credentials := c.host.View(), c.host.Reached(), c.host.TLS().Current()
 	r := reading{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
-		short: c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas()),
+		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas()),
+		health: c.host.Health(),
 	}
 	r.collect(ch)
 }
@@ -84,8 +86,10 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
 	}
 	gauge("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.", float64(r.short))
-	for kind, n := range map[string]int64{"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces.", float64(n), "kind", kind)
+	for kind, n := range map[string]int64{
+		"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces, "evidence": r.disk.Evidence,
+	} {
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence.", float64(n), "kind", kind)
 	}
 	if r.disk.Free >= 0 {
 		gauge("disk_free_bytes", "Room left on the file system of the data directory.", float64(r.disk.Free))
@@ -107,9 +111,20 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 		count("scrub_damaged_total", "Replicas and snapshots found damaged by passes.", float64(n), "part", part)
 	}
 	gauge("scrub_last_pass_seconds", "Unix time at which the last pass was done, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
+	r.checks(gauge, count)
 	transfers(r.transfers, gauge)
 	engine(&r.Engine, ch, gauge, count)
 	transport(&r.Transport, gauge, count)
+}
+
+func (r *reading) checks(gauge, count sendFunc) {
+	s := &r.Checks
+	for outcome, n := range map[string]uint64{"agreed": s.Agreed, "outvoted": s.Outvoted, "disputed": s.Disputed, "inconclusive": s.Inconclusive} {
+		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome.", float64(n), "outcome", outcome)
+	}
+	count("check_bytes_total", "Bytes of state hashed for such comparisons.", float64(s.Bytes))
+	gauge("diverged_replicas", "Replicas here that have differed from a majority, until their evidence is removed.", float64(len(r.health.Diverged)))
+	gauge("disputed_groups", "Groups with a replica here whose replicas differ without a majority.", float64(len(r.health.Disputed)))
 }
 
 func histogram(name, help string, c *latency.Counts) prometheus.Metric {

@@ -184,23 +184,24 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 	})
 }
 
-// The replica is replaced after its vote, or between its two rounds. The new one must be outvoted twice itself.
+// The replica is replaced before or after its vote in the second round. The new one must be outvoted twice itself.
 func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
-	for _, round := range []int{1, 2} {
+	for _, at := range []step{stepBegin, stepEnd} {
 		synctest.Test(t, func(t *testing.T) {
-			w, ends := newWorld(t, 1, thirdDiffers), 0
+			w, rounds := newWorld(t, 1, thirdDiffers), 0
 			w.intercept = func(to *fakeNode, q request) bool {
-				if to.id != 3 || q.Step != stepEnd {
+				if to.id != 3 || q.Step != at {
 					return true
 				}
-				if ends++; ends == round {
+				if rounds++; rounds == 2 {
+					time.Sleep(time.Millisecond) // the first round is concluded by then
 					w.locked(func() { to.replicas[1].out, to.replicas[1] = true, &fakeReplica{state: "evil"} })
 				}
 				return true
 			}
 			w.run(t, 90*time.Second)
-			if n := w.nodes[3]; ends != 2 || len(n.out()) > 0 || n.Condemned(1) {
-				t.Errorf("replaced in round %d of %d: the new replica is out of service or marked", round, ends)
+			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.Condemned(1) {
+				t.Errorf("replaced at step %d, %d rounds: the new replica is out of service or marked", at, rounds)
 			}
 		})
 	}

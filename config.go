@@ -89,7 +89,8 @@ type Config struct {
 	// ScrubInterval is the pause between two passes that check all files for corruption. Default an hour; negative means never.
 	ScrubInterval time.Duration
 	// CheckInterval is the pause between two passes in which the groups led here compare their replicas, if their machine is
-	// Comparable and has changed. Default an hour. If it is negative, this node neither begins a check nor takes part in one.
+	// Comparable and has changed. The default, 0, is off: this node neither leads a check nor takes part in one. To switch checks
+	// on, set it on all nodes. An hour is a good value.
 	CheckInterval time.Duration
 
 	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
@@ -144,7 +145,6 @@ const (
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
 	defaultScrub       = time.Hour // rot is rare; what counts is that it is found before the second copy rots
-	defaultCheck       = time.Hour // each check reads the whole state of a group
 
 	maxGroups   = 10_000 // tested up to here
 	maxReplicas = 9      // larger quorums only cost
@@ -219,7 +219,6 @@ func (c Config) populated() Config {
 	c.SnapshotRate = cmp.Or(c.SnapshotRate, defaultRate)
 	c.SnapshotChunk = min(c.SnapshotChunk, max(c.SnapshotRate/chunksPerSecond, snapshotstream.MinChunk))
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, defaultScrub)
-	c.CheckInterval = cmp.Or(c.CheckInterval, defaultCheck)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

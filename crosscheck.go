@@ -4,15 +4,17 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"flotilla/internal/crosscheck"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
-// Comparable is a StateMachine whose replicas check each other. Every Config.CheckInterval in which the group has changed, they hash
-// their state at one index. A replica that differs from a majority of the voters twice in a row goes out of service and is made anew,
-// as after ErrDamaged. If no majority agrees, nothing is discarded. Health reports both.
+// Comparable is a StateMachine whose replicas can check each other. That is off unless Config.CheckInterval is set. In every such
+// interval in which the group has changed, they hash their state at one index. A replica that differs from a majority of the voters
+// twice in a row goes out of service and is made anew, as after ErrDamaged. Nothing is discarded if no majority agrees, if the group
+// needs the replica, or if no copy of its state can be kept. Health reports each case.
 //
 // So replicas that have applied the same commands must write the same bytes, also if one was restored from a snapshot. Otherwise
 // sound replicas are discarded. Package raft/multiraft/machinetest tests that.
@@ -57,7 +59,7 @@ func (h checkedHost) Replica(id GroupID) (crosscheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	changed, can := h.engine.LastCommand(id)
 	return crosscheck.Replica{
-		Able: can && s.Condition.Serves(), Leads: s.Leader == h.identity.NodeID, Changed: changed, Applied: s.Applied, Members: s.Members,
+		Able: can && s.Condition.Serves(), Leader: s.Leader, Changed: changed, Applied: s.Applied, Members: s.Members,
 	}, here
 }
 
@@ -89,6 +91,16 @@ func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
 		_, err = mvccwire.ReadAnswer(result.Value)
 	}
 	return err
+}
+
+func (h checkedHost) Since(id GroupID) wire.Index {
+	return h.placed(id).ReplicaSince(h.identity.NodeID)
+}
+
+func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
+	return h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, func(n NodeID) bool {
+		return slices.Contains(others, n) && h.isConnected(n)
+	})
 }
 
 func (h checkedHost) Condemn(s crosscheck.Sample, why error) {

@@ -148,7 +148,11 @@ type checked struct {
 func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f func(t *testing.T, c *checked)) {
 	simulated(t, n, func(t *testing.T, base *testCluster) {
 		c := &checked{base, subjects[kind], 1, map[flotilla.NodeID]*plant{}, map[flotilla.NodeID]*keyspaces.Node{}}
-		c.change = change
+		c.change = func(cfg *flotilla.Config) {
+			if cfg.CheckInterval = checkEvery; change != nil {
+				change(cfg)
+			}
+		}
 		for id := range c.addrs {
 			c.plants[id] = new(plant)
 			c.start(id)
@@ -174,9 +178,6 @@ func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f
 func (c *checked) start(id flotilla.NodeID) {
 	c.t.Helper()
 	cfg, p := c.config(id), c.plants[id]
-	if cfg.CheckInterval == 0 {
-		cfg.CheckInterval = checkEvery
-	}
 	cfg.SnapshotThreshold = 4 << 10
 	if c.new != nil {
 		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return planted{c.new(), p} }
@@ -294,11 +295,7 @@ func TestDivergedReplicaStaysOutOverARestart(t *testing.T) {
 	for kind := range subjects {
 		t.Run(kind, func(t *testing.T) {
 			checking(t, 3, kind, nil, func(t *testing.T, c *checked) {
-				c.diverge(map[flotilla.NodeID]string{3: "evil"})
-				for s, _ := c.hosts[3].Replica(c.group); s.Err == nil; s, _ = c.hosts[3].Replica(c.group) {
-					time.Sleep(100 * time.Microsecond) // less than a message takes, so the repair has not begun
-				}
-				c.kill(3)
+				c.condemnAndKill()
 				c.start(3)
 				if s, _ := c.hosts[3].Replica(c.group); !errors.Is(s.Err, flotilla.ErrDamaged) {
 					t.Fatalf("the replica has started with error %v", s.Err)
@@ -431,7 +428,7 @@ func TestReplicaThatCannotBeComparedIsNotAccused(t *testing.T) {
 func TestNodeWithoutChecksTakesNoPart(t *testing.T) {
 	off := func(cfg *flotilla.Config) {
 		if cfg.NodeID == 3 {
-			cfg.CheckInterval = -1
+			cfg.CheckInterval = 0 // the default
 		}
 	}
 	checking(t, 3, "embedder", off, func(t *testing.T, c *checked) {
@@ -476,7 +473,7 @@ func testChurn(t *testing.T, c *checked) {
 			t.Fatalf("node %d has found a difference: %+v", id, s.Checks)
 		}
 	}
-	for round := range 6 {
+	for round := 0; round < 6 || agreed < 15 && round < 24; round++ { // one check may wait long for a member that has gone
 		id := flotilla.NodeID(2 + round%3)
 		audit(id)
 		[]func(flotilla.NodeID){c.kill, c.stop}[round%2](id)

@@ -31,8 +31,11 @@ type Health struct {
 	// Reverted are the peers that run but take no part, because their data directory went back in time.
 	Reverted []NodeID
 	// Diverged are the groups whose replica on this node has differed from a majority, and is or was made anew (see Comparable).
-	// A group is listed until its report is removed from the directory "diverged" in Config.Dir.
+	// A group is listed until its files are removed from the directory "diverged" in Config.Dir.
 	Diverged []GroupID
+	// Spared are the groups whose replica on this node differs from a majority and still serves, because it cannot safely be discarded.
+	// The log says why, and docs/recovery.md what to do.
+	Spared []GroupID
 	// Disputed are the groups with a replica on this node whose replicas differ, while no majority of them agrees.
 	Disputed []GroupID
 }
@@ -42,7 +45,7 @@ func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk = h.engine.DiskSlow()
 	health.Foreign, health.Reverted = h.estranged()
-	health.Diverged, health.Disputed = h.checker.Diverged(), h.checker.Disputed()
+	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

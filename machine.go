@@ -19,7 +19,7 @@ import (
 
 // StateMachine is what a group replicates. At each start it is made empty and the group's log is applied to it. Apply must be
 // deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
-// Snapshotter lets the log be shortened, and a Durable machine also avoids the replay. The replicas of a Comparable check each other.
+// Snapshotter lets the log be shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check each other.
 //
 // An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that node until its next start. So does a panic or runtime.Goexit in any
 // method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an invalid command in
@@ -173,7 +173,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		return c
 	}
 	c.Fault = h.makeMachine(&c, g.Kind)
-	if c.Fault == nil && h.checker.Condemned(g.ID) { // it has a machine all the same, whose Close removes the state
+	if c.Fault == nil && h.checker.Condemned(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
 		c.Fault = errCondemned
 	}
 	c.QuickVet = h.cfg.isKeyspace(g.Kind)

@@ -67,7 +67,10 @@ func (j *job) open(ctx context.Context) error {
 
 // dropDiverged leaves out the states of the replicas in d that were found to differ from their group. Their logs are still used.
 func (j *job) dropDiverged(d *directory) error {
-	groups, err := crosscheck.CondemnedIn(d.path)
+	groups, err := crosscheck.CondemnedIn(d.path, func(id wire.GroupID) wire.Index {
+		g, _ := d.view.FindGroup(id)
+		return g.ReplicaSince(d.view.Identity.NodeID)
+	})
 	for _, g := range groups {
 		j.note("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
 			g, d.path, crosscheck.MarkPath(d.path, g))

@@ -28,11 +28,19 @@ func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
 	}
 	mark := crosscheck.MarkPath(cfg.Dirs[0], 1)
 	check(t, os.MkdirAll(filepath.Dir(mark), 0o700))
-	check(t, os.WriteFile(mark, nil, 0o600))
+	check(t, os.WriteFile(mark, []byte("0\n"), 0o600))
 	report, err := salvage.Save(t.Context(), cfg)
 	check(t, err)
 	if got := saved(t, cfg.Archive); got != "ab" {
 		t.Errorf("saved %q, want what the logs give: %+v", got, report)
+	}
+
+	check(t, os.WriteFile(mark, []byte("7\n"), 0o600))
+	check(t, os.Remove(cfg.Archive))
+	report, err = salvage.Save(t.Context(), cfg)
+	check(t, err)
+	if got := saved(t, cfg.Archive); got != "XYZ" {
+		t.Errorf("with the mark of another replica, saved %q: %+v", got, report)
 	}
 }
 

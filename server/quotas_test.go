@@ -67,12 +67,12 @@ func TestADiskFaultHasANextStep(t *testing.T) {
 
 func TestReplicasThatDifferAreFindings(t *testing.T) {
 	var now time.Time
-	health := flotilla.Health{Disputed: []flotilla.GroupID{4}, Diverged: []flotilla.GroupID{5}}
+	health := flotilla.Health{Disputed: []flotilla.GroupID{4}, Diverged: []flotilla.GroupID{5}, Spared: []flotilla.GroupID{6}}
 	var got []string
 	for _, f := range findingsOf(1, health, -1, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
 		got = append(got, f.Level+" "+f.Code+" "+f.Text[strings.LastIndex(f.Text, "group"):])
 	}
-	if want := []string{"fault replicas_disagree group 4", "warning replica_diverged group 5"}; !slices.Equal(got, want) {
+	if want := []string{"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

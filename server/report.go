@@ -109,9 +109,13 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelFault, "replicas_disagree", "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
 			`start the members that are down; if all run, choose a replica to keep (docs/recovery.md, "Replicas that differ")`)
 	}
+	if len(h.Spared) > 0 {
+		find(protocol.LevelFault, "replica_outvoted", fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
+			`its log says why; move earlier files out of its diverged/, make room, or start missing voters (docs/recovery.md, "Replicas that differ")`)
+	}
 	if len(h.Diverged) > 0 {
 		find(protocol.LevelWarning, "replica_diverged", fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
-			"the replica is made anew by itself; look for the cause with the files in diverged/ of that data directory, then remove them")
+			"that replica is or was made anew; look for the cause with the files in diverged/ of that data directory, then remove them")
 	}
 	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
 	if expiry.Authority {

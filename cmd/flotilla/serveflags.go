@@ -66,7 +66,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
 		cmdline.Text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
-		cmdline.Text("check-interval", "1h", "time between two comparisons of the replicas of a group that has changed, a `DURATION`; 0 is never"),
+		cmdline.Text("check-interval", "0", "time between two comparisons of a changed group's replicas, a `DURATION` such as 1h, on all nodes; 0 is off"),
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
@@ -114,9 +114,7 @@ func readServe(s *cmdline.Settings) serveOptions {
 	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval = -1
 	}
-	if o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour); o.node.CheckInterval == 0 {
-		o.node.CheckInterval = -1
-	}
+	o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour)
 	if o.node.Dir == "" {
 		s.Refuse("--data is empty")
 	}

@@ -36,6 +36,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A replica differed from its group and may have given wrong answers. Find the cause with the files in diverged/, then remove them.
+      - alert: FlotillaReplicaOutvoted
+        expr: flotilla_outvoted_replicas > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A replica differs from its group and still serves, because it cannot safely be discarded. The node's log says why.
       - alert: FlotillaReplicasDisagree
         expr: max without (instance) (flotilla_disputed_groups) > 0
         labels: {severity: critical}

@@ -52,6 +52,14 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_outvoted_replicas{instance="bad"}', values: 0+0x9 1+0x20}
+      - {series: 'flotilla_outvoted_replicas{instance="good"}', values: 1+0x9 0+0x20}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaReplicaOutvoted",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_disputed_groups{cluster="bad",instance="1"}', values: 1+0x30}
       - {series: 'flotilla_disputed_groups{cluster="bad",instance="2"}', values: 1+0x30}
       - {series: 'flotilla_disputed_groups{cluster="good",instance="3"}', values: 0+0x30}

@@ -5,11 +5,12 @@
 //
 //  1. ask: can you take part, and has anything changed since your last check? If nothing has, the round ends and the group sleeps on.
 //  2. begin: hash your state at the next entry without commands. The leader then appends such an entry.
-//  3. poll, until each member has its hash or has stopped making progress.
+//  3. poll, until each member has its hash or has stopped making progress, and then once more.
 //  4. end: here are all hashes.
 //
 // The leader only carries hashes. Each member judges its own replica, and acts only if two rounds in a row give the same verdict.
-// The leader repeats a round at once if the hashes differ.
+// The leader repeats a round at once if the hashes differ. A member that cannot safely discard its outvoted replica spares it, and
+// only reports it.
 //
 // # Files
 //
@@ -56,8 +57,9 @@ const (
 // Replica is what a check needs to know of a replica on this node.
 type Replica struct {
 	// Able says that its machine can be compared, and that it applies what its group commits.
-	Able  bool
-	Leads bool
+	Able bool
+	// Leader is the leader that it knows, if any.
+	Leader wire.NodeID
 	// Changed is the index of the last change of its state, 0 if there has been none.
 	Changed wire.Index
 	Applied wire.Index
@@ -88,6 +90,10 @@ type Node interface {
 	Barrier(context.Context, wire.GroupID) error
 	// Alarm tells a group's machine that its replicas differ and that no majority is possible.
 	Alarm(context.Context, wire.GroupID) error
+	// Since returns catalog.Group.ReplicaSince for this node. It tells a replica from those that take its place.
+	Since(wire.GroupID) wire.Index
+	// DecidesWithout reports whether a group keeps its majority without this node's replica, if only the given nodes count.
+	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
 	// Condemn takes the sampled replica out of service, to be made anew.
 	Condemn(s Sample, why error)
 	// Busy reports whether more urgent work waits.
@@ -100,7 +106,7 @@ type Config struct {
 	Generation wire.Generation
 	// Dir is the data directory.
 	Dir string
-	// Interval is the pause between two passes over the groups that are led here. If it is negative, the node takes no part.
+	// Interval is the pause between two passes over the groups that are led here. Unless it is positive, the node takes no part.
 	Interval        time.Duration
 	ElectionTimeout time.Duration
 	Node            Node
@@ -162,7 +168,7 @@ func (c *Checker) Run(ctx context.Context) {
 		}
 		c.saveNotes()
 	})
-	if c.cfg.Interval < 0 {
+	if c.off() {
 		return
 	}
 	tasks.Go(func() {
@@ -212,6 +218,8 @@ func (c *Checker) isHere(g wire.GroupID) bool {
 	return here
 }
 
+func (c *Checker) off() bool { return c.cfg.Interval <= 0 }
+
 func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.cfg.ElectionTimeout }
 
 // Stats returns the counters.
@@ -223,20 +231,26 @@ func (c *Checker) Stats() Stats {
 }
 
 // Diverged returns the groups of which this node keeps the evidence of a diverged replica, sorted. It does not wait for the disk.
-func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().reports) }
+func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
+
+// Spared returns the groups whose replica on this node is outvoted but still in service, sorted. It ends as a dispute does.
+func (c *Checker) Spared() []wire.GroupID { return c.noted(func(n note) bool { return n.Spared }) }
 
 // Disputed returns the groups whose replicas differ without a majority, as far as those on this node know, sorted. A dispute ends with
 // a check that agrees, or when the replica here is the only one left. A node that takes no part in checks knows of none.
-func (c *Checker) Disputed() []wire.GroupID {
-	return slices.DeleteFunc(c.notes.disputed(), func(g wire.GroupID) bool {
+func (c *Checker) Disputed() []wire.GroupID { return c.noted(func(n note) bool { return n.Disputed }) }
+
+func (c *Checker) noted(has func(note) bool) []wire.GroupID {
+	return slices.DeleteFunc(c.notes.groups(has), func(g wire.GroupID) bool {
 		r, _ := c.cfg.Node.Replica(g)
-		return c.cfg.Interval < 0 || len(r.Members.Members()) < 2
+		return c.off() || len(r.Members.Members()) < 2
 	})
 }
 
 // Condemned reports whether the replica of g in the data directory was found to differ. It must then stay out of service.
-func (c *Checker) Condemned(g wire.GroupID) bool {
-	return slices.Contains(c.evidence.listed.Load().marks, g)
+// since is as Node.Since returns it.
+func (c *Checker) Condemned(g wire.GroupID, since wire.Index) bool {
+	return c.evidence.listed.Load().condemns(g, since)
 }
 
 // Renew must be called after a replica of g has been removed with its log, and before the next one is made.

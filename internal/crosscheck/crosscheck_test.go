@@ -40,6 +40,7 @@ type fakeNode struct {
 	// Under world.mu.
 	replicas         map[wire.GroupID]*fakeReplica
 	deleted          wire.GroupID
+	needed           bool // its groups have no majority without it
 	writing, busiest int
 }
 
@@ -71,7 +72,7 @@ func (w *world) locked(f func()) {
 
 func (n *fakeNode) Led() (led []wire.GroupID) {
 	for g := range wire.GroupID(20) {
-		if r, _ := n.Replica(g); r.Leads {
+		if r, _ := n.Replica(g); r.Leader == n.id {
 			led = append(led, g)
 		}
 	}
@@ -82,7 +83,7 @@ func (n *fakeNode) Replica(g wire.GroupID) (r Replica, here bool) {
 	n.locked(func() {
 		if replica := n.replicas[g]; replica != nil {
 			members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-			r, here = Replica{Able: !replica.out, Leads: wire.NodeID(1+g%3) == n.id, Changed: 1, Members: members}, true
+			r, here = Replica{Able: !replica.out, Leader: wire.NodeID(1 + g%3), Changed: 1, Members: members}, true
 		}
 	})
 	return r, here
@@ -119,6 +120,10 @@ func (n *fakeNode) Barrier(context.Context, wire.GroupID) error { return nil }
 func (n *fakeNode) Alarm(context.Context, wire.GroupID) error   { return nil }
 func (n *fakeNode) Condemn(s Sample, why error)                 { s.Quarantine(why) }
 func (n *fakeNode) Busy() bool                                  { return false }
+
+func (n *fakeNode) Since(wire.GroupID) wire.Index { return 5 }
+
+func (n *fakeNode) DecidesWithout(wire.GroupID, []wire.NodeID) bool { return !n.needed }
 
 func (n *fakeNode) out() (groups []wire.GroupID) {
 	n.locked(func() {
@@ -200,7 +205,7 @@ func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
 				return true
 			}
 			w.run(t, 90*time.Second)
-			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.Condemned(1) {
+			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.Condemned(1, 5) {
 				t.Errorf("replaced at step %d, %d rounds: the new replica is out of service or marked", at, rounds)
 			}
 		})
@@ -226,31 +231,110 @@ func TestEvidenceIsBounded(t *testing.T) {
 		n := w.nodes[3]
 		w.run(t, 10*time.Minute)
 		files, _ := filepath.Glob(filepath.Join(n.evidence.dir, "*"+stateSuffix+"*"))
-		if len(n.out()) != groups || len(n.Diverged()) != groups || len(files) != maxStates {
+		if len(n.out()) != maxStates || len(n.Diverged()) != maxStates || len(n.Spared()) != groups-maxStates || len(files) != maxStates {
 			t.Fatalf("out of service: %v, reported: %v, states: %v", n.out(), n.Diverged(), files)
 		}
-		n.deleted = 2
+		gone, renewed := n.Diverged()[0], n.Diverged()[1]
+		n.deleted = gone
 		w.run(t, time.Minute)
-		if files, _ := filepath.Glob(n.evidence.path(2, ".*")); len(files) > 0 || slices.Contains(n.Diverged(), 2) {
-			t.Errorf("a deleted group has left %v", files)
+		if files, _ := filepath.Glob(n.evidence.path(gone, ".*")); len(files) != 2 || n.Condemned(gone, 5) {
+			t.Errorf("a deleted group has left %v, want its state and report", files)
 		}
-		must(t, n.Renew(1))
-		if marks, err := CondemnedIn(n.cfg.Dir); err != nil || len(marks) != groups-2 || n.Condemned(1) {
+		must(t, n.Renew(renewed))
+		if marks, err := CondemnedIn(n.cfg.Dir, n.Since); err != nil || len(marks) != maxStates-2 || n.Condemned(renewed, 5) {
 			t.Errorf("marks: %v, %v", marks, err)
 		}
 	})
 }
 
-func TestDivergedReplicaStopsServingOnAFullDisk(t *testing.T) {
+func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
+	for name, hinder := range map[string]func(n *fakeNode, on bool){
+		"the disk is full": func(n *fakeNode, on bool) {
+			n.evidence.free = func(string) (int64, error) { return map[bool]int64{true: spareBytes, false: 1 << 40}[on], nil }
+		},
+		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, thirdDiffers)
+			n := w.nodes[3]
+			hinder(n, true)
+			w.run(t, 150*time.Second)
+			if len(n.out()) > 0 || n.Condemned(1, 5) || len(n.Spared()) != 1 {
+				t.Fatalf("%s: out of service: %v, spared: %v", name, n.out(), n.Spared())
+			}
+			hinder(n, false)
+			w.run(t, 90*time.Second)
+			if len(n.out()) != 1 || len(n.Spared()) > 0 {
+				t.Errorf("after %s: out of service: %v, spared: %v", name, n.out(), n.Spared())
+			}
+		})
+	}
+}
+
+func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		n := w.nodes[3]
-		n.evidence.free = func(string) (int64, error) { return spareBytes, nil }
 		w.run(t, 90*time.Second)
-		report, err := os.ReadFile(n.evidence.path(1, reportSuffix))
+		must(t, n.Renew(1))
+		must(t, os.Remove(n.evidence.path(1, reportSuffix)))
+		n.replicas[1] = &fakeReplica{state: "ugly"}
+		w.run(t, 10*time.Minute)
+		state, err := os.ReadFile(n.evidence.path(1, stateSuffix))
+		if string(state) != "evil" || len(n.out()) > 0 || !slices.Equal(n.Spared(), []wire.GroupID{1}) || n.Stats().Outvoted != 4 {
+			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v", state, err, n.out(), n.Spared(), n.Stats())
+		}
+		must(t, os.RemoveAll(n.evidence.dir))
+		if w.run(t, 90*time.Second); len(n.out()) != 1 {
+			t.Error("the replica stays although the evidence is gone")
+		}
+	})
+}
+
+// Node 1 goes out of service after its vote in the second round, before node 3 has given its own.
+func TestVoteEndsWithItsReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, thirdDiffers)
+		w.intercept = func(to *fakeNode, q request) bool {
+			if _, doubted := to.doubtOf(1); to.id == 3 && q.Step == stepPoll && doubted {
+				w.locked(func() { w.nodes[1].replicas[1].out = true })
+			}
+			return true
+		}
+		if w.run(t, 90*time.Second); len(w.nodes[1].out()) != 1 || len(w.nodes[3].out()) > 0 {
+			t.Errorf("out of service: %v on node 1, %v on node 3", w.nodes[1].out(), w.nodes[3].out())
+		}
+	})
+}
+
+func TestOnlyTheLeaderIsHeard(t *testing.T) {
+	for from, want := range map[wire.NodeID]int{1: 0, 2: 1, 9: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, func(wire.NodeID) string { return "good" })
+			n := w.nodes[3]
+			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
+			go func() {
+				for _, s := range []step{stepBegin, stepPoll, stepEnd, stepBegin, stepPoll, stepEnd} {
+					_, _ = n.Serve(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
+				}
+			}()
+			if w.run(t, 30*time.Second); len(n.out()) != want {
+				t.Errorf("after two rounds of node %d, out of service: %v", from, n.out())
+			}
+		})
+	}
+}
+
+func TestMarkConcernsOneReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, thirdDiffers)
+		w.run(t, 90*time.Second)
+		restarted, err := Open(w.nodes[3].cfg)
 		must(t, err)
-		if len(n.out()) != 1 || len(n.evidence.listed.Load().states) > 0 || !strings.Contains(string(report), "is not kept") {
-			t.Errorf("out of service: %v, report: %s", n.out(), report)
+		for since, want := range map[wire.Index]bool{5: true, 9: false, wire.MaxNumber: true} {
+			if restarted.Condemned(1, since) != want {
+				t.Errorf("the replica since %d is condemned: %v", since, !want)
+			}
 		}
 	})
 }

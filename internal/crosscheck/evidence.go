@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,7 +21,7 @@ import (
 )
 
 // EvidenceDir is the directory below the data directory that has up to three files for each group whose replica has diverged.
-// A later case of the same group replaces them.
+// Only an operator removes a report or a state, and nothing replaces them.
 const EvidenceDir = "diverged"
 
 // The name of each file is the group's id and one of these.
@@ -29,8 +30,9 @@ const (
 	reportSuffix = ".txt"
 	// stateSuffix marks the bytes whose hash was outvoted.
 	stateSuffix = ".state"
-	// markSuffix marks an empty file which says that the replica in the data directory is still the diverged one. Without it, a
-	// restart would put that replica back into service, from its own file or snapshot.
+	// markSuffix marks a file which says that a replica has diverged. Without it, a restart would put that replica back into service,
+	// from its own file or snapshot. It has the replica's Since in decimal, because a version without checks can make the next replica
+	// and leave the mark. An empty one is an operator's, and means whichever replica is there.
 	markSuffix = ".out"
 )
 
@@ -57,10 +59,32 @@ type evidence struct {
 	marking atomic.Bool
 }
 
-// listing has the groups with each kind of file, sorted, and the names of the files that were never finished.
+// listing is what the directory has.
 type listing struct {
-	reports, states, marks []wire.GroupID
-	unfinished             []string
+	cases      []wire.GroupID          // those with a report or a state, sorted
+	states     int                     // how many of them have a state
+	marks      map[wire.GroupID]string // the text of each mark
+	unfinished []string                // the names of the files that were never finished
+}
+
+// condemns reports whether a mark concerns the replica of g with that Since. Of a replica that is due for deletion the catalog no longer
+// has the index, so any mark does.
+func (l *listing) condemns(g wire.GroupID, since wire.Index) bool {
+	text, marked := l.marks[g]
+	return marked && (text == "" || text == markText(since) || since == wire.MaxNumber)
+}
+
+func markText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
+
+// obstacle says why no state of g can be kept until an operator removes files, or is nil.
+func (l *listing) obstacle(g wire.GroupID) error {
+	switch {
+	case slices.Contains(l.cases, g):
+		return errors.New("the evidence of an earlier case of its group is still here")
+	case l.states >= maxStates:
+		return fmt.Errorf("the node keeps the states of %d other groups", l.states)
+	}
+	return nil
 }
 
 func list(dir string) (*listing, error) {
@@ -68,31 +92,42 @@ func list(dir string) (*listing, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	l := new(listing)
-	kinds := map[string]*[]wire.GroupID{reportSuffix: &l.reports, stateSuffix: &l.states, markSuffix: &l.marks}
+	l := &listing{marks: map[wire.GroupID]string{}}
 	for _, f := range files {
 		number, suffix, _ := strings.Cut(f.Name(), ".")
 		g, err := strconv.ParseUint(number, 10, 64)
-		if kind := kinds["."+suffix]; err == nil && kind != nil {
-			*kind = append(*kind, wire.GroupID(g))
-		} else if err == nil && "."+suffix == stateSuffix+unfinishedSuffix {
+		if err != nil {
+			continue
+		}
+		switch "." + suffix {
+		case stateSuffix:
+			l.states++
+			fallthrough
+		case reportSuffix:
+			l.cases = append(l.cases, wire.GroupID(g))
+		case markSuffix:
+			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
+			if err != nil {
+				text = []byte("unreadable") // which names no replica
+			}
+			l.marks[wire.GroupID(g)] = strings.TrimSpace(string(text))
+		case stateSuffix + unfinishedSuffix:
 			l.unfinished = append(l.unfinished, f.Name())
 		}
 	}
-	for _, kind := range kinds {
-		slices.Sort(*kind)
-	}
+	slices.Sort(l.cases)
+	l.cases = slices.Compact(l.cases)
 	return l, nil
 }
 
 // CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been made
-// anew. Their logs are sound, but their snapshots and machines' files are not.
-func CondemnedIn(dataDir string) ([]wire.GroupID, error) {
+// anew, sorted. Their logs are sound, but their snapshots and machines' files are not. since is Node.Since for that directory.
+func CondemnedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
 		return nil, err
 	}
-	return l.marks, nil
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !l.condemns(g, since(g)) }), nil
 }
 
 // MarkPath returns the path of the file that puts a group among those of CondemnedIn.
@@ -130,37 +165,34 @@ func (e *evidence) makeDir() error {
 	return atomicfile.SyncDir(filepath.Dir(e.dir))
 }
 
-func (e *evidence) remove(g wire.GroupID, suffixes ...string) (err error) {
-	for _, suffix := range suffixes {
-		if failed := os.Remove(e.path(g, suffix)); !errors.Is(failed, fs.ErrNotExist) {
-			err = cmp.Or(err, failed)
-		}
-	}
-	return err
-}
-
-// keep stores the state, the report and the mark of the sampled replica, as far as the disk allows.
-func (e *evidence) keep(g wire.GroupID, sample Sample, own vote, votes []vote, state *stateCopy) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.marking.Store(true)
-	if err := e.makeDir(); err != nil {
+func (e *evidence) removeMark(g wire.GroupID) error {
+	if err := os.Remove(e.path(g, markSuffix)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	kept := "Its state is in " + filepath.Base(e.path(g, stateSuffix))
-	lost := state.commit()
-	if lost != nil {
-		kept, lost = "Its state is not kept: "+lost.Error(), errors.Join(lost, e.remove(g, stateSuffix)) // an earlier one would mislead
+	return nil
+}
+
+// keep stores the state, the report and the mark of the sampled replica, in that order and up to the first failure.
+func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vote, votes []vote, state *stateCopy) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err := cmp.Or(e.look(), e.listed.Load().obstacle(g)); err != nil {
+		return err
 	}
-	report := fmt.Sprintf("At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n%s.\n\n%s\n",
-		time.Now().UTC().Format(time.RFC3339), g, own.Node, kept, strings.Join(describe(votes), "\n"))
+	if err := state.commit(); err != nil {
+		return fmt.Errorf("its state cannot be kept: %w", err)
+	}
+	e.marking.Store(true)
+	report := fmt.Sprintf("At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n"+
+		"Its state is in %s.\n\n%s\n",
+		time.Now().UTC().Format(time.RFC3339), g, own.Node, filepath.Base(state.path), strings.Join(describe(votes), "\n"))
 	err := atomicfile.Write(e.path(g, reportSuffix), []byte(report))
-	if sample.InService() {
-		err = errors.Join(err, atomicfile.Write(e.path(g, markSuffix), nil))
+	if err == nil && sample.InService() {
+		err = atomicfile.Write(e.path(g, markSuffix), []byte(markText(since)+"\n"))
 	}
 	unlisted := e.look()
 	e.marking.Store(unlisted != nil)
-	return errors.Join(lost, err, unlisted)
+	return errors.Join(err, unlisted)
 }
 
 // describe returns a line for each vote.
@@ -173,12 +205,12 @@ func describe(votes []vote) (lines []string) {
 
 // unmark durably removes the mark of g, if there is one.
 func (e *evidence) unmark(g wire.GroupID) error {
-	if !e.marking.Load() && !slices.Contains(e.listed.Load().marks, g) {
+	if _, marked := e.listed.Load().marks[g]; !marked && !e.marking.Load() {
 		return nil
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err := e.remove(g, markSuffix); err != nil {
+	if err := e.removeMark(g); err != nil {
 		return err
 	}
 	if err := atomicfile.SyncDir(e.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -187,18 +219,17 @@ func (e *evidence) unmark(g wire.GroupID) error {
 	return e.look()
 }
 
-// tidy removes the files of deleted groups, whose data must not outlast them, and notices what an operator has removed.
+// tidy removes the marks of deleted groups, and notices what an operator has removed.
 func (e *evidence) tidy(deleted func(wire.GroupID) bool) (err error) {
 	l := e.listed.Load()
-	groups := slices.Concat(l.reports, l.states, l.marks)
-	if len(groups) == 0 {
+	if len(l.cases)+len(l.marks) == 0 {
 		return nil
 	}
-	groups = slices.DeleteFunc(groups, func(g wire.GroupID) bool { return !deleted(g) })
+	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !deleted(g) })
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, g := range groups {
-		err = cmp.Or(err, e.remove(g, stateSuffix, reportSuffix, markSuffix))
+		err = cmp.Or(err, e.removeMark(g))
 	}
 	return cmp.Or(err, e.look())
 }
@@ -218,11 +249,7 @@ type stateCopy struct {
 
 // newCopy does not touch the disk.
 func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
-	c := &stateCopy{evidence: e, path: e.path(g, stateSuffix)}
-	if states := e.listed.Load().states; len(states) >= maxStates && !slices.Contains(states, g) {
-		c.err = fmt.Errorf("the node keeps %d others", len(states))
-	}
-	return c
+	return &stateCopy{evidence: e, path: e.path(g, stateSuffix), err: e.listed.Load().obstacle(g)}
 }
 
 func (c *stateCopy) write(p []byte) {

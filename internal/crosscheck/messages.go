@@ -67,20 +67,27 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// Serve answers a request of the node from, which leads the group or did so a moment ago.
+// Serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only call off its own round.
 func (c *Checker) Serve(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
 	var q request
 	if err := codec.Unmarshal(encoded, &q, protocol); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	var r reply
-	switch s := c.current.Load(); {
-	case c.cfg.Interval < 0:
+	replica, here := c.cfg.Node.Replica(q.Group)
+	s := c.current.Load()
+	inRound := s != nil && s.leader == from && s.group == q.Group && s.round == q.Round
+	switch {
+	case c.off():
+	case !here || replica.Leader != from:
+		if inRound {
+			s.end(nil)
+		}
 	case q.Step == stepAsk:
 		r.Standing = c.standingOf(q.Group)
 	case q.Step == stepBegin:
 		r.Standing = c.begin(ctx, from, &q)
-	case s == nil || s.leader != from || s.group != q.Group || s.round != q.Round: // a late request
+	case !inRound: // a late request
 	case q.Step == stepPoll:
 		r = s.poll(ctx, c.cfg.ElectionTimeout)
 	case q.Step == stepEnd:

@@ -22,11 +22,13 @@ const (
 	notesFormat = 1
 )
 
-// note is the last check of a replica that has come to a result.
+// note is the last check of a replica that has come to a result, or that was tried in vain.
 type note struct {
 	Group    wire.GroupID
 	Index    wire.Index
 	Disputed bool
+	// Spared says that the replica was outvoted twice, but could not safely be discarded.
+	Spared bool
 }
 
 type notesRecord struct {
@@ -79,6 +81,16 @@ func (n *notes) set(one note) {
 	n.byGroup[one.Group], n.dirty = one, true
 }
 
+// attempt notes a check at index that has had no result. What an earlier one has found stays.
+func (n *notes) attempt(g wire.GroupID, index wire.Index) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if one := n.byGroup[g]; index > one.Index {
+		one.Group, one.Index = g, index
+		n.byGroup[g], n.dirty = one, true
+	}
+}
+
 func (n *notes) forget(g wire.GroupID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -88,11 +100,11 @@ func (n *notes) forget(g wire.GroupID) {
 	}
 }
 
-func (n *notes) disputed() (groups []wire.GroupID) {
+func (n *notes) groups(has func(note) bool) (groups []wire.GroupID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for g, one := range n.byGroup {
-		if one.Disputed {
+		if has(one) {
 			groups = append(groups, g)
 		}
 	}

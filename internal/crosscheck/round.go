@@ -30,7 +30,7 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 func (c *Checker) lead(ctx context.Context, g wire.GroupID) []verdict {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
-		if !replica.Leads || !replica.Able {
+		if replica.Leader != c.cfg.Self || !replica.Able {
 			return nil
 		}
 		r := &round{Checker: c, members: replica.Members, request: request{Group: g, Round: rand.Uint64(), After: replica.Applied}}
@@ -113,29 +113,32 @@ func (r *round) barrier(ctx context.Context) error {
 }
 
 // collect polls the parties until each has voted, dropped out or stood still for too long. Those that have voted are polled too,
-// so that they keep waiting for the end.
+// so that they keep waiting for the end. The votes are those of a last turn that waits for nobody, so that none is of a replica which
+// has gone out of service while another was hashed.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64
 		at    time.Time
 	}
 	began, last := time.Now(), map[wire.NodeID]progress{}
-	moved := began
+	moved, voted := began, map[wire.NodeID]bool{}
 	for waits := true; waits && ctx.Err() == nil; {
 		votes, waits = nil, false
 		r.parties = slices.DeleteFunc(r.parties, func(id wire.NodeID) bool {
 			answer := r.send(ctx, id, stepPoll)
-			if p, known := last[id]; !known || p.bytes != answer.Bytes {
+			if p, known := last[id]; answer.Standing != unable && (!known || p.bytes != answer.Bytes) {
 				moved = time.Now()
 				last[id] = progress{answer.Bytes, moved}
 			}
 			switch {
 			case answer.Standing == hashed && answer.Vote.Node == id:
 				votes = append(votes, answer.Vote)
+				waits, voted[id] = waits || !voted[id], true
 			case answer.Standing == working && time.Since(last[id].at) < r.elections(patienceElections):
 				waits = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
+				waits = true
 				return true
 			}
 			return false

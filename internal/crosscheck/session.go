@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,7 @@ type session struct {
 	voted   chan struct{} // closed once own is set
 	over    chan struct{} // closed once the session takes no further part
 	own     vote
+	sample  Sample // set before waiting is closed
 }
 
 // doubt is a verdict against a replica that has yet to be confirmed.
@@ -45,6 +47,7 @@ type doubt struct {
 }
 
 // standingOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
+// A spared replica is due as soon as the evidence no longer stands in the way of its repair.
 func (c *Checker) standingOf(g wire.GroupID) standing {
 	r, _ := c.cfg.Node.Replica(g)
 	n := c.notes.of(g)
@@ -53,6 +56,8 @@ func (c *Checker) standingOf(g wire.GroupID) standing {
 	case !r.Able:
 		return unable
 	case doubted || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
+		return due
+	case n.Spared && c.evidence.listed.Load().obstacle(g) == nil:
 		return due
 	}
 	return checked
@@ -75,6 +80,8 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) sta
 	case c.slot <- struct{}{}:
 	case <-ctx.Done():
 		if wasOver && c.current.Load() == holder { // its machine or the disk hangs, and the others must not wait for that
+			r, _ := c.cfg.Node.Replica(q.Group)
+			c.notes.attempt(q.Group, r.Applied)
 			return unable
 		}
 		return busy
@@ -108,7 +115,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// poll answers stepPoll. It waits up to wait for the vote.
+// poll answers stepPoll. It waits up to wait for the vote. A replica that has gone out of service has none.
 func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	bell.Ring(s.polled)
 	ctx, cancel := context.WithTimeout(ctx, wait)
@@ -119,7 +126,7 @@ func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	case <-ctx.Done():
 	}
 	switch {
-	case isClosed(s.over):
+	case isClosed(s.over), isClosed(s.voted) && !s.sample.InService():
 		return reply{Standing: unable}
 	case isClosed(s.voted):
 		return reply{Standing: hashed, Bytes: s.bytes.Load(), Vote: s.own}
@@ -149,6 +156,7 @@ func (c *Checker) attend(life context.Context, s *session) {
 		close(s.over)
 		return
 	}
+	s.sample = sample
 	close(s.waiting)
 	votes := c.await(ctx, s, sample, w)
 	close(s.over)
@@ -179,6 +187,7 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 			if err != nil {
 				if ctx.Err() == nil {
 					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time", "group", s.group, "error", err)
+					c.noteAttempt(s, index)
 				}
 				return nil
 			}
@@ -196,6 +205,13 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 	}
 }
 
+// noteAttempt keeps a replica that could not be compared from being due until it changes again.
+func (c *Checker) noteAttempt(s *session, index wire.Index) {
+	if s.sample.InService() {
+		c.notes.attempt(s.group, index)
+	}
+}
+
 // conclude judges the sampled replica, and acts if its previous round had the same verdict.
 func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *stateCopy) {
 	r, _ := c.cfg.Node.Replica(s.group)
@@ -205,6 +221,9 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	}
 	c.verdicts[v].Add(1)
 	if v == inconclusive {
+		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) { // a missed entry is worth another round
+			c.noteAttempt(s, s.own.Index)
+		}
 		return
 	}
 	earlier, doubted := c.doubtOf(s.group)
@@ -230,11 +249,27 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 // ErrDiverged says why a replica is out of service that a majority has outvoted.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
-// condemn keeps the evidence, and takes the replica out of service even if the disk takes none of it.
+// condemn takes the replica out of service if the group can spare it and its state is kept. The majority may be the wrong ones, and
+// this state the only sound one. Otherwise the replica stays, and is reported.
 func (c *Checker) condemn(s *session, sample Sample, votes []vote, state *stateCopy) {
-	if err := c.evidence.keep(s.group, sample, s.own, votes, state); err != nil {
-		c.cfg.Log.Error("the evidence of a diverged replica is not kept in full", "group", s.group, "error", err)
+	var others []wire.NodeID
+	for _, v := range votes {
+		others = append(others, v.Node)
 	}
+	err := errors.New("its group would have no majority without it")
+	if c.cfg.Node.DecidesWithout(s.group, others) {
+		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
+	}
+	if err != nil {
+		c.mu.Lock()
+		delete(c.doubts, s.group)
+		c.mu.Unlock()
+		c.notes.set(note{Group: s.group, Index: s.own.Index, Spared: true})
+		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
+			"hashes", describe(votes), "next", `see docs/recovery.md, "Replicas that differ"`)
+		return
+	}
+	c.notes.forget(s.group) // it is no longer spared
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
 	c.cfg.Node.Condemn(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))

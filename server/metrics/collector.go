@@ -124,6 +124,7 @@ func (r *reading) checks(gauge, count sendFunc) {
 	}
 	count("check_bytes_total", "Bytes of state hashed for such comparisons.", float64(s.Bytes))
 	gauge("diverged_replicas", "Replicas here that have differed from a majority, until their evidence is removed.", float64(len(r.health.Diverged)))
+	gauge("outvoted_replicas", "Replicas here that differ from a majority and still serve.", float64(len(r.health.Spared)))
 	gauge("disputed_groups", "Groups with a replica here whose replicas differ without a majority.", float64(len(r.health.Disputed)))
 }
 

@@ -68,7 +68,7 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 		"flotilla_transport_frames_total,direction=out,lane=control": 0, "flotilla_transport_frames_total,direction=in,lane=append": 0,
 		"flotilla_commit_seconds": 10, "flotilla_log_sync_seconds": 10, "flotilla_disk_used_bytes,kind=log": 1, "flotilla_disk_used_bytes,kind=catalog": 1,
 		"flotilla_disk_used_bytes,kind=snapshots": 0, "flotilla_disk_used_bytes,kind=keyspaces": 0, "flotilla_leaderless_groups": 0, "flotilla_short_groups": 0,
-		"flotilla_checks_total,outcome=outvoted": 0, "flotilla_diverged_replicas": 0, "flotilla_disputed_groups": 0,
+		"flotilla_checks_total,outcome=outvoted": 0, "flotilla_diverged_replicas": 0, "flotilla_disputed_groups": 0, "flotilla_outvoted_replicas": 0,
 		"flotilla_errors_total,kind=overloaded": 0, "flotilla_transport_closed_total,reason=silence": 0,
 		"flotilla_quarantined_groups": 0, "flotilla_pending_groups": 0, "flotilla_certificate_expiry_seconds": float64(time.Now().Unix()),
 	} {

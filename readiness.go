@@ -3,6 +3,7 @@ package flotilla
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -107,13 +108,13 @@ func (h *Host) whyUnready() string {
 	case health.Disk != nil:
 		return health.Disk.Error()
 	case len(health.Awaited) > 0:
-		why := fmt.Sprintf("the first start waits for nodes %v, which need the same list and authority (%s)", health.Awaited, correctFirstStart)
+		why := []string{fmt.Sprintf("the first start waits for nodes %v, which need the same list and authority (%s)", health.Awaited, correctFirstStart)}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {
-				why += fmt.Sprintf("; node %d: %v", p.ID, p.LastError)
+				why = append(why, fmt.Sprintf("node %d: %v", p.ID, p.LastError))
 			}
 		}
-		return why
+		return strings.Join(why, "; ")
 	case len(health.Rebuilding) > 0:
 		return fmt.Sprintf("its replicas of %d groups do not vote yet", len(health.Rebuilding))
 	}

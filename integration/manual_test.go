@@ -141,13 +141,13 @@ func (r *reader) await(what, want string, output func() string) {
 
 // shows reports whether out has the lines of want, in order.
 func shows(out, want string) bool {
-	pattern := "(?m)"
+	var lines []string
 	for line := range strings.Lines(want) {
 		line = regexp.QuoteMeta(strings.Join(strings.Fields(line), " "))
 		line = regexp.MustCompile(`:\d{4}\b`).ReplaceAllLiteralString(line, `:\d+`)
-		pattern += "^ *" + strings.NewReplacer(`\.\.\.`, ".*", " ", " +").Replace(line) + " *$(?s:.*)"
+		lines = append(lines, "^ *"+strings.NewReplacer(`\.\.\.`, ".*", " ", " +").Replace(line)+" *$")
 	}
-	return regexp.MustCompile(pattern).MatchString(out)
+	return regexp.MustCompile("(?m)" + strings.Join(lines, "(?s:.*)")).MatchString(out)
 }
 
 // run runs a command to its end.

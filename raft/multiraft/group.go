@@ -66,6 +66,10 @@ type group struct {
 	lastProgress uint64     // the applied index plus the machine's progress counter, as of the last tick
 	snaps        snapshots  // anyone may read snaps.machine, which never changes
 
+	// fault says why the replica is out of service, closed or removed, and is nil while it serves. Any goroutine may set it. Every
+	// request reads it, so it must not share a cache line with bytes, which every request writes.
+	fault atomic.Pointer[wire.Error]
+
 	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
 	view        atomic.Pointer[view]        // replaced through publish
 	ailing      atomic.Pointer[ailingPeers] // nil before the first peer was ailing
@@ -82,10 +86,9 @@ type group struct {
 	noSpace atomic.Bool   // the machine has refused a batch for lack of space, and run.held has it
 
 	// Written by any goroutine.
-	overheard atomic.Uint32              // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
-	fault     atomic.Pointer[wire.Error] // why the replica is out of service, closed or removed; nil while it serves
-	bytes     atomic.Int64               // reserved by waiting requests, within Config.GroupBytes
-	nextAbort atomic.Int64               // the tick from which RequestPanicked is emitted again
+	overheard atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	bytes     atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
+	nextAbort atomic.Int64  // the tick from which RequestPanicked is emitted again
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	run applyState

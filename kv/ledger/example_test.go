@@ -49,11 +49,7 @@ func run(dir string, do func(context.Context, *flotilla.Group)) {
 		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", NewMachine: book.Machine, Vet: ledger.Vet,
 	})
 	must(err)
-	select {
-	case <-host.Ready():
-	case <-host.Failed():
-		panic(host.Err())
-	}
+	must(host.WaitReady(ctx))
 	do(ctx, host.Group(1))
 	must(host.Close(ctx))
 	must(book.Close())

@@ -50,11 +50,7 @@ func Example() {
 	node.Start(host)
 	server, err := etcd.Serve(listener, node, etcd.Config{Plain: true})
 	must(err)
-	select {
-	case <-host.Ready():
-	case <-host.Failed():
-		panic(host.Err())
-	}
+	must(host.WaitReady(ctx))
 	_, err = host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
 	must(err)
 

@@ -69,7 +69,7 @@ type Config struct {
 	TLSDir string
 	// CADir replaces both: it is a directory with the cluster's authority and its key, from which the node issues and renews its
 	// own certificate. If it does not exist when a cluster is founded, it is made. Nodes on one machine can share it; for others,
-	// copy it before their first start. Whoever can read it can do anything in the cluster.
+	// copy it before their first start. Read access to it gives all rights in the cluster.
 	CADir string
 
 	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader is replaced.

@@ -230,7 +230,7 @@ func (c *Checker) Stats() Stats {
 	}
 }
 
-// Diverged returns the groups of which this node keeps the evidence of a diverged replica, sorted. It does not wait for the disk.
+// Diverged returns the groups whose replica here has diverged and whose evidence is still kept, sorted. It reads no file.
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
 // Spared returns the groups whose replica on this node is outvoted but still in service, sorted. It ends as a dispute does.

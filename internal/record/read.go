@@ -64,8 +64,8 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 	return s.required
 }
 
-// checkFields is check for a struct of which r has n fields. An optional field that should have been left out is refused, so that
-// a value has one encoding, and checksums of it agree.
+// checkFields checks the next n elements of r as the fields of a struct. It refuses an optional field that should have been left
+// out, so that a value has one encoding, and checksums of it agree.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	if n < s.required || n > len(s.fields) {
 		r.Fail(s.name, wire.ErrInvalid)

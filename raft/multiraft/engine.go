@@ -45,7 +45,7 @@ type Engine struct {
 	awake     sync.Map // set of *group: those that do not sleep
 	spaceless sync.Map // set of *group: those whose machine has no space
 	claimed   sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
-	feeds     sync.Map // set of *Feed: who is told when the status of a replica changes
+	feeds     sync.Map // set of *Feed; each is told when the status of a replica changes
 
 	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
 

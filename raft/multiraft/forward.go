@@ -282,8 +282,8 @@ func typed(id wire.GroupID, err error, code wire.Code) *wire.Error {
 // typed returns a core's refusal as a *wire.Error of g.
 func (g *group) typed(err error) *wire.Error { return typed(g.id, err, wire.CodeInternal) }
 
-// forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it: whoever has
-// its outcome calls done.
+// forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it. The
+// goroutine that learns its outcome calls done.
 type forwardedProposal struct {
 	mu   sync.Mutex // orders its start, its answer and its caller's leaving
 	r    request

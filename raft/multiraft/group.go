@@ -20,8 +20,8 @@ import (
 //
 //   - A committed entry goes from the core to the apply pool to the machine, in order and once. So kept <= applied <= commit,
 //     and none of the three falls.
-//   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with the apply pool. Whoever holds it
-//     releases the bytes that it has reserved and answers it, at most once.
+//   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with the apply pool. Its holder
+//     releases the bytes that the request has reserved, and answers it at most once.
 //   - fault is set once and never cleared. The worker then sets core to nil and fails the requests that it holds (evict), and the
 //     appliers refuse theirs. RestartGroup does not revive a group; it makes a new one.
 //

@@ -224,7 +224,7 @@ func insist(ctx context.Context, timeout time.Duration, try func(context.Context
 	}
 }
 
-// request makes one request and reports it as a sample, of which s holds what is known beforehand.
+// request makes one request and reports it as a sample. s has the fields that are known before the request.
 // The request is not cut short when the clients are to stop, because its outcome would be unknown.
 func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (judge.Outcome, error) {
 	ctx, cancel := context.WithTimeout(l.life, timeout)

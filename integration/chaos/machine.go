@@ -62,10 +62,6 @@ func (r *run) failDisk(ctx context.Context, x *strike) error {
 	n, i := x.nodes[0], x.rand.IntN(4)
 	calls := []disk.Calls{disk.Syncs, disk.Writes, disk.Reads, disk.Reads | disk.Writes | disk.Syncs}[i]
 	r.exits.excuse(n, x, restart, exitUnhealthy)
-	if calls&disk.Reads != 0 { // the node takes a log that it cannot read for damaged, and may give up its directory
-		r.exits.noteDamage(n)
-		x.healed = append(x.healed, r.load.DiskInDoubt(n.ID))
-	}
 	before := n.Disk.Stats()
 	defer n.Disk.Heal()
 	if err := n.Disk.Fail(calls); err != nil {

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -74,12 +76,19 @@ func (a *active) close() error { return errors.Join(a.db.Close(), a.pages.Close(
 // checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would panic with its locks held, and
 // every later call would hang. One page is enough, because a transaction may be writing the other.
 func (a *active) checkMeta() (err error) {
+	var failed error
 	for page := range int64(2) {
 		if _, err = boltfile.ReadMeta(a.pages, page*boltfile.PageSize); err == nil {
 			return nil
 		}
+		if !errors.Is(err, boltfile.ErrBadMeta) && !errors.Is(err, io.EOF) {
+			failed = err
+		}
 	}
-	return fmt.Errorf("read meta pages: %w", err)
+	if failed != nil {
+		return fmt.Errorf("read meta pages: %w", failed)
+	}
+	return &CorruptionError{File: a.path, Key: "meta", Detail: fmt.Sprintf("both meta pages are invalid: %v", err)}
 }
 
 // journalFile is the file under a journal.Writer.
@@ -247,18 +256,43 @@ func (a *active) withBlobs(least uint64, use func(get func(seq uint64) ([]byte, 
 	})
 }
 
-// view runs look in a read transaction. Any error, panic or memory fault becomes a *CorruptionError.
+// view runs look in a read transaction. A read that the disk fails is an I/O error, which may pass. Any other error, panic or
+// memory fault becomes a *CorruptionError, for which the caller gives up data.
 func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
+	var mapped uintptr
 	defer onPanic(func(v any) {
-		err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
+		if err = a.failedRead(v, mapped); err == nil {
+			err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
+		}
 	})()
-	if err = a.checkMeta(); err == nil {
-		err = a.db.View(look)
+	if err := a.checkMeta(); err != nil {
+		return err
 	}
+	err = a.db.View(func(tx *bolt.Tx) error {
+		mapped = a.db.Info().Data // it stays there while a transaction is open
+		return look(tx)
+	})
 	if _, typed := errors.AsType[*CorruptionError](err); err != nil && !typed {
 		err = &CorruptionError{File: a.path, Key: key, Detail: err.Error()}
 	}
 	return err
+}
+
+// failedRead returns an I/O error if the panic v is a memory fault within the file, which bbolt has at the address mapped. That
+// is how the kernel reports a failed read of a mapping. A damaged pointer or a file that was cut faults beyond the file's end.
+func (a *active) failedRead(v any, mapped uintptr) error {
+	fault, ok := v.(interface{ Addr() uintptr })
+	if !ok || mapped == 0 || fault.Addr() < mapped {
+		return nil
+	}
+	info, err := a.pages.Stat()
+	if err != nil {
+		return err
+	}
+	if at := uint64(fault.Addr() - mapped); at < uint64(info.Size()) {
+		return fmt.Errorf("read byte %d of %s: %w", at, a.path, syscall.EIO)
+	}
+	return nil
 }
 
 // putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.

@@ -232,3 +232,11 @@ func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 	}
 	return pg.Start(), int64(p.LastTx()%2) * boltfile.PageSize
 }
+
+// SwapMetaFile has the meta pages of the active file checked through f, until restore is called.
+func (s *Store) SwapMetaFile(f *os.File) (restore func()) {
+	a := s.writer.edition.source.active
+	was := a.pages
+	a.pages = f
+	return func() { a.pages = was }
+}

@@ -145,9 +145,12 @@ func (f *frozen) replay(r *replay, i int) error {
 // active replays an edition through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
 func (f *frozen) active(r *replay, ed *edition, a *active, base, end uint64) error {
 	records := stateValues{}
-	_ = r.absorb(a.view("s", func(tx *bolt.Tx) error {
+	err := r.absorb(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
+	if err != nil {
+		return err
+	}
 	m, err := r.begin(ed, records)
 	if m == nil || err != nil {
 		return err
@@ -159,6 +162,9 @@ func (f *frozen) active(r *replay, ed *edition, a *active, base, end uint64) err
 			blob = slices.Clone(b)
 			return err
 		})
+		if _, damage := errors.AsType[*CorruptionError](err); err != nil && !damage {
+			return err
+		}
 		if len(blob) == 0 || err != nil {
 			continue // the next r.blob or r.end reports the gap
 		}

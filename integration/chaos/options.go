@@ -29,7 +29,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --seed N           decides the schedule (default: a random one, which is printed)
   --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
   --from VERSION     where the fault upgrade begins: 0.1 or 0.2 (default: the seed chooses)
-  --alone            one fault at a time, so that each gap in service has one cause
+  --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
   --plant NAME       build flotilla with a fault, which the run must then find: %s
@@ -50,7 +50,7 @@ var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
 
 // plants has the rows of internal/mutant that --plant takes.
 var plants = map[string]mutant.Name{
-	"no-fsync": "journal-unsynced", "read-without-quorum": "read-without-quorum", "watch-drops-event": "keyspace-watch-drops-event",
+	"no-fsync": "journal-unsynced", "read-without-quorum": "read-asks-nobody", "watch-drops-event": "keyspace-watch-drops-event",
 }
 
 // options are the flags, with every default filled in.

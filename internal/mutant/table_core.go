@@ -228,6 +228,15 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "read-asks-nobody", Breaks: "a leader confirms a read without asking its followers",
+		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/read.go",
+			"c.sendHeartbeats()",
+			"c.sendHeartbeats(); if FAULT { for _, r := range c.reads.started { c.answer(r, r.index, nil) }; c.reads.started = nil }",
+		}},
+	},
+	{
 		Name: "read-before-own-commit", Breaks: "begins reads before its first commit",
 		Killer: "raft TestTranscripts/read_before_own_commit", Also: ByComparison,
 		Edits: []Edit{{

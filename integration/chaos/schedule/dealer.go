@@ -48,7 +48,7 @@ func (d *dealer) step() (Step, bool) {
 			i++
 		}
 	}
-	s.AtLeader = s.AtLeader || s.Faults[0].Kind == PauseCut
+	s.AtLeader = s.AtLeader || d.Alone || s.Faults[0].Kind == PauseCut
 	// A crash point is reached only under load.
 	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
 	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
@@ -70,7 +70,11 @@ func (d *dealer) upgrade(s Step) Step {
 
 func (d *dealer) shuffle() {
 	for _, k := range d.Kinds {
-		d.deck = append(d.deck, slices.Repeat([]Kind{k}, k.traits().cards)...)
+		cards := k.traits().cards
+		if d.Alone { // a table of gaps needs as many of one kind as of another
+			cards = min(cards, 1)
+		}
+		d.deck = append(d.deck, slices.Repeat([]Kind{k}, cards)...)
 	}
 	d.rand.Shuffle(len(d.deck), func(i, j int) { d.deck[i], d.deck[j] = d.deck[j], d.deck[i] })
 }

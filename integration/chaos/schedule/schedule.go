@@ -24,7 +24,8 @@ type Config struct {
 	Nodes       int
 	Replication int
 	Kinds       []Kind
-	// Alone gives each fault a step of its own, so that a gap in service has one cause.
+	// Alone gives each fault a step of its own, so that a gap in service has one cause. All kinds are then equally frequent, and all
+	// aim at a leader.
 	Alone bool
 	// Spare keeps the last rank from all that ends a process, so that one process lives long enough to show a leak.
 	Spare bool

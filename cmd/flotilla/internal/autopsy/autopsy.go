@@ -1,5 +1,5 @@
-// Package autopsy verifies the data directory of a stopped node: the catalog, the log, and complete or partial snapshots. It
-// never writes.
+// Package autopsy verifies the data directory of a stopped node: the catalog, the record of starts, the log, the files of
+// keyspaces, and complete or partial snapshots. It never writes.
 //
 // Damage is reported as a Finding. An error means that something could not be checked; for a running node it is catalog.ErrInUse.
 //
@@ -9,11 +9,14 @@ package autopsy
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/starts"
 	"flotilla/mvcc"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -22,7 +25,7 @@ import (
 
 // Finding is one piece of damage.
 type Finding struct {
-	// Part is "catalog", "log", "keyspaces" or "snapshots".
+	// Part is "catalog", "starts", "log", "keyspaces" or "snapshots".
 	Part string `json:"part"`
 	// Group is the affected group, or nil if the finding is about a file.
 	Group *wire.GroupID `json:"group,omitempty"`
@@ -47,6 +50,9 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	default:
 		cluster = view.Identity.ClusterID
 	}
+	if err := verifyStarts(filepath.Join(dir, starts.FileName), report); err != nil {
+		return err
+	}
 	err = logstore.Verify(filepath.Join(dir, "log"), func(f logstore.Finding) {
 		out := Finding{Part: "log", Harmless: f.Harmless, Message: f.String()}
 		if f.Group != logstore.NoGroup {
@@ -63,6 +69,22 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	return snapshotstream.VerifyDir(dir, func(f snapshotstream.Finding) {
 		report(Finding{Part: "snapshots", Group: &f.Group, Harmless: f.Harmless, Message: f.String()})
 	})
+}
+
+// verifyStarts accepts a missing file, because version 0.1 writes none. A damaged one is not harmless: the node takes its directory for
+// an older copy then, and gives it up.
+func verifyStarts(path string, report func(Finding)) error {
+	b, err := os.ReadFile(path)
+	if err == nil {
+		_, err = starts.Decode(b)
+	}
+	switch {
+	case errors.Is(err, starts.ErrDamaged):
+		report(Finding{Part: "starts", Message: fmt.Sprintf("%s: %v", path, err)})
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	return nil
 }
 
 func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) error {

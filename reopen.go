@@ -17,7 +17,8 @@ import (
 // what it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose
 // state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers.
 //
-// The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error.
+// The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error. If the
+// disk fails a read of the log later, a machine without Close is replaced as after ErrReopen, and one with Close as after ErrDamaged.
 var ErrReopen = multiraft.ErrReopen
 
 const (

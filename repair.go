@@ -33,7 +33,7 @@ func damaged(err error) bool {
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
 	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
-		errors.Is(err, ErrDamaged) || multiraft.Outvoted(err)
+		errors.Is(err, ErrDamaged) || errors.Is(err, multiraft.ErrLogUnread) || multiraft.Outvoted(err)
 }
 
 // KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node looks for it in

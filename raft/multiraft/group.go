@@ -140,6 +140,8 @@ func (g *group) ailingPeers() ailingPeers {
 type logReader struct {
 	store LogStore
 	id    wire.GroupID
+	// unread is added to the error of a read that has met an Obstacle. It decides what becomes of the replica.
+	unread error
 }
 
 func (l logReader) Bounds() (first, last wire.Index) { return l.store.Bounds(l.id) }
@@ -147,7 +149,11 @@ func (l logReader) Bounds() (first, last wire.Index) { return l.store.Bounds(l.i
 func (l logReader) Term(i wire.Index) (wire.Term, error) { return l.store.Term(l.id, i) }
 
 func (l logReader) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
-	return l.store.Entries(l.id, dst, lo, hi, maxBytes)
+	entries, err := l.store.Entries(l.id, dst, lo, hi, maxBytes)
+	if err != nil && Obstacle(err) {
+		err = fmt.Errorf("%w: %w", l.unread, err)
+	}
+	return entries, err
 }
 
 // newGroup restores a group from what the store holds of it.
@@ -191,7 +197,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil {
 		g.core, err = raft.New(raft.Config{
 			Group: cfg.ID, Self: e.cfg.Self, ElectionTicks: e.cfg.electionTicks(), HeartbeatTicks: 1, Seed: seed,
-			Log: logReader{store: e.cfg.Log, id: cfg.ID}, HardState: state.HardState,
+			Log: logReader{store: e.cfg.Log, id: cfg.ID, unread: afterFailedRead(cfg.Machine)}, HardState: state.HardState,
 			Membership: state.Membership, Since: cfg.Since, Applied: cfg.Applied,
 		})
 	}

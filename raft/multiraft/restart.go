@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"syscall"
 
 	"flotilla/internal/diskspace"
@@ -13,6 +14,21 @@ import (
 
 // ErrReopen, among the causes of a quarantine, says that a new machine may work where this one has failed.
 var ErrReopen = errors.New("the state machine is to be opened again")
+
+// ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and that the replica cannot simply start
+// again with a new machine.
+var ErrLogUnread = errors.New("the disk failed a read of the log")
+
+// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a read. That error may pass, so the
+// replica starts again. But the earlier machine is not closed then, and one that has a Close may hold what its successor needs.
+// A FileMachine expects to be replaced in this way.
+func afterFailedRead(m StateMachine) error {
+	_, holds := m.(io.Closer)
+	if _, expects := m.(FileMachine); holds && !expects {
+		return ErrLogUnread
+	}
+	return ErrReopen
+}
 
 // startError is why a replica could not be brought up from its machine, snapshots and log.
 type startError struct {

@@ -151,7 +151,7 @@ func (h *Host) Serving() bool {
 // hasServed reports whether the node has begun to serve since Open.
 func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
-// Failed is closed when the node cannot go on: its log has halted after a failed commit, or the cluster
+// Failed is closed when the node cannot go on: its log or catalog has halted after a failed commit, or the cluster
 // refuses its data directory. Err says which, and is nil before.
 func (h *Host) Failed() <-chan struct{} { return h.health.Done() }
 

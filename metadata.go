@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -25,7 +26,7 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	before := m.host.catalog.View()
 	results, err := m.host.catalog.Apply(batch[len(batch)-1].Index, cmds)
 	if err != nil {
-		return nil, err
+		return nil, m.failIfFenced(err)
 	}
 	m.moved(before)
 	return results, nil
@@ -47,10 +48,19 @@ func (f frozenMetadata) Close() error { return nil }
 func (m *metadata) Restore(at Index, state io.Reader) error {
 	before := m.host.catalog.View()
 	if err := m.host.catalog.Restore(at, state); err != nil {
-		return err
+		return m.failIfFenced(err)
 	}
 	m.moved(before)
 	return nil
+}
+
+// failIfFenced fails the node if err says that the catalog has halted, and returns err. Only a restart opens the catalog again, and until
+// then the node would learn of no change to the cluster.
+func (m *metadata) failIfFenced(err error) error {
+	if errors.Is(err, catalog.ErrFenced) {
+		m.host.fail(err)
+	}
+	return err
 }
 
 // moved updates the fence, the transport, the steward and listeners after the catalog has changed.

@@ -179,5 +179,7 @@ func checkLength(f *os.File) error {
 	if needed > maxFileBytes/pageSize || info.Size() < needed*pageSize {
 		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, its meta pages speak of %d pages of %d", info.Size(), needed, pageSize)}
 	}
-	return nil
+	// bbolt reads through a mapping, where a read that the disk fails would look like a damaged page.
+	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))
+	return err
 }

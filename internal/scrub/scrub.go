@@ -1,7 +1,7 @@
 // Package scrub periodically rereads a node's log, snapshots and keyspace files, to find damage before the data is needed.
 //
-// A pass is slow and yields to commits. Every finding is a checksum mismatch, so the damage is certain. The caller takes the
-// affected replicas out of service.
+// A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count as damage, and a read that
+// fails ends the pass. The caller takes the affected replicas out of service.
 //
 //	s := scrub.New(scrub.Config{Interval: time.Hour, Log: store, Snapshots: snapshots, Damaged: quarantine, Remake: remake})
 //	s.Run(ctx)

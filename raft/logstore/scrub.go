@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -45,6 +46,9 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		out.Bytes += int64(n)
 		return pace(ctx, n)
 	})
+	if errors.Is(err, syscall.EIO) { // it may be a bad sector, and a commit that touches one halts the store
+		s.renew()
+	}
 	if err != nil {
 		return out, err
 	}

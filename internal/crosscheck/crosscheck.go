@@ -138,6 +138,9 @@ type Checker struct {
 
 	// rests says until when a group that is led here is left alone. Owner: the goroutine of the passes.
 	rests map[wire.GroupID]time.Time
+	// laggards has the nodes that have stood still in a round of this pass. They are left out until the next pass, or each group
+	// would wait for them in turn. Owner: the goroutine of the passes.
+	laggards map[wire.NodeID]bool
 
 	mu sync.Mutex
 	// doubts has the replicas whose last round has found a difference, which the next round must confirm.
@@ -148,7 +151,7 @@ type Checker struct {
 func Open(cfg Config) (*Checker, error) {
 	c := &Checker{
 		cfg: cfg, pacer: pace.New(bytesPerSecond, cfg.Node.Busy), slot: make(chan struct{}, 1), begun: make(chan *session),
-		rests: map[wire.GroupID]time.Time{}, doubts: map[wire.GroupID]doubt{},
+		rests: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, doubts: map[wire.GroupID]doubt{},
 	}
 	var err error
 	if c.notes, err = openNotes(cfg.Dir, cfg.Generation); err != nil {
@@ -189,6 +192,7 @@ func (c *Checker) Run(ctx context.Context) {
 // pass checks the groups that are led here, one after the other.
 func (c *Checker) pass(ctx context.Context) {
 	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
+	clear(c.laggards)
 	for _, g := range c.cfg.Node.Led() {
 		if _, rests := c.rests[g]; !rests && ctx.Err() == nil {
 			c.check(ctx, g)
@@ -233,7 +237,8 @@ func (c *Checker) Stats() Stats {
 // Diverged returns the groups whose replica here has diverged and whose evidence is still kept, sorted. It reads no file.
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
-// Spared returns the groups whose replica on this node is outvoted but still in service, sorted. It ends as a dispute does.
+// Spared returns the groups whose replica on this node is outvoted but still in service, sorted. A group leaves the list for the same
+// reasons as that of Disputed.
 func (c *Checker) Spared() []wire.GroupID { return c.noted(func(n note) bool { return n.Spared }) }
 
 // Disputed returns the groups whose replicas differ without a majority, as far as those on this node know, sorted. A dispute ends with

@@ -67,8 +67,8 @@ type listing struct {
 	unfinished []string                // the names of the files that were never finished
 }
 
-// condemns reports whether a mark concerns the replica of g with that Since. Of a replica that is due for deletion the catalog no longer
-// has the index, so any mark does.
+// condemns reports whether a mark concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
+// has forgotten its Since. Any mark of its group then counts as its own.
 func (l *listing) condemns(g wire.GroupID, since wire.Index) bool {
 	text, marked := l.marks[g]
 	return marked && (text == "" || text == markText(since) || since == wire.MaxNumber)
@@ -108,7 +108,7 @@ func list(dir string) (*listing, error) {
 		case markSuffix:
 			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
 			if err != nil {
-				text = []byte("unreadable") // which names no replica
+				return nil, err // without its mark, a replica that differs would serve again
 			}
 			l.marks[wire.GroupID(g)] = strings.TrimSpace(string(text))
 		case stateSuffix + unfinishedSuffix:

@@ -70,6 +70,9 @@ func (r *round) quorate() bool {
 func (r *round) ask(ctx context.Context) bool {
 	wanted := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
+		if r.laggards[id] {
+			continue
+		}
 		if s := r.send(ctx, id, stepAsk).Standing; s == checked || s == due {
 			r.parties, wanted = append(r.parties, id), wanted || s == due
 		}
@@ -113,8 +116,8 @@ func (r *round) barrier(ctx context.Context) error {
 }
 
 // collect polls the parties until each has voted, dropped out or stood still for too long. Those that have voted are polled too,
-// so that they keep waiting for the end. The votes are those of a last turn that waits for nobody, so that none is of a replica which
-// has gone out of service while another was hashed.
+// so that they keep waiting for the end. When all have voted, they are polled once more, and only those answers count. So no vote
+// is of a replica that has gone out of service while another was hashed.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64
@@ -138,6 +141,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				waits = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
+				r.laggards[id] = answer.Standing == working
 				waits = true
 				return true
 			}

@@ -238,7 +238,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	case !doubted || earlier.outvoted != (v == outvoted):
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again", "group", s.group, "hashes", describe(votes))
 	case v == outvoted:
-		c.condemn(s, sample, votes, state)
+		c.condemn(s, sample, votes, &r.Members, state)
 	default:
 		c.notes.set(note{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
@@ -251,10 +251,13 @@ var ErrDiverged = errors.New("its state differs from that of a majority of its g
 
 // condemn takes the replica out of service if the group can spare it and its state is kept. The majority may be the wrong ones, and
 // this state the only sound one. Otherwise the replica stays, and is reported.
-func (c *Checker) condemn(s *session, sample Sample, votes []vote, state *stateCopy) {
+func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
+	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
 	var others []wire.NodeID
 	for _, v := range votes {
-		others = append(others, v.Node)
+		if judge(v, votes, members) == agreed {
+			others = append(others, v.Node)
+		}
 	}
 	err := errors.New("its group would have no majority without it")
 	if c.cfg.Node.DecidesWithout(s.group, others) {

@@ -63,9 +63,8 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 	if err != nil {
 		return nil, err
 	}
-	r.board.Count(judgeDiverged, 1)
 	for _, f := range status.Findings {
-		if f.Code == "replica_diverged" || f.Code == "replicas_disagree" {
+		if f.Code == "replica_diverged" || f.Code == "replica_outvoted" || f.Code == "replicas_disagree" {
 			r.board.Reject(judgeDiverged, "status has %s: %s", f.Code, f.Text)
 		}
 	}
@@ -158,6 +157,9 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 // givingUp finds the lines with which a node says that its directory lacks what it has stored.
 var givingUp = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is given up`)
 
+// differing finds the lines with which a node reports that logs or hashes differ, be it in one round only.
+var differing = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
+
 // searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
 // never show it.
 func (r *run) searchLog(n *cluster.Node) error {
@@ -179,7 +181,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 		}
 		r.logsRead[n.ID] += int64(len(line))
 		switch line = strings.TrimSpace(line); {
-		case strings.Contains(line, "replicas have diverged"):
+		case differing.MatchString(line):
 			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, line)
 			return errRejected
 		case givingUp.MatchString(line) && !r.exits.isDamaged(n):
@@ -187,6 +189,29 @@ func (r *run) searchLog(n *cluster.Node) error {
 			return errRejected
 		}
 	}
+}
+
+// countChecks waits until the running processes have found replicas equal, and credits that to the judge of divergence. Silence
+// alone would also fit a cluster that compares nothing.
+func (r *run) countChecks(ctx context.Context) error {
+	if r.oldVersion() != "" {
+		return nil
+	}
+	return r.within(ctx, judgeDiverged, "replicas compare their hashes", func(ctx context.Context) error {
+		agreed := 0.0
+		for _, n := range r.cluster.Members() {
+			count, err := n.Metric(ctx, `flotilla_checks_total{outcome="agreed"}`)
+			if err != nil {
+				return err
+			}
+			agreed += count
+		}
+		if agreed == 0 {
+			return errors.New("no comparison has come to an end")
+		}
+		r.board.Count(judgeDiverged, int(agreed)-1)
+		return nil
+	})
 }
 
 // lastChecks judges the cluster at rest, stops it and has its files verified.
@@ -200,6 +225,9 @@ func (r *run) lastChecks(ctx context.Context) error {
 		return nil
 	}
 	if err := r.checkTenants(ctx, everyTenant); err != nil {
+		return err
+	}
+	if err := r.countChecks(ctx); err != nil {
 		return err
 	}
 	r.say("stopping the nodes, and verifying their files")

@@ -19,7 +19,7 @@ type usageSample struct {
 	cluster.Usage
 }
 
-// gauges are what must stay flat. Faults make them swing, so each may grow by a quarter and by its slack.
+// gauges are what must stay flat. Faults make them swing, so each may grow by a tenth and by its slack.
 var gauges = []struct {
 	name  string
 	slack float64
@@ -79,7 +79,7 @@ func trend(samples []usageSample) (words string, flat bool) {
 			words += ", "
 		}
 		words += fmt.Sprintf("%.0f to %.0f %s", early, late, g.name)
-		flat = flat && late <= early*1.25+g.slack
+		flat = flat && late <= early*1.1+g.slack
 	}
 	return words, flat
 }

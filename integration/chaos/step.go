@@ -124,6 +124,9 @@ func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
 		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(ballastName) == n.ID })
 	case s.AtLeader:
 		groups := r.observer.aims()
+		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured
+			groups = groups[:len(groups)-1]
+		}
 		leader := r.observer.leader(groups[dice.IntN(len(groups))])
 		prefer(mortal, func(n *cluster.Node) bool { return n.ID == leader })
 	}

@@ -3,6 +3,8 @@ package flotilla_test
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -125,6 +127,15 @@ func TestAgreedOnAndNotHere(t *testing.T) {
 		}
 		full.Store(false)
 		eventually(t, "the node has heard of the group", func() bool { return len(c.hosts[3].Groups()) == before+1 })
+	})
+}
+
+func TestNodeFailsWithItsCatalog(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		check(t, os.Truncate(filepath.Join(c.dirOf(3), "catalog.db"), int64(2*os.Getpagesize())))
+		eventually(t, "node 4 is announced", func() bool { return c.hosts[1].Admin().AddNode(t.Context(), 4, "127.0.0.1:9") == nil })
+		eventually(t, "node 3 has failed", func() bool { return errors.Is(c.hosts[3].Err(), catalog.ErrFenced) })
 	})
 }
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +18,8 @@ import (
 
 // memLog is a LogStore in memory. It outlives engines, as a disk does.
 type memLog struct {
+	unreadable atomic.Bool
+
 	mu struct {
 		sync.Mutex
 		before  func([]wire.LogUpdate) error // called before a commit, without the lock: it may wait, or fail it
@@ -168,6 +172,9 @@ func (l *memLog) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, m
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.reads++
+	if l.unreadable.Load() {
+		return dst, syscall.EIO
+	}
 	g := l.mu.groups[id]
 	entries := g.entries
 	if lo < g.state.First {

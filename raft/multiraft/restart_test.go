@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -96,4 +97,36 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 			t.Errorf("the replica's error is %v", s.Err)
 		}
 	})
+}
+
+func TestFailedReadOfTheLogMayPass(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		behind := c.other(leader).id
+		c.kill(behind)
+		for range 50 {
+			mustPropose(t, leader.engine, 1, "x")
+		}
+		time.Sleep(3 * time.Second) // the entries leave the leader's memory
+		leader.log.unreadable.Store(true)
+		c.start(behind)
+		time.Sleep(time.Minute)
+		if s, _ := leader.engine.GroupStatus(1); !Passing(s.Err) {
+			t.Fatalf("the replica has the fault %v, which does not pass", s.Err)
+		}
+		leader.log.unreadable.Store(false)
+		leader.reopen(t, nil)
+		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)
+		c.same(1)
+	})
+	type holding struct {
+		StateMachine
+		io.Closer
+	}
+	if err := afterFailedRead(holding{}); Passing(err) {
+		t.Error("a machine with Close would get a successor while it is open")
+	}
 }

@@ -31,6 +31,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Stored data was found damaged. Check the disk.
+      - alert: FlotillaScrubFails
+        expr: increase(flotilla_scrub_failed_total[6h]) > 0 and increase(flotilla_scrub_passes_total[6h]) == 0
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot read all its files, so damage goes unnoticed. Its log names the file. Check the disk.
       - alert: FlotillaReplicaDiverged
         expr: flotilla_diverged_replicas > 0
         labels: {severity: warning}

@@ -44,6 +44,16 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_scrub_failed_total{instance="bad"}', values: 0+0x9 1+0x20}
+      - {series: 'flotilla_scrub_passes_total{instance="bad"}', values: 3+0x30}
+      - {series: 'flotilla_scrub_failed_total{instance="good"}', values: 0+0x9 1+0x20}
+      - {series: 'flotilla_scrub_passes_total{instance="good"}', values: 3+0x19 4+0x10}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaScrubFails",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_diverged_replicas{instance="bad"}', values: 0+0x9 1+0x20}
       - {series: 'flotilla_diverged_replicas{instance="good"}', values: 1+0x9 0+0x20}
     promql_expr_test:

@@ -97,7 +97,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 		}
 	}
 	if o.plant != "" {
-		row, _ := mutant.Find(plants[o.plant])
+		row, _ := mutant.Find(plants[o.plant].row)
 		patched, err := mutant.Plant(os.DirFS(o.source), []mutant.Mutant{row})
 		if err != nil {
 			return "", err

@@ -24,5 +24,6 @@
 //	healing.go   judges healing, status and health, divergence and the files
 //	observer.go  follows leaders and samples what the processes hold
 //	leaks.go     judges those samples
+//	plants.go    the faults that can be planted in the program, and what finds each
 //	result.go    the verdict, the page and the evidence
 package main

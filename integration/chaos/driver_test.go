@@ -55,9 +55,9 @@ func TestTablesAreComplete(t *testing.T) {
 			t.Errorf("%s has no injector or no colour", k)
 		}
 	}
-	for name, row := range plants {
-		if _, ok := mutant.Find(row); !ok {
-			t.Errorf("--plant %s: internal/mutant has no row %s", name, row)
+	for name, plant := range plants {
+		if _, ok := mutant.Find(plant.row); !ok {
+			t.Errorf("--plant %s: internal/mutant has no row %s", name, plant.row)
 		}
 	}
 }

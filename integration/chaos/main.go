@@ -28,6 +28,9 @@ const (
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
 func main() {
+	if !network.Restarted() { // an inherited name would have the run use and delete a folder that is not its own
+		_, _ = os.Unsetenv(dirVariable), os.Unsetenv(seedVariable)
+	}
 	o, err := parseOptions(os.Args[1:], os.Getenv(seedVariable))
 	switch {
 	case errors.Is(err, flag.ErrHelp):

@@ -16,7 +16,6 @@ import (
 
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/internal/mutant"
 )
 
 const help = `Runs real nodes under load and faults, and judges what their clients saw.
@@ -32,7 +31,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
-  --plant NAME       build flotilla with a fault, which the run must then find: %s
+  --plant NAME       build flotilla with a fault, which must then be found: %s
   --rate N           requests per second of the clients whose histories are checked (default 100)
   --heal DURATION    how long the cluster may take to heal after a step (default 1m)
   --out DIR          where the run makes its folder (default: the directory for temporary files)
@@ -42,16 +41,11 @@ The faults, by family:
 %s
 Faults of the network need root and ip(8). Power cuts and slow, hung, full or failing disks need root and /dev/fuse.
 A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.
-Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted.
+Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
 
 // releases has the commit of each released version; see docs/upgrading.md.
 var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
-
-// plants has the rows of internal/mutant that --plant takes.
-var plants = map[string]mutant.Name{
-	"no-fsync": "journal-unsynced", "read-without-quorum": "read-asks-nobody", "watch-drops-event": "keyspace-watch-drops-event",
-}
 
 // options are the flags, with every default filled in.
 type options struct {
@@ -131,6 +125,9 @@ func (o *options) fillDefaults() {
 			return k == schedule.Upgrade || k.Family() != "process" && k.Family() != "network"
 		})
 	}
+	if o.plant == divergingApply {
+		o.Kinds, o.faults = nil, "none"
+	}
 	switch {
 	case o.Replication != 0:
 	case o.subject == cluster.Etcd:
@@ -161,7 +158,7 @@ func (o *options) validate() error {
 	refuse(!isEtcd && o.subject != "flotilla", "--subject must be flotilla or etcd")
 	refuse(o.from != "" && releases[o.from] == "", "--from must be one of %s", names(releases))
 	refuse(o.from != "" && !o.has(schedule.Upgrade), "--from needs flotilla, and the fault upgrade")
-	refuse(o.plant != "" && plants[o.plant] == "", "--plant must be one of %s", names(plants))
+	refuse(o.plant != "" && plants[o.plant].row == "", "--plant must be one of %s", names(plants))
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
 	return errors.Join(faults...)
 }

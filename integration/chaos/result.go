@@ -174,8 +174,8 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))
 	}
 	text := summarize(page)
-	if r.plant != "" && code == exitPassed {
-		text += fmt.Sprintf("\nThe planted fault %s was NOT found.\n", r.plant)
+	if r.plant != "" && (code == exitPassed || code == exitFailed) {
+		code, verdict = r.plantVerdict(code, page.Judges)
 	}
 	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n", verdict, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
 	if keep {

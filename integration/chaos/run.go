@@ -19,7 +19,6 @@ import (
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/mutant/active"
 )
 
 // The driver's own judges. Those of the clients are in package judge.
@@ -139,9 +138,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	if r.subject == cluster.Etcd {
 		cfg.Program.Version = cluster.Etcd
 	}
-	if r.plant != "" {
-		cfg.Env = []string{active.Variable + "=" + string(plants[r.plant])}
-	}
+	cfg.Env = r.plantedEnv
 	cfg.Founder = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
 	if _, err := os.Stat(cfg.Founder.Path); err != nil {
 		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool { return k == schedule.Upgrade })
@@ -162,6 +159,9 @@ func (r *run) drive(ctx context.Context) error {
 	}
 	if err := r.awaitHealing(ctx); err != nil { // this starts the nodes
 		return err
+	}
+	if r.plant == divergingApply {
+		return r.diverge(ctx)
 	}
 	r.background.Go(func() { r.observe(ctx) })
 	if err := r.startLoad(ctx); err != nil {

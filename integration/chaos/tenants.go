@@ -95,6 +95,11 @@ func (r *run) makeTenant(ctx context.Context, name string) error {
 	if err := r.insist(ctx, "keyspace", "create", name); err != nil {
 		return err
 	}
+	return r.fill(ctx, name)
+}
+
+// fill puts a tenant's keys.
+func (r *run) fill(ctx context.Context, name string) error {
 	var fill pb.TxnRequest
 	for i := range tenantKeys {
 		key, value := tenantPair(i)

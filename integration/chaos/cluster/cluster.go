@@ -34,8 +34,8 @@ type Config struct {
 	Program Program
 	// Founder is what the first nodes begin with.
 	Founder Program
-	// Env is added to the environment of the nodes.
-	Env                []string
+	// Env returns what is added to the environment of a node.
+	Env                func(node int) []string
 	Nodes, Replication int
 	Network            *network.Network
 	// Disk makes a node's disk: disk.Mount or disk.Plain.

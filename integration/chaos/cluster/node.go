@@ -129,7 +129,7 @@ func (n *Node) Start() error {
 	cmd.Stdout, cmd.Stderr = log, log
 	// The released versions know no flag for the interval of checks, and pass over the variable.
 	cmd.Env = append(environment(), n.Clock.Env(), crashpoint.FileVariable+"="+n.path("crash"), "FLOTILLA_CHECK_INTERVAL=5s")
-	cmd.Env = append(cmd.Env, n.cluster.Env...)
+	cmd.Env = append(cmd.Env, n.cluster.Env(n.ID)...)
 	// In a process group of its own, the node does not get the terminal's Ctrl-C.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := n.place.Start(cmd); err != nil {

@@ -73,6 +73,12 @@ func Isolate() Isolation {
 	panic("unreachable")
 }
 
+// Restarted reports whether Isolate has started this process. Call it before Isolate.
+func Restarted() bool {
+	role := os.Getenv(roleVariable)
+	return role == "worker" && os.Getppid() == 1 || role == "keeper" && os.Getpid() == 1
+}
+
 // runKeeper is the life of the outer process. It returns an error only if nothing was started.
 func runKeeper() (code int, err error) {
 	theirs, ours, err := os.Pipe()

@@ -37,7 +37,7 @@ func (d *dealer) step() (Step, bool) {
 	case d.Alone:
 	case d.chance(3, 4):
 		want = 3 + d.rand.IntN(maxFaults-2)
-	case d.chance(1, 2): // by the deck alone, few steps could be witnessed, and most of those would be kills
+	case d.chance(1, 2): // status is judged only on a lone fault of a reported kind, so one of those comes first
 		i := max(0, slices.Index(d.deck, reported[d.rand.IntN(len(reported))]))
 		d.deck[0], d.deck[i] = d.deck[i], d.deck[0]
 	}

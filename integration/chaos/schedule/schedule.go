@@ -1,6 +1,6 @@
 // Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed and the flags repeat a schedule.
 //
-// A schedule is a row of steps. The faults of a step overlap, and the cluster heals before the next step begins. That is what keeps
+// A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the next step begins. That is what keeps
 // the faults within the promises: whatever a step destroys is on a minority, and is repaired before anything else is destroyed.
 //
 // Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the members at the start of each step.

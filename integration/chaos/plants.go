@@ -1,0 +1,109 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/chaos/report"
+	"flotilla/internal/mutant"
+	"flotilla/internal/mutant/active"
+)
+
+// divergingApply is the plant that the product itself must find and heal. Only divergingNode has it.
+const (
+	divergingApply = "diverging-apply"
+	divergingNode  = 1
+)
+
+// plants has what --plant takes: a row of internal/mutant, and the judges whose rejection shows that fault. Any other rejection, such as
+// slow healing on a busy machine, is no find.
+var plants = map[string]struct {
+	row     mutant.Name
+	finders []judge.Name
+}{
+	"no-fsync": {"journal-unsynced", []judge.Name{
+		judge.NothingLost, judge.Fresh, judge.Linearizable, judge.KVLinearizable, judgeKept, judgeDiverged,
+	}},
+	"read-without-quorum": {"read-asks-nobody", []judge.Name{judge.Fresh, judge.Linearizable, judge.KVLinearizable}},
+	"watch-drops-event":   {"keyspace-watch-drops-event", []judge.Name{judge.Watches}},
+	divergingApply:        {row: "keyspace-diverging-apply"},
+}
+
+// plantedEnv is cluster.Config.Env. It switches the planted fault on.
+func (r *run) plantedEnv(node int) []string {
+	if r.plant == "" || r.plant == divergingApply && node != divergingNode {
+		return nil
+	}
+	return []string{active.Variable + "=" + string(plants[r.plant].row)}
+}
+
+// plantVerdict replaces the exit code and the verdict of a run with a plant that has passed or failed.
+func (r *run) plantVerdict(code int, judges []report.Judge) (int, string) {
+	finds := func(j report.Judge) bool {
+		return !j.Passed && slices.Contains(plants[r.plant].finders, judge.Name(j.Name))
+	}
+	switch {
+	case r.plant == divergingApply && code == exitPassed:
+		return exitPassed, "flotilla has FOUND AND HEALED the planted fault"
+	case slices.ContainsFunc(judges, finds):
+		return exitPassed, "the planted fault was FOUND"
+	}
+	return exitFailed, "the planted fault was NOT FOUND"
+}
+
+// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has noticed and made that replica anew.
+// No load runs, because its judges would see the wrong value first.
+func (r *run) diverge(ctx context.Context) error {
+	var name string
+	for name == "" || !r.observer.votes(divergingNode, name) {
+		name = r.tenants.newName()
+		if err := errors.Join(r.makeTenant(ctx, name), r.awaitHealing(ctx)); err != nil {
+			return err
+		}
+	}
+	r.say("node %d stores a wrong value in keyspace %s", divergingNode, name)
+	if err := r.fill(ctx, name); err != nil { // the plant strikes at the 50th put of a key that exists
+		return err
+	}
+	err := r.within(ctx, judgeDiverged, "the replica is reported and made anew", func(ctx context.Context) error {
+		status, err := r.cluster.Members()[1].Survey(ctx)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == "replica_diverged" && f.Node == divergingNode }) {
+			return errors.New(describe(status))
+		}
+		return errors.Join(r.settled(status), r.holdsItsKeys(ctx, name))
+	})
+	if err == nil {
+		r.say("status reports the replica, and its successor has the right values")
+	}
+	return err
+}
+
+// holdsItsKeys returns nil if the replica on divergingNode has exactly the keys of a tenant.
+func (r *run) holdsItsKeys(ctx context.Context, name string) error {
+	conn, err := r.cluster.Members()[divergingNode-1].Dial(name)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for i := range tenantKeys {
+		key, value := tenantPair(i)
+		answer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Serializable: true})
+		if err != nil {
+			return err
+		}
+		if len(answer.Kvs) != 1 || !bytes.Equal(answer.Kvs[0].Value, value) {
+			return fmt.Errorf("node %d has a wrong value for %s", divergingNode, key)
+		}
+	}
+	return nil
+}

@@ -39,6 +39,7 @@ type Catalog struct {
 	mu struct { // serialises changes; reads go by view
 		sync.Mutex
 		db     *bbolt.DB // nil after Close
+		file   *os.File  // that of db
 		stored stored
 		table  []Group // draft.table of the last Apply
 		halted error   // set by the first commit that failed
@@ -60,7 +61,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if err := createFile(path, currentFormat); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
 	}
-	db, err := openFile(path, opts.LockTimeout, forWriting)
+	db, file, err := openFile(path, opts.LockTimeout, forWriting)
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", named(err, path))
 	}
@@ -69,14 +70,14 @@ func Open(path string, opts Options) (*Catalog, error) {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", named(err, path)), db.Close())
 	}
 	c := &Catalog{path: path, opts: opts}
-	c.mu.db, c.mu.stored = db, onDisk
+	c.mu.db, c.mu.file, c.mu.stored = db, file, onDisk
 	c.view.Store(s)
 	return c, nil
 }
 
 // Inspect reads the catalog at path without ever writing to it.
 func Inspect(path string, lockTimeout time.Duration) (*View, error) {
-	db, err := openFile(path, lockTimeout, forReading)
+	db, _, err := openFile(path, lockTimeout, forReading)
 	if err != nil {
 		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
 	}
@@ -161,6 +162,9 @@ func (c *Catalog) Close() error {
 		return nil
 	}
 	c.mu.db = nil
+	if errors.As(c.mu.halted, new(*CorruptionError)) { // see guard
+		return abandon(c.mu.file)
+	}
 	if err := db.Close(); err != nil {
 		return fmt.Errorf("close catalog %s: %w", c.path, err)
 	}

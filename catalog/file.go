@@ -74,9 +74,9 @@ const (
 	forReading
 )
 
-// openFile opens the bbolt file at path, which must exist, after its length has been compared with its meta pages.
-func openFile(path string, timeout time.Duration, a access) (*bbolt.DB, error) {
-	var file *os.File
+// openFile opens the bbolt file at path, which must exist, after its length has been compared with its meta pages. It also returns
+// bbolt's own descriptor, for abandon.
+func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file *os.File, err error) {
 	opts := &bbolt.Options{
 		Timeout: timeout, ReadOnly: a == forReading,
 		OpenFile: func(name string, flag int, _ os.FileMode) (*os.File, error) {
@@ -91,30 +91,33 @@ func openFile(path string, timeout time.Duration, a access) (*bbolt.DB, error) {
 			return f, nil
 		},
 	}
-	var db *bbolt.DB
-	err := guard(func() (err error) {
+	err = guard(func() (err error) {
 		db, err = bbolt.Open(path, 0o600, opts)
 		return err
 	})
 	if err == nil {
-		return db, nil
+		return db, file, nil
 	}
 	var corrupt *CorruptionError
 	switch {
 	case file != nil && errors.As(err, &corrupt): // bbolt gave up by a panic and has closed nothing
-		return nil, errors.Join(corrupt, unlock(file), file.Close())
+		return nil, nil, errors.Join(corrupt, abandon(file))
 	case errors.Is(err, bbolterrors.ErrTimeout):
-		return nil, &InUseError{Path: path, PID: holderOf(path)}
+		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
 		if pid := holderOf(path); pid != 0 { // the check ran before the lock was taken, so it may have seen a write in progress
-			return nil, &InUseError{Path: path, PID: pid}
+			return nil, nil, &InUseError{Path: path, PID: pid}
 		}
-		return nil, corrupt
+		return nil, nil, corrupt
 	case errors.Is(err, bbolterrors.ErrInvalid), errors.Is(err, bbolterrors.ErrChecksum), errors.Is(err, bbolterrors.ErrVersionMismatch):
-		return nil, &CorruptionError{Reason: "it is no bbolt file", Cause: err}
+		return nil, nil, &CorruptionError{Reason: "it is no bbolt file", Cause: err}
 	}
-	return nil, err
+	return nil, nil, err
 }
+
+// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks then, and its Close would wait for
+// ever. The mapping stays until the process ends.
+func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
 // guard runs f, which may read damaged pages. Where bbolt trusts a flipped bit it panics, or
 // touches memory outside the map: both become a CorruptionError instead of the end of the process.

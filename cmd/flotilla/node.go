@@ -176,14 +176,23 @@ func (n *node) kill() error {
 	return err
 }
 
-// stop closes the node within the drain time; a second signal ends the process at once.
+const failedPatience = 10 * time.Second
+
+// stop closes the node within the drain time; a second signal ends the process at once. If the node has failed, whatever ails it
+// may hang its closing too. So stop returns after failedPatience more, and the supervisor can start a new process.
 func (n *node) stop(drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()
 	done := make(chan error, 1)
+	var overdue <-chan time.Time
+	if n.host.Err() != nil {
+		overdue = time.After(drain + failedPatience)
+	}
 	go func() { done <- n.close(ctx) }()
 	for {
 		select {
+		case <-overdue:
+			return fail(exitUnhealthy, errors.New("the failed node does not close"), "check its disk, then start it again")
 		case err := <-done:
 			if errors.Is(err, context.DeadlineExceeded) {
 				log.Warn("not everything was finished within the drain timeout", "error", err)

@@ -1,0 +1,39 @@
+package catalog
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+// Without its meta pages, bbolt panics while it begins a transaction, and keeps its locks.
+func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "catalog.db")
+	c, err := Open(path, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	whole, err := os.ReadFile(path)
+	if err := errors.Join(err, os.Truncate(path, 0)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.write(update{}); !errors.Is(err, ErrFenced) {
+		t.Fatalf("got %v, want ErrFenced", err)
+	}
+	closed := make(chan error, 1)
+	go func() { closed <- c.Close() }()
+	select {
+	case err = <-closed:
+	case <-time.After(30 * time.Second):
+		t.Fatal("Close hangs")
+	}
+	if err := errors.Join(err, os.WriteFile(path, whole, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if c, err = Open(path, Options{}); err != nil {
+		t.Fatalf("with a disk that works again: %v", err)
+	}
+	c.Close()
+}

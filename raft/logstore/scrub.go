@@ -46,7 +46,8 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		out.Bytes += int64(n)
 		return pace(ctx, n)
 	})
-	if errors.Is(err, syscall.EIO) { // it may be a bad sector, and a commit that touches one halts the store
+	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
+	if failed := errors.Is(err, syscall.EIO); s.unreadable.Swap(failed) && failed {
 		s.renew()
 	}
 	if err != nil {

@@ -112,6 +112,8 @@ type Store struct {
 	halted  atomic.Pointer[error] // set once; every later Commit returns it
 	commits atomic.Uint64         // the sequence of the last durable blob
 	stats   counters
+	// unreadable says that the last scrub has ended with EIO.
+	unreadable atomic.Bool
 }
 
 // writer is what only the committing goroutine touches.

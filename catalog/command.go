@@ -44,6 +44,9 @@ const (
 	kindTrust    = 23
 	kindDistrust = 24
 	kindSetOpen  = 25
+
+	kindSetWishes = 26
+	kindSetZone   = 27
 )
 
 // readers has the function that decodes each kind.
@@ -56,6 +59,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindPutToken: read[PutToken], kindSpendToken: read[SpendToken],
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
 	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
+	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 }
 
 // Change is one metadata command, a type of this package.

@@ -38,6 +38,8 @@ type Group struct {
 	Spreading bool `record:",optional"`
 	// Access is who else may come into a keyspace.
 	Access Access `record:",optional"`
+	// Wishes are those of a keyspace or, in group 0, of the whole cluster.
+	Wishes Wishes `record:",optional"`
 }
 
 // Since says that Node became a member not after Index.

@@ -60,7 +60,7 @@ func (s *View) AwaitsVoters(g *Group) bool {
 			eligible++
 		}
 	}
-	return uint64(len(g.Members.Voters)) <= min(uint64(s.Settings.Replication), eligible)/2
+	return uint64(len(g.Members.Voters)) <= min(s.ReplicationOf(g), eligible)/2
 }
 
 func (s *View) searchName(name string) (int, bool) {

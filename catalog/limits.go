@@ -41,6 +41,8 @@ const (
 	MaxAuthorityBytes = 8 << 10
 	// MaxTrustBytes bounds the authorities of all keyspaces together, so that the state stays within maxShared.
 	MaxTrustBytes = 4 << 20
+	// MaxLeaderZones bounds Wishes.LeaderZones.
+	MaxLeaderZones = 4
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
@@ -61,4 +63,5 @@ const (
 var codec = record.Codec{Limits: record.Limits{
 	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxSpent, "nodes": maxNodes,
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
+	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never,
 }}

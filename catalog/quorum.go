@@ -63,6 +63,6 @@ func (s *View) VotersDue() func(*Group) int {
 		if g.ID == wire.MetadataGroup { // the replication factor does not apply to it
 			return len(g.Voters)
 		}
-		return max(len(g.Voters), int(min(s.Settings.Replication, nodes)))
+		return max(len(g.Voters), int(min(s.ReplicationOf(g), nodes)))
 	}
 }

@@ -17,16 +17,42 @@ func MarkVersion(version string) string {
 	return version[:min(len(version), maxVersion-len(upgradedMark))] + upgradedMark
 }
 
-// Registered returns n's version as the node has registered it: with the mark of MarkVersion, if it had one.
+// bornMark stands before upgradedMark in the version of a founder of a cluster that was founded after version 0.2. That is how the cluster
+// remembers its age without passing the upgrade gate.
+const bornMark = "+born"
+
+// Registered returns n's version as the node has registered it: with the marks that it had.
 func (n Node) Registered() string {
-	if n.Upgraded {
+	switch {
+	case n.BornUpgraded:
+		return n.Version + bornMark + upgradedMark
+	case n.Upgraded:
 		return n.Version + upgradedMark
 	}
 	return n.Version
 }
 
 func (n *Node) register(version string) {
-	n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark)
+	n.BornUpgraded = false
+	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark); n.Upgraded {
+		n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bornMark)
+	}
+}
+
+func (s *View) bornUpgraded() bool {
+	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
+}
+
+// VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first founder to register
+// adds the mark of Node.BornUpgraded, and the other founders copy it. So s must be up to date at a node's first registration.
+func (s *View) VersionToRegister(marked string) string {
+	version, upgraded := strings.CutSuffix(marked, upgradedMark)
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	first := !slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
+	if !upgraded || !meta.Origin.Contains(s.Identity.NodeID) || !first && !s.bornUpgraded() {
+		return marked
+	}
+	return version[:min(len(version), maxVersion-len(bornMark+upgradedMark))] + bornMark + upgradedMark
 }
 
 // Bars reports whether a node that joins or registers with version is too old for the cluster.

@@ -20,7 +20,7 @@ type Identity struct {
 
 // Settings are chosen when the cluster is born and the same on all nodes.
 type Settings struct {
-	// Groups is the number of data groups, Replication that of voters of each.
+	// Groups is the number of data groups, Replication that of voters of each until a wish replaces it (View.Replication).
 	Groups, Replication uint64
 }
 
@@ -64,6 +64,10 @@ type Node struct {
 	Version string `max:"version"`
 	// Upgraded says that this program is later than version 0.2.
 	Upgraded bool `record:"-"`
+	// BornUpgraded says that the node is a founder, and that the cluster was founded by such a program.
+	BornUpgraded bool `record:"-"`
+	// Zone names the nodes that may fail together with this one; may be empty.
+	Zone string `max:"name" record:",optional"`
 }
 
 // Topology is the list of nodes, sorted by id. Version rises by one with each change.

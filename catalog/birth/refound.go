@@ -56,8 +56,10 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 // right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
-	plan.Replication = min(int(r.Old.Settings.Replication), len(plan.Nodes))
+	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{plan.meta()}
+	out[0].Wishes = r.Old.Wishes()
+	out[0].Wishes.Maintenance = nil // it names nodes of the old cluster
 	n := 0
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {
@@ -65,7 +67,7 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Voters: plan.voters(n)}.Founded())
+			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Voters: plan.voters(n)}.Founded())
 			n += plan.Replication
 		}
 	}

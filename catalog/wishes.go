@@ -1,0 +1,178 @@
+package catalog
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// Wishes are what an operator asks of placement (ADR 0022). Those of group 0 hold for the whole cluster, and those of a keyspace take
+// their place for it. A zero field asks for nothing.
+type Wishes struct {
+	// Replication is the number of voters of a data group.
+	Replication uint64 `max:"members"`
+	// LeaderZones are the zones whose nodes are to lead, sorted.
+	LeaderZones []string `max:"zones" binary:"zone"`
+	// ReadReplicas is the number of learners that a keyspace keeps.
+	ReadReplicas uint64 `max:"members"`
+	// ReplaceAfter is the seconds for which a node may be down before its replicas grow again elsewhere, or Never. Only group 0 has it.
+	ReplaceAfter uint64 `max:"seconds"`
+	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only group 0 has them.
+	Maintenance []wire.NodeID
+}
+
+const (
+	// Never is the Wishes.ReplaceAfter with which no node is ever replaced.
+	Never = 1<<32 - 1
+	// defaultReplaceAfter outlasts a reboot, and a slow start after it.
+	defaultReplaceAfter = 15 * time.Minute
+)
+
+// IsZero reports whether w asks for nothing.
+func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
+
+// Equal reports whether w and o ask for the same.
+func (w Wishes) Equal(o Wishes) bool {
+	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter &&
+		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance)
+}
+
+// Wishes returns those for the whole cluster.
+func (s *View) Wishes() Wishes {
+	if i, found := s.searchGroup(wire.MetadataGroup); found {
+		return s.Groups[i].Wishes
+	}
+	return Wishes{}
+}
+
+// Replication returns how many voters a data group is to have unless it has a wish of its own.
+func (s *View) Replication() uint64 { return cmp.Or(s.Wishes().Replication, s.Settings.Replication) }
+
+// ReplicationOf returns how many voters the data group g is to have.
+func (s *View) ReplicationOf(g *Group) uint64 { return cmp.Or(g.Wishes.Replication, s.Replication()) }
+
+// ReplaceAfter returns how long a node may be down before its replicas grow again elsewhere, or 0 if they never do. Without a wish,
+// they never do in a cluster that was founded by version 0.2 or older, whose operators do not expect it.
+func (s *View) ReplaceAfter() time.Duration {
+	switch seconds := s.Wishes().ReplaceAfter; {
+	case seconds == Never:
+		return 0
+	case seconds > 0:
+		return time.Duration(seconds) * time.Second
+	case s.bornUpgraded():
+		return defaultReplaceAfter
+	}
+	return 0
+}
+
+var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]*[A-Za-z0-9])?$`)
+
+// CheckZone returns an error unless zone can name a zone. The rule is that of the value of a label in Kubernetes. The two words that
+// settings use for an empty list are no names.
+func CheckZone(zone string) error {
+	if len(zone) > maxName || !zoneName.MatchString(zone) || zone == "none" || zone == "default" {
+		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default", zone, maxName)
+	}
+	return nil
+}
+
+// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
+
+// SetWishes replaces the wishes of group 0 or of a keyspace. If they are no longer Was, the outcome is RefusedVersion.
+type SetWishes struct {
+	ID          wire.GroupID
+	Was, Wishes Wishes
+}
+
+// SetZone says in which zone a node is. The empty name stands for none.
+type SetZone struct {
+	ID   wire.NodeID
+	Zone string `max:"name"`
+}
+
+// Append implements Change.
+func (c SetWishes) Append(dst []byte) []byte { return appendChange(dst, kindSetWishes, &c) }
+
+// Append implements Change.
+func (c SetZone) Append(dst []byte) []byte { return appendChange(dst, kindSetZone, &c) }
+
+func (c SetWishes) apply(s *draft, _ wire.Term) Result {
+	g, found := s.FindGroup(c.ID)
+	was := g.Wishes
+	switch g.Wishes = c.Wishes; {
+	case !found || g.Deleted:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case was.Equal(c.Wishes):
+		return Result{Unchanged, s.Topology.Version}
+	case !was.Equal(c.Was):
+		return Result{RefusedVersion, s.Topology.Version}
+	case s.validWishes(&g) != nil:
+		return Result{RefusedInvalid, uint64(c.ID)}
+	}
+	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 { // or they would stay, as if they had been placed by hand
+		g.Learners = nil
+	}
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+func (c SetZone) apply(s *draft, _ wire.Term) Result {
+	n, found := s.Topology.Find(c.ID)
+	was := n.Zone
+	switch n.Zone = c.Zone; {
+	case !found:
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case n.State == NodeRemoved:
+		return Result{RefusedRemoved, uint64(c.ID)}
+	case was == c.Zone:
+		return Result{Unchanged, s.Topology.Version}
+	case s.validZone(n) != nil:
+		return Result{RefusedInvalid, uint64(c.ID)}
+	}
+	s.Topology.put(n)
+	return Result{Done, s.Topology.Version}
+}
+
+// validPlacing checks the zones of all nodes and the wishes of all groups.
+func validPlacing(s *View) error {
+	for _, n := range s.Topology.Nodes {
+		if err := s.validZone(n); err != nil {
+			return err
+		}
+	}
+	for i := range s.Groups {
+		if err := s.validWishes(&s.Groups[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *View) validZone(n Node) error {
+	switch {
+	case n.Zone == "":
+		return nil
+	case !s.Upgraded:
+		return fmt.Errorf("node %d has a zone in a cluster that is not upgraded", n.ID)
+	}
+	return CheckZone(n.Zone)
+}
+
+func (s *View) validWishes(g *Group) error {
+	w, cluster := &g.Wishes, g.ID == wire.MetadataGroup
+	switch {
+	case w.IsZero():
+		return nil
+	case !s.Upgraded || !cluster && g.Name == "":
+		return fmt.Errorf("group %d has wishes, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
+	case cluster && w.ReadReplicas > 0, !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0):
+		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
+	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
+		return fmt.Errorf("group %d: its leader zones are out of order, or no zones", g.ID)
+	}
+	return nil
+}

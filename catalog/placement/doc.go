@@ -7,6 +7,7 @@
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
+// members.go chooses the members of one group by zones and load, and conditions.go says which nodes are down or dead (docs/adr/0022).
 // The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:
@@ -15,5 +16,6 @@
 //   - A replica is created only after the change that adds it was reported.
 //   - A new voter is a learner first.
 //   - An unwanted voter is removed only when all wanted voters vote and the remaining ones have a quorum.
+//   - At rest, each group's voters are spread over the zones as evenly as the nodes allow.
 //   - Planning converges: in the end Plan returns nothing.
 package placement

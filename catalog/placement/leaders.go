@@ -19,21 +19,21 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced only if it
-// leads at least two groups more than another voter. With a difference of one, a move would just swap their counts.
+// lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced by one of a better
+// standing, or if it leads at least two groups more than another voter. With a difference of one, a move would just swap their counts.
 func (p *planner) lead() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
-		if !g.changed && (g.moving || !p.room() || p.urgencyOf(g) == bereft) { // PlaceGroup refuses removed nodes
+		if !g.changed && (g.moving || !p.room() || p.wantsRemoved(g)) {
 			continue
 		}
-		to := p.leastLeading(g)
+		to := p.bestLeader(g)
 		if to == nil || g.leader == to.id {
 			continue
 		}
 		if now := p.roster.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			if now.leads-to.leads < 2 || moved == p.limits.leaders {
+			if p.standing(g, now) == p.standing(g, to) && now.leads-to.leads < 2 || moved == p.limits.leaders {
 				continue
 			}
 			moved++
@@ -43,12 +43,28 @@ func (p *planner) lead() {
 	}
 }
 
-// leastLeading returns g's eligible voter that leads the fewest groups, or nil. The lowest id wins a tie.
-func (p *planner) leastLeading(g *placed) *seat {
-	var best *seat
+// wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such a group.
+func (p *planner) wantsRemoved(g *placed) bool {
+	removed := func(n wire.NodeID) bool {
+		s := p.roster.find(n)
+		return s == nil || s.state == catalog.NodeRemoved
+	}
+	return slices.ContainsFunc(g.voters, removed) || slices.ContainsFunc(g.learners, removed)
+}
+
+// standing is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
+func (p *planner) standing(g *placed, s *seat) int { return 2*one(s.dead) + one(!p.mayLead(g, s)) }
+
+// bestLeader returns g's eligible voter of the best standing that leads the fewest groups, or nil. The lowest id wins a tie.
+func (p *planner) bestLeader(g *placed) (best *seat) {
+	var lowest rank
 	for _, n := range g.voters {
-		if s := p.roster.find(n); s != nil && s.eligible && (best == nil || s.leads < best.leads) {
-			best = s
+		s := p.roster.find(n)
+		if s == nil || !s.eligible {
+			continue
+		}
+		if r := (rank{p.standing(g, s), s.leads}); best == nil || r.below(lowest) {
+			best, lowest = s, r
 		}
 	}
 	return best

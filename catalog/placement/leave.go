@@ -49,7 +49,7 @@ func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) err
 	if len(endangered) > 0 {
 		return &QuorumError{Node: n, Groups: endangered}
 	}
-	r := newRoster(v)
+	r := newRoster(v, Conditions{})
 	if !slices.ContainsFunc(r, func(s seat) bool { return s.eligible && s.id != n }) {
 		return ErrLastNode
 	}

@@ -4,11 +4,10 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )
 
-// planMeta places group 0, which has every node as a member. Its voters stay while they are eligible. It gets no preferred
+// planMeta places group 0, which has every node as a member. Its voters are chosen like those of a data group. It gets no preferred
 // leader: one group's load is negligible, and each change of its leader raises the epoch.
 func (p *planner) planMeta() {
 	g := &p.meta
@@ -16,12 +15,12 @@ func (p *planner) planMeta() {
 		return // the cluster is not founded yet
 	}
 	voters := filter(g.voters, p.roster.eligible)
-	if !g.moving || len(voters) < len(g.voters) {
-		for i := 0; i < len(p.roster) && len(voters) < min(p.eligible, metaVoters); i++ {
-			if s := &p.roster[i]; s.eligible {
-				voters = membership.With(voters, s.id)
-			}
-		}
+	g.want = p.metaSize()
+	if !p.zoned && len(voters) > g.want { // they were placed by hand
+		g.want = len(voters)
+	}
+	if _, to := p.swap(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil {
+		voters = p.refill(g)
 	}
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
 	// Once dropped it is not added again, because its old replica of group 0 was never destroyed.
@@ -44,4 +43,27 @@ func (p *planner) planMeta() {
 		g.leader = wire.NoNode
 	}
 	p.change(g)
+}
+
+// metaSize returns how many voters group 0 is to have: metaVoters, or all eligible nodes. But four or five voters may put a majority
+// into one zone where three would not. It then has three, unless the cluster's replication asks for more.
+func (p *planner) metaSize() int {
+	const few = 3
+	size := min(p.eligible, metaVoters)
+	if size > few && p.v.Replication() <= few && !p.canSurviveZone(size) && p.canSurviveZone(few) {
+		return few
+	}
+	return size
+}
+
+// canSurviveZone reports whether so many voters can be spread in such a way that the loss of any one zone leaves their majority.
+func (p *planner) canSurviveZone(voters int) bool {
+	perZone, room := map[string]int{}, 0
+	for _, s := range p.roster {
+		if s.eligible && (s.zone == "" || perZone[s.zone] < (voters-1)/2) {
+			perZone[s.zone]++
+			room++
+		}
+	}
+	return room >= voters
 }

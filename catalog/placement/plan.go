@@ -14,8 +14,11 @@ import (
 // change comes between. In that case stop and call Plan again.
 //
 // Plan does not modify v. The result shares only immutable lists with it.
-func Plan(v *catalog.View) []catalog.Change {
-	p := newPlanner(v)
+func Plan(v *catalog.View) []catalog.Change { return Conditions{}.Plan(v) }
+
+// Plan is the function Plan under the conditions c.
+func (c Conditions) Plan(v *catalog.View) []catalog.Change {
+	p := newPlanner(v, c)
 	if p.eligible == 0 {
 		return nil // no node could take a replica
 	}
@@ -45,11 +48,14 @@ const (
 //
 // Propose the commands all at once. They require no topology version, because each report of a moving group raises it. The
 // caller must leave out the groups that were placed since v.
-func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
+func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup { return Conditions{}.PlanBulk(v, when) }
+
+// PlanBulk is the function PlanBulk under the conditions c.
+func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if when == BulkNever || when == BulkIfLarge && !Large(v) {
 		return nil
 	}
-	p := newPlanner(v)
+	p := newPlanner(v, c)
 	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
@@ -75,15 +81,17 @@ func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 type planner struct {
 	v      *catalog.View
 	roster roster
-	// eligible counts the eligible nodes; want is the number of voters that each data group is to have.
-	eligible, want int
+	// eligible counts the eligible nodes. zoned and anyDead say whether some node has a zone, or is dead.
+	eligible       int
+	zoned, anyDead bool
 	// meta is group 0, and data are the live data groups in order of id. Both include the changes planned so far.
 	meta placed
 	data []placed
-	// moving counts the data groups in motion.
+	// moving counts the data groups in motion. One without a majority does not count, because it copies nothing.
 	moving int
 	limits limits
-	// searched has, for each move, the position in data at which movable goes on searching.
+	// voting is made by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
+	voting   map[wire.NodeID][]*placed
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
 	chosen []*placed
@@ -98,38 +106,66 @@ type placed struct {
 	leader           wire.NodeID
 	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes the group.
 	moving, changed bool
+	// meta: it is group 0. want is how many voters it is to have, and leaderZones are its own or else the cluster's.
+	meta        bool
+	want        int
+	leaderZones []string
 }
 
-func place(g *catalog.Group) placed {
-	return placed{Group: g, voters: g.Voters, learners: g.Learners, leader: g.Leader, moving: !g.Settled()}
+func (p *planner) place(g *catalog.Group) placed {
+	zones := g.Wishes.LeaderZones
+	if len(zones) == 0 {
+		zones = p.v.Wishes().LeaderZones
+	}
+	return placed{
+		Group: g, voters: g.Voters, learners: g.Learners, leader: g.Leader, moving: !g.Settled(),
+		want: wantedVoters(p.v, g, p.eligible), leaderZones: zones,
+	}
 }
 
-func newPlanner(v *catalog.View) *planner {
-	p := &planner{v: v, roster: newRoster(v), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
+// wantedVoters returns how many voters the data group g is to have in a cluster with so many eligible nodes.
+func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
+	return min(max(int(min(v.ReplicationOf(g), wire.MaxMembers)), 1), eligible)
+}
+
+func newPlanner(v *catalog.View, c Conditions) *planner {
+	p := &planner{v: v, roster: newRoster(v, c), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
-	p.eligible = p.roster.countEligible()
-	p.want = wantedVoters(v, p.eligible)
+	p.eligible, p.zoned = p.roster.countEligible(), p.roster.zoned()
+	for _, n := range c.dead(v) {
+		if s := p.roster.find(n); s != nil {
+			s.dead, p.anyDead = true, true
+		}
+	}
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		switch {
 		case g.ID == wire.MetadataGroup:
-			p.meta = place(g)
+			p.meta = p.place(g)
+			p.meta.meta, p.meta.leaderZones = true, nil
 		case !g.Deleted:
-			p.data = append(p.data, place(g))
+			p.data = append(p.data, p.place(g))
 			p.count(&p.data[len(p.data)-1])
 		}
 	}
 	return p
 }
 
-// count adds g's wanted voters and leader to the roster's counts.
+// count adds g's wanted members and leader to the roster's counts.
 func (p *planner) count(g *placed) {
-	p.roster.count(g.voters, 1)
+	p.countReplicas(g, 1)
 	if s := p.roster.find(g.leader); s != nil {
 		s.leads++
 	}
-	if g.moving {
+	if g.moving && p.roster.margin(g.Members.Voters) > 0 {
 		p.moving++
+	}
+}
+
+// countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
+func (p *planner) countReplicas(g *placed, delta int) {
+	if p.roster.count(g.voters, delta); p.v.Upgraded {
+		p.roster.count(g.learners, delta)
 	}
 }
 

@@ -16,17 +16,29 @@ type seat struct {
 	registered bool
 	// eligible: the node may be given replicas.
 	eligible bool
-	// replicas and leads count the data groups that want the node as a voter and as their leader.
+	// down and full are as in Conditions. dead: it is down, and its voters are to be replaced.
+	down, full, dead bool
+	zone             string
+	// replicas and leads count the data groups that want the node as a member and as their leader.
 	replicas, leads int
 }
+
+// open reports whether a replica may move to s although it could stay where it is.
+func (s *seat) open() bool { return s.eligible && !s.down && !s.full }
+
+// sharesZone reports whether s and other may fail together. A node without a zone fails alone.
+func (s *seat) sharesZone(other *seat) bool { return s.zone != "" && s.zone == other.zone }
 
 // roster is the topology, sorted by id.
 type roster []seat
 
-func newRoster(v *catalog.View) roster {
+func newRoster(v *catalog.View, c Conditions) roster {
 	r := make(roster, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {
-		r[i] = seat{id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n)}
+		r[i] = seat{
+			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
+			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID),
+		}
 	}
 	return r
 }
@@ -55,27 +67,31 @@ func (r roster) countEligible() int {
 	return count
 }
 
-// least returns the eligible node outside list with the fewest replicas, or nil. The lowest id wins a tie.
-func (r roster) least(list []wire.NodeID) *seat {
-	var best *seat
-	for i := range r {
-		s := &r[i]
-		if s.eligible && (best == nil || s.replicas < best.replicas) && !slices.Contains(list, s.id) {
-			best = s
-		}
-	}
-	return best
+// zoned reports whether any eligible node has a zone.
+func (r roster) zoned() bool {
+	return slices.ContainsFunc(r, func(s seat) bool { return s.eligible && s.zone != "" })
 }
 
-// most returns the eligible node with the most replicas, or nil. The lowest id wins a tie.
-func (r roster) most() *seat {
-	var best *seat
+// byLoad returns the eligible nodes, those with the fewest replicas first if order is 1, and last if it is -1. The lowest id wins a tie.
+func (r roster) byLoad(order int) (seats []*seat) {
 	for i := range r {
-		if s := &r[i]; s.eligible && (best == nil || s.replicas > best.replicas) {
-			best = s
+		if r[i].eligible {
+			seats = append(seats, &r[i])
 		}
 	}
-	return best
+	slices.SortStableFunc(seats, func(a, b *seat) int { return order * (a.replicas - b.replicas) })
+	return seats
+}
+
+// margin returns by how many voters that are up the voters exceed half their number, times two. A group decides if it is above 0.
+func (r roster) margin(voters []wire.NodeID) int {
+	up := 0
+	for _, n := range voters {
+		if s := r.find(n); s == nil || !s.down {
+			up++
+		}
+	}
+	return 2*up - len(voters)
 }
 
 // count adds delta to the replica counts of the nodes in list.

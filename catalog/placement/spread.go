@@ -13,19 +13,22 @@ type urgency uint8
 
 const (
 	content urgency = iota
-	// misplaced: a draining node, too few voters or too many.
+	// misplaced: a draining node, too few voters or too many, or other read replicas than it should have.
 	misplaced
+	// crowded: its voters could be spread better over the zones.
+	crowded
 	// leaving: the group is wanted on a leaving node.
 	leaving
-	// bereft: the group is wanted on a removed node.
+	// bereft: the group is wanted on a removed node, or on a dead one that can be replaced.
 	bereft
 	// imported: the keyspace takes no writes until it has voters, so it does not wait for other moves.
 	imported
-	// rerouted: the group is moving to a node that is no longer eligible. It already counts towards maxMoving.
+	// rerouted: the group is moving to a node that is no longer a good choice. It already counts towards maxMoving.
 	rerouted
 )
 
-// repair chooses new voters for misplaced data groups, the most urgent first, within the limits.
+// repair chooses new members for misplaced data groups, within the limits. The most urgent come first, and among those the ones that
+// can lose the fewest further voters.
 func (p *planner) repair() {
 	var queues [rerouted + 1][]*placed
 	for i := range p.data {
@@ -34,6 +37,9 @@ func (p *planner) repair() {
 			queues[u] = append(queues[u], g)
 		}
 	}
+	slices.SortStableFunc(queues[bereft], func(a, b *placed) int {
+		return p.roster.margin(a.Members.Voters) - p.roster.margin(b.Members.Voters)
+	})
 	for u := rerouted; u > content; u-- {
 		for _, g := range queues[u] {
 			if !p.room() || !g.moving && u != imported && !p.mayMove() {
@@ -47,15 +53,12 @@ func (p *planner) repair() {
 // mayMove reports whether another data group may be set in motion.
 func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
-// urgencyOf says how urgently g needs other voters. A moving group is left alone while all its targets are eligible.
+// urgencyOf says how urgently g needs other members. A moving group is left alone while all its targets are good ones.
 func (p *planner) urgencyOf(g *placed) urgency {
-	if g.Spreading && !g.moving && len(g.voters) < p.want {
+	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
 	}
 	worst := content
-	if !g.moving && (len(g.voters) != p.want || len(g.learners) > 0) {
-		worst = misplaced
-	}
 	for _, list := range [...][]wire.NodeID{g.voters, g.learners} {
 		for _, n := range list {
 			s := p.roster.find(n)
@@ -72,88 +75,103 @@ func (p *planner) urgencyOf(g *placed) urgency {
 			}
 		}
 	}
-	return worst
+	if worst != content {
+		return worst
+	}
+	switch from, to := p.swap(g, g.voters); {
+	case to != nil && g.moving:
+		return rerouted
+	case to != nil && p.roster.find(from).dead:
+		return bereft
+	case to != nil:
+		return crowded
+	case !g.moving && (len(g.voters) != g.want || !slices.Equal(g.learners, p.readers(g, g.voters))):
+		return misplaced
+	}
+	return content
 }
 
-// refill returns the voters that g should have: those that may stay, and the nodes with the fewest replicas in
-// place of those that may not.
-func (p *planner) refill(g *placed) []wire.NodeID {
-	voters := filter(g.voters, p.roster.eligible)
-	for len(voters) > p.want {
-		worst := voters[0]
-		for _, n := range voters[1:] {
-			if p.burden(g, n) >= p.burden(g, worst) {
-				worst = n
-			}
-		}
-		voters = membership.Without(voters, worst)
-	}
-	for len(voters) < p.want {
-		voters = membership.With(voters, p.roster.least(voters).id)
-	}
-	return voters
-}
-
-// burden ranks the voters of g for removal. The node with the most replicas goes first; in a tie the leader stays.
-func (p *planner) burden(g *placed, n wire.NodeID) int {
-	b := 2 * p.roster.find(n).replicas
-	if n == g.leader {
-		b--
-	}
-	return b
-}
-
-// replace makes voters the only wanted members of g, and picks a new preferred leader if necessary.
+// replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred leader if necessary.
 func (p *planner) replace(g *placed, voters []wire.NodeID) {
-	p.roster.count(g.voters, -1)
-	p.roster.count(voters, 1)
-	g.voters, g.learners = voters, nil
+	p.countReplicas(g, -1)
+	g.voters, g.learners = voters, p.readers(g, voters)
+	p.countReplicas(g, 1)
 	if !g.moving {
 		g.moving = true
 		p.moving++
 	}
 	if !slices.Contains(voters, g.leader) {
-		p.appoint(g, p.leastLeading(g))
+		p.appoint(g, p.bestLeader(g))
 	}
 	p.change(g)
 }
 
-// balance moves replicas from the node with the most to the one with the fewest. Each move makes the sum of squares
-// smaller, so it ends; none is made that would only swap the two.
+// balance moves voters from nodes with many replicas to nodes with few. Each move makes the sum of squares smaller, so it ends;
+// none is made that would only swap two counts, or that would spread a group worse.
 func (p *planner) balance() {
 	for p.room() && p.mayMove() {
-		from, to := p.roster.most(), p.roster.least(nil)
-		if from == nil || from.replicas-to.replicas < 2 {
+		g, from, to := p.nextMove()
+		if g == nil {
 			return
 		}
-		g := p.movable(from.id, to.id)
-		if g == nil {
-			return // all candidates are already moving
-		}
-		p.replace(g, membership.With(membership.Without(g.voters, from.id), to.id))
+		p.replace(g, membership.With(membership.Without(g.voters, from), to))
 	}
 }
 
+// nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
+func (p *planner) nextMove() (g *placed, from, to wire.NodeID) {
+	targets := slices.DeleteFunc(p.roster.byLoad(1), func(s *seat) bool { return !s.open() })
+	for _, source := range p.roster.byLoad(-1) {
+		for _, target := range targets {
+			if source.replicas-target.replicas < 2 {
+				break
+			}
+			if g := p.movable(source, target); g != nil {
+				return g, source.id, target.id
+			}
+			if !p.zoned && p.moving > 0 { // its candidates are moving, and a move between other nodes might have to be undone
+				return nil, wire.NoNode, wire.NoNode
+			}
+		}
+	}
+	return nil, wire.NoNode, wire.NoNode
+}
+
 // movable returns a group at rest that can move between the two nodes, or nil. It prefers a group with another leader than from.
-func (p *planner) movable(from, to wire.NodeID) *placed {
+func (p *planner) movable(from, to *seat) *placed {
+	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
 		at := p.searched[m] // groups only start to move during a plan, so none before this has become fit
-		for at < len(p.data) && !m.fits(&p.data[at]) {
+		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
 		}
-		if p.searched[m] = at; at < len(p.data) {
-			return &p.data[at]
+		if p.searched[m] = at; at < len(candidates) {
+			return candidates[at]
 		}
 	}
 	return nil
 }
 
-// move is a replica's way between two nodes. led says that from is the group's preferred leader.
+// votingOn returns the data groups that wanted n as a voter before this plan, by id.
+func (p *planner) votingOn(n wire.NodeID) []*placed {
+	if p.voting == nil {
+		p.voting = map[wire.NodeID][]*placed{}
+		for i := range p.data {
+			for _, voter := range p.data[i].Voters {
+				p.voting[voter] = append(p.voting[voter], &p.data[i])
+			}
+		}
+	}
+	return p.voting[n]
+}
+
+// move is a voter's way between two nodes. led says that from is the group's preferred leader.
 type move struct {
-	from, to wire.NodeID
+	from, to *seat
 	led      bool
 }
 
-func (m move) fits(g *placed) bool {
-	return !g.moving && (g.leader == m.from) == m.led && slices.Contains(g.voters, m.from) && !slices.Contains(g.voters, m.to)
+func (p *planner) allows(m move, g *placed) bool {
+	return !g.moving && (g.leader == m.from.id) == m.led && !g.Wants(m.to.id) &&
+		p.cost(g, g.voters, m.from.id, m.to) <= p.cost(g, g.voters, m.from.id, m.from) && p.roster.margin(g.voters) > 0
 }

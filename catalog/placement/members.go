@@ -1,0 +1,151 @@
+package placement
+
+import (
+	"slices"
+
+	"flotilla/raft/membership"
+	"flotilla/raft/wire"
+)
+
+// This file chooses the members of one group. Every choice goes by the same ranks, so no plan undoes another: first whether a node is
+// up, then the cost of its zone, then its load.
+
+// cost says how badly s fits beside the voters of g other than s and without. Each of them in the zone of s costs 2. It costs 1 if
+// the group has leader zones and none of them all is in one. A change of voters that lowers the cost lowers a sum over the whole
+// group by as much, so such changes end. They end at the best spread, because that sum is convex in the voters of each zone.
+func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *seat) (cost int) {
+	if !p.zoned {
+		return 0
+	}
+	led := p.mayLead(g, s)
+	for _, n := range voters {
+		if n == s.id || n == without {
+			continue
+		}
+		other := p.roster.find(n)
+		if other == nil {
+			continue
+		}
+		if led = led || p.mayLead(g, other); s.sharesZone(other) {
+			cost += 2
+		}
+	}
+	if !led {
+		cost++
+	}
+	return cost
+}
+
+// mayLead reports whether s is in one of the leader zones of g, or g has none.
+func (p *planner) mayLead(g *placed, s *seat) bool {
+	return len(g.leaderZones) == 0 || slices.Contains(g.leaderZones, s.zone)
+}
+
+// rank orders nodes. The first element that differs decides.
+type rank [6]int
+
+func (a rank) below(b rank) bool { return slices.Compare(a[:], b[:]) < 0 }
+
+func one(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// load is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
+func (g *placed) load(s *seat) int { return s.replicas * one(!g.meta) }
+
+// newcomer returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns nil
+// if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
+func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID) (best *seat) {
+	var lowest rank
+	for i := range p.roster {
+		s := &p.roster[i]
+		if !s.eligible || slices.Contains(members, s.id) {
+			continue
+		}
+		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
+		r := rank{one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s), one(reads), g.load(s)}
+		if best == nil || r.below(lowest) {
+			best, lowest = s, r
+		}
+	}
+	return best
+}
+
+// weakness ranks the voters of g for removal, the highest first. A node that is down or has no replica yet goes before one that serves,
+// unless the group's spread would suffer. In a tie of load, the leader stays.
+func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
+	s := p.roster.find(n)
+	return rank{one(s.dead), p.cost(g, voters, n, s), one(s.down), one(!g.Members.IsVoter(n)), g.load(s), one(n != g.leader)}
+}
+
+// swap returns a voter of g that should give its place to another node, and that node. It is nil if there is none. All voters must be
+// eligible. A group without a majority could not move, and would only take the turn of another.
+func (p *planner) swap(g *placed, voters []wire.NodeID) (from wire.NodeID, to *seat) {
+	if !p.zoned && !p.anyDead || p.roster.margin(g.Members.Voters) <= 0 {
+		return wire.NoNode, nil
+	}
+	var highest rank
+	for _, n := range voters {
+		s := p.roster.find(n)
+		cost := p.cost(g, voters, n, s)
+		if !s.dead && cost == 0 {
+			continue
+		}
+		other := p.newcomer(g, voters, n)
+		if other == nil || other.down || other.full && !g.meta || !s.dead && p.cost(g, voters, n, other) >= cost {
+			continue
+		}
+		if r := p.weakness(g, voters, n); to == nil || !r.below(highest) {
+			from, to, highest = n, other, r
+		}
+	}
+	return from, to
+}
+
+// refill returns the voters that g should have: as many as it wants, as few of them dead and as well spread as can be, and otherwise
+// those that it has.
+func (p *planner) refill(g *placed) []wire.NodeID {
+	voters := filter(g.voters, p.roster.eligible)
+	for len(voters) > g.want {
+		weakest := voters[0]
+		for _, n := range voters[1:] {
+			if !p.weakness(g, voters, n).below(p.weakness(g, voters, weakest)) {
+				weakest = n
+			}
+		}
+		voters = membership.Without(voters, weakest)
+	}
+	for len(voters) < g.want {
+		voters = membership.With(voters, p.newcomer(g, voters, wire.NoNode).id)
+	}
+	for {
+		from, to := p.swap(g, voters)
+		if to == nil {
+			return voters
+		}
+		voters = membership.With(membership.Without(voters, from), to.id)
+	}
+}
+
+// readers returns the learners that the data group g should have beside voters. Without a wish for a number, those that were placed by
+// hand stay. Before the upgrade gate none does, because the next leader of group 0 might be of a version that removes them.
+func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
+	want := int(g.Wishes.ReadReplicas)
+	learners := filter(g.learners, func(n wire.NodeID) bool {
+		return p.v.Upgraded && p.roster.eligible(n) && !slices.Contains(voters, n) && (want == 0 || !p.roster.find(n).dead)
+	})
+	if want > 0 && len(learners) > want {
+		return learners[:want]
+	}
+	for len(learners) < want {
+		s := p.newcomer(g, slices.Concat(voters, learners), wire.NoNode)
+		if s == nil || !s.open() {
+			break
+		}
+		learners = membership.With(learners, s.id)
+	}
+	return learners
+}

@@ -1,0 +1,73 @@
+package placement
+
+import (
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// Unmet lists where a cluster falls short of its zones and wishes. Groups are by rising id.
+type Unmet struct {
+	// AtRisk has for each zone the groups that would lose their majority with it. It is empty unless there are two zones or more.
+	AtRisk map[string][]wire.GroupID
+	// Voters and ReadReplicas have the groups that cannot get as many of those as was wished, for lack of nodes.
+	Voters, ReadReplicas []wire.GroupID
+	// LeaderZones has the groups in whose leader zones no node is eligible.
+	LeaderZones []wire.GroupID
+}
+
+// UnmetIn judges v. Wishes that moves under way will meet are not listed, but a risk is listed until it has passed.
+func UnmetIn(v *catalog.View) (u Unmet) {
+	if !v.Upgraded { // so it has neither zones nor wishes
+		return u
+	}
+	p := newPlanner(v, Conditions{})
+	var zones []string
+	for _, s := range p.roster {
+		if s.state != catalog.NodeRemoved && s.zone != "" && !slices.Contains(zones, s.zone) {
+			zones = append(zones, s.zone)
+		}
+	}
+	if u.AtRisk = map[string][]wire.GroupID{}; len(zones) >= 2 {
+		for g := range v.Live() {
+			for _, zone := range p.fatalZones(g.Members.Voters) {
+				u.AtRisk[zone] = append(u.AtRisk[zone], g.ID)
+			}
+		}
+	}
+	for i := range p.data {
+		g := &p.data[i]
+		wished := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
+		if wished && g.want < int(v.ReplicationOf(g.Group)) {
+			u.Voters = append(u.Voters, g.ID)
+		}
+		if g.want+int(g.Wishes.ReadReplicas) > p.eligible {
+			u.ReadReplicas = append(u.ReadReplicas, g.ID)
+		}
+		if len(g.leaderZones) > 0 && !slices.ContainsFunc(p.roster, func(s seat) bool { return s.eligible && p.mayLead(g, &s) }) {
+			u.LeaderZones = append(u.LeaderZones, g.ID)
+		}
+	}
+	return u
+}
+
+// fatalZones returns the zones that have at least half of the voters.
+func (p *planner) fatalZones(voters []wire.NodeID) (zones []string) {
+	seats := make([]*seat, 0, len(voters))
+	for _, n := range voters {
+		if s := p.roster.find(n); s != nil {
+			seats = append(seats, s)
+		}
+	}
+	for _, s := range seats {
+		together := 0
+		for _, other := range seats {
+			together += one(s.sharesZone(other))
+		}
+		if 2*together >= len(voters) && !slices.Contains(zones, s.zone) {
+			zones = append(zones, s.zone)
+		}
+	}
+	return zones
+}

@@ -1,0 +1,262 @@
+package placement_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/internal/testenv"
+	"flotilla/raft/wire"
+)
+
+// region is an upgraded cluster with a node for each letter of zones, where "-" stands for no zone. Its keyspaces are placed without
+// regard to the zones.
+func region(replication uint64, zones string, keyspaces int) *catalog.View {
+	v := city(replication, "")
+	var all ids
+	for i := range zones {
+		all = append(all, wire.NodeID(i+1))
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: all[i], Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	}
+	v.Upgraded, v.Groups = true, []catalog.Group{group(0, 0, all[:min(len(all), 5)], all[min(len(all), 5):]...)}
+	chooser := placement.NewChooser(v)
+	for i := range keyspaces {
+		c := chooser.Next("")
+		g := group(wire.GroupID(i+1), c.Leader, c.Voters)
+		g.Kind, g.Name = catalog.KeyspaceKind, fmt.Sprint("k", i)
+		v.Groups = append(v.Groups, g)
+	}
+	for i, zone := range zones {
+		if zone != '-' {
+			v.Topology.Nodes[i].Zone = string(zone)
+		}
+	}
+	return v
+}
+
+// settle carries out plans at once until there are none, and returns how many replicas were made.
+func settle(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) {
+	t.Helper()
+	for range 1000 {
+		plan := c.PlanBulk(v, placement.BulkIfLarge)
+		if len(plan) == 0 {
+			plan = placed(c.Plan(v))
+		}
+		if len(plan) == 0 {
+			return copies
+		}
+		for _, p := range plan {
+			g := &v.Groups[p.ID]
+			copies += len(only(slices.Concat(p.Voters, p.Learners), func(n wire.NodeID) bool { return !g.Wants(n) }))
+			g.Voters, g.Learners, g.Leader = p.Voters, p.Learners, p.Leader
+			g.Members = wire.Membership{Voters: p.Voters, Learners: p.Learners}
+		}
+	}
+	t.Fatalf("no rest under %+v: %s", c, changes(c.Plan(v)))
+	return copies
+}
+
+func zoneOf(v *catalog.View, n wire.NodeID) string { return v.Topology.Nodes[n-1].Zone }
+
+// mostInOneZone counts a node without a zone as a zone of its own.
+func mostInOneZone(v *catalog.View, voters ids) (most int) {
+	for _, n := range voters {
+		most = max(most, len(only(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
+	}
+	return most
+}
+
+// bestSpread tries all sets of so many nodes, and returns the lowest mostInOneZone.
+func bestSpread(v *catalog.View, voters int) int {
+	best := voters
+	for set := range 1 << len(v.Topology.Nodes) {
+		if chosen := only(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 }); len(chosen) == voters {
+			best = min(best, mostInOneZone(v, chosen))
+		}
+	}
+	return best
+}
+
+func votesOn(v *catalog.View, n wire.NodeID) (groups int) {
+	for g := range v.Live() {
+		if slices.Contains(g.Voters, n) {
+			groups++
+		}
+	}
+	return groups
+}
+
+// In random clusters with random wishes, planning ends under any conditions and copies nothing to a node that is down. When all nodes are
+// back, it ends at the best spread, with every wish met that can be.
+func TestRandomZonesAndWishes(t *testing.T) {
+	worlds := 3000
+	if testenv.Quick() {
+		worlds /= 10
+	}
+	for seed := range uint64(worlds) {
+		r := rand.New(rand.NewPCG(seed, 25))
+		zones := make([]byte, 1+r.IntN(8))
+		for i := range zones {
+			zones[i] = "abc-d"[r.IntN(1+int(seed%5))]
+		}
+		v := region(1+r.Uint64N(5), string(zones), r.IntN(12))
+		for i := range v.Groups {
+			w := &v.Groups[i].Wishes
+			if r.IntN(3) == 0 {
+				w.Replication = 1 + r.Uint64N(5)
+			}
+			if r.IntN(3) == 0 {
+				w.LeaderZones = []string{string("abcd"[r.IntN(4)])}
+			}
+			if i > 0 && r.IntN(3) == 0 {
+				w.ReadReplicas = 1 + r.Uint64N(2)
+			}
+		}
+		settle(t, v, placement.Conditions{})
+		some := func(list ids) ids { return only(list, func(wire.NodeID) bool { return r.IntN(3) == 0 }) }
+		c := placement.Conditions{Down: some(eligible(v)), Full: some(eligible(v))}
+		c.Overdue = only(c.Down, func(wire.NodeID) bool { return r.IntN(3) > 0 })
+		before := slices.Clone(v.Groups)
+		settle(t, v, c)
+		for g := range v.Live() {
+			if fresh := only(c.Down, func(n wire.NodeID) bool { return g.Wants(n) && !before[g.ID].Wants(n) }); len(fresh) > 0 {
+				t.Fatalf("seed %d: group %d moved to %v, which are down", seed, g.ID, fresh)
+			}
+		}
+		settle(t, v, placement.Conditions{})
+		for g := range v.Live() {
+			if err := wishesMet(v, g); err != nil {
+				t.Fatalf("seed %d, zones %s: group %d on %v + %v by %d with %+v: %v", seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+			}
+		}
+	}
+}
+
+func wishesMet(v *catalog.View, g *catalog.Group) error {
+	nodes, leaderZones := len(v.Topology.Nodes), g.Wishes.LeaderZones
+	if len(leaderZones) == 0 {
+		leaderZones = v.Wishes().LeaderZones
+	}
+	mayLead := func(n wire.NodeID) bool { return slices.Contains(leaderZones, zoneOf(v, n)) }
+	switch voters := min(int(v.ReplicationOf(g)), nodes); {
+	case mostInOneZone(v, g.Voters) != bestSpread(v, len(g.Voters)):
+		return fmt.Errorf("one zone need have only %d voters", bestSpread(v, len(g.Voters)))
+	case g.ID == wire.MetadataGroup:
+	case len(g.Voters) != voters || len(g.Learners) != min(int(g.Wishes.ReadReplicas), nodes-voters):
+		return fmt.Errorf("it is to have %d voters", voters)
+	case slices.ContainsFunc(eligible(v), mayLead) && !mayLead(g.Leader):
+		return fmt.Errorf("it is to be led in %v", leaderZones)
+	}
+	return nil
+}
+
+func TestNoZoneHasAMajority(t *testing.T) {
+	for _, zones := range []string{"aabbcc", "aabc", "aaabc", "aaaaabbcc"} {
+		v := region(3, zones, 60)
+		if len(placement.UnmetIn(v).AtRisk) == 0 {
+			t.Errorf("%s: no risk is reported before the replicas have moved", zones)
+		}
+		settle(t, v, placement.Conditions{})
+		if risks := placement.UnmetIn(v).AtRisk; len(risks) > 0 {
+			t.Errorf("%s: at risk are %v", zones, risks)
+		}
+		if first, second := votesOn(v, 1), votesOn(v, 2); max(first-second, second-first) > 2 {
+			t.Errorf("%s: two nodes of one zone vote in %d and %d groups", zones, first, second)
+		}
+	}
+	v := region(3, "aabb", 4)
+	settle(t, v, placement.Conditions{})
+	if risks := slices.Sorted(maps.Keys(placement.UnmetIn(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
+		t.Errorf("with two zones, at risk are %v", risks)
+	}
+}
+
+func TestWhichDeadNodesAreReplaced(t *testing.T) {
+	for _, c := range []struct {
+		why, zones                           string
+		down, overdue, maintenance, replaced ids
+	}{
+		{"one node", "-----", ids{2}, ids{2}, nil, ids{2}},
+		{"not for long enough", "-----", ids{2}, nil, nil, nil},
+		{"maintenance", "-----", ids{2}, ids{2}, ids{2}, nil},
+		{"no other node", "---", ids{2}, ids{2}, nil, nil},
+		{"a third of the cluster", "------", ids{2, 5}, ids{2, 5}, nil, nil},
+		{"a whole zone", "aabbccdd", ids{1, 2}, ids{1, 2}, nil, nil},
+		{"two of different zones", "aabbccdd", ids{1, 8}, ids{1}, nil, ids{1}},
+		{"the only node of its zone", "abbcc", ids{1}, ids{1}, nil, ids{1}},
+	} {
+		v := region(3, c.zones, 30)
+		v.Groups[0].Wishes.Maintenance = c.maintenance
+		settle(t, v, placement.Conditions{})
+		for i := range v.Groups[1:] { // a group without a majority cannot move
+			if g := &v.Groups[1+i]; !(placement.Conditions{Down: c.down}).Decides(g.Voters) && len(c.replaced) > 0 {
+				*g = catalog.Group{ID: g.ID, Deleted: true}
+			}
+		}
+		copies := settle(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
+		// Group 0 keeps a dead voter while all nodes vote in it.
+		if replaced := only(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
+			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
+		}
+		if settle(t, v, placement.Conditions{}); votesOn(v, c.down[0]) < 5 {
+			t.Errorf("%s: node %d is back, and votes in %d groups", c.why, c.down[0], votesOn(v, c.down[0]))
+		}
+	}
+}
+
+func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
+	v := region(5, "---------", 40)
+	last := &v.Groups[40]
+	*last = group(last.ID, 3, ids{1, 2, 3, 4, 5})
+	for i := range v.Groups[1:40] {
+		v.Groups[1+i] = group(wire.GroupID(1+i), 3, ids{1, 3, 4, 5, 6})
+	}
+	plan := placed(placement.Conditions{Down: ids{1, 2}, Overdue: ids{1}}.Plan(v))
+	if i := slices.IndexFunc(plan, func(c catalog.PlaceGroup) bool { return c.ID != wire.MetadataGroup }); plan[i].ID != last.ID {
+		t.Errorf("group %d moves before the one that has two voters down", plan[i].ID)
+	}
+}
+
+func TestNewGroupsAvoidNodesThatAreDownOrFull(t *testing.T) {
+	chooser := placement.Conditions{Down: ids{1, 4}, Full: ids{2}}.NewChooser(region(3, "aabbcc", 0))
+	for range 10 {
+		if voters := chooser.Next("").Voters; !slices.Equal(voters, ids{3, 5, 6}) {
+			t.Fatalf("a new group is on %v", voters)
+		}
+	}
+}
+
+func TestLearnersStayAfterTheGate(t *testing.T) {
+	for upgraded, want := range map[bool]ids{true: {4}, false: nil} {
+		v := region(3, "----", 0)
+		v.Upgraded, v.Groups = upgraded, append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
+		if settle(t, v, placement.Conditions{}); !slices.Equal(v.Groups[1].Learners, want) {
+			t.Errorf("upgraded %v: the learners are %v", upgraded, v.Groups[1].Learners)
+		}
+	}
+}
+
+// The zones are unequal, so the counts stay uneven, and each plan must find out that no move is allowed.
+func BenchmarkPlanWithZones(b *testing.B) {
+	zones := make([]byte, 64)
+	for i := range zones {
+		zones[i] = "abbccccc"[i%8]
+	}
+	fresh, settled := region(3, string(zones), 10_000), region(3, string(zones), 10_000)
+	settle(b, settled, placement.Conditions{})
+	for name, plan := range map[string]func(){
+		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },
+		"content": func() { placement.PlanBulk(settled, placement.BulkIfLarge); placement.Plan(settled) },
+		"dead":    func() { placement.Conditions{Down: ids{1}, Overdue: ids{1}}.PlanBulk(settled, placement.BulkIfLarge) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				plan()
+			}
+		})
+	}
+}

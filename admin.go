@@ -2,7 +2,7 @@ package flotilla
 
 import "flotilla/catalog/steward"
 
-// Admin changes the nodes, groups and keyspaces of a cluster. For its methods, run: go doc flotilla/catalog/steward Admin.
+// Admin changes the nodes, groups, keyspaces and settings of a cluster. For its methods, run: go doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.

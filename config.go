@@ -45,6 +45,10 @@ type Config struct {
 	EtcdAddr string
 	// Version is the program's version, shown in every node's status: up to 64 visible ASCII characters. May be empty.
 	Version string
+	// Zone names the nodes that may fail together with this one, such as a rack or a cloud's availability zone. Each group's voters are
+	// spread over the zones. It may be empty, and may differ at the next start. It takes effect once no node runs version 0.2 or older, and
+	// such nodes cannot take part afterwards.
+	Zone string
 
 	// InitialCluster is the fixed set of nodes a new cluster is born with, the same at each of them. Bootstrap is
 	// the same with this node alone. Either is needed on the first start from Dir. At a later start, a list of
@@ -60,7 +64,7 @@ type Config struct {
 	Join      []string
 	JoinToken string
 	// Groups and Replication apply when the cluster is created: the data groups 1 to Groups, each with up to Replication voters.
-	// Defaults 4 and 3.
+	// Defaults 4 and 3. Admin.Set changes the replication later.
 	Groups      int
 	Replication int
 
@@ -176,6 +180,8 @@ func (c Config) Validate() error {
 	faults.If(err != nil, "%v", err)
 	faults.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
 	faults.If(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
+	err = catalog.CheckZone(c.Zone)
+	faults.If(c.Zone != "" && err != nil, "%v", err)
 	faults.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	faults.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
 	faults.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)

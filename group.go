@@ -182,8 +182,8 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// elsewhere asks the other members of the group one by one, and follows their hints at the leader. It goes on only after an error that
-// rules out an effect. If there is no other member, it returns why the replica here does not serve.
+// elsewhere asks the other members of the group one by one, those in this zone first, and follows their hints at the leader. It goes on
+// only after an error that rules out an effect. If there is no other member, it returns why the replica here does not serve.
 // While the leadership changes hands, it begins again, for an election timeout at most.
 func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
@@ -201,9 +201,10 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
 		err = s.Err
 	}
-	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	view := g.host.catalog.View()
+	placed, _ := view.FindGroup(g.id)
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
-	for _, id := range slices.Concat(placed.Members.Voters, placed.Members.Learners, placed.Voters) {
+	for _, id := range append(g.host.nearFirst(view, slices.Concat(placed.Members.Voters, placed.Members.Learners)), placed.Voters...) {
 		for id != wire.NoNode && refusals[id] == 0 {
 			if out, err = ask(id); !worthAnotherMember(err) {
 				return out, false, err

@@ -191,6 +191,7 @@ func (h *Host) settle() {
 	select {
 	case <-h.engine.Ready():
 		checkAddress()
+		h.tasks.Go(h.registerZone)
 		h.watchReadiness()
 	case <-h.life.Done():
 	}

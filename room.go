@@ -31,6 +31,15 @@ type roomKeeper interface {
 	AdmitKeyspace(ctx context.Context) error
 	AdmitReplica(size int64) error
 	ShortOfRoom() (sizes map[GroupID]int64)
+	FullNodes() []NodeID
+}
+
+// fullNodes is steward.Config.Full.
+func (h *Host) fullNodes() []NodeID {
+	if keeper, ok := h.cfg.EtcdFiles.(roomKeeper); ok {
+		return keeper.FullNodes()
+	}
+	return nil
 }
 
 // admitKeyspace is steward.Config.AdmitKeyspace.

@@ -43,6 +43,8 @@ type NodeStatus struct {
 	// State is "up" or "down" for an active member, depending on this node's connection to it. Otherwise it is "listed" (before
 	// the first start), "draining", "leaving" or "removed".
 	State string
+	// Zone is its Config.Zone, once that is registered.
+	Zone string
 }
 
 // Status returns what this node knows. It waits for nothing.
@@ -59,7 +61,7 @@ func (h *Host) Status() Status {
 		if n.State == catalog.NodeActive {
 			state = map[bool]string{true: "up", false: "down"}[slices.Contains(up, n.ID)]
 		}
-		s.Nodes = append(s.Nodes, NodeStatus{ID: n.ID, Address: n.Addr, HTTP: n.HTTP, Version: n.Version, State: state})
+		s.Nodes = append(s.Nodes, NodeStatus{ID: n.ID, Address: n.Addr, HTTP: n.HTTP, Version: n.Version, State: state, Zone: n.Zone})
 	}
 	s.Groups = make([]GroupStatus, 0, len(view.Groups))
 	for g := range view.Live() {

@@ -123,8 +123,20 @@ func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 }
 
 // PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the topology's present version, the
-// error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back.
+// error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back. It also
+// keeps the number of voters at the replication factor, and spreads them over zones and nodes.
+//
+// The learners of a data group are read replicas: they stay, serve reads and never vote. Like a setting, they are refused with
+// CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part afterwards.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
+	if v := a.s.cfg.Meta.View(); id != wire.MetadataGroup && len(learners) > 0 && !v.Upgraded {
+		if err := a.s.RequireUpgraded(ctx); err != nil {
+			return err
+		}
+		if version == v.Topology.Version { // passing the gate is one change of the topology
+			version++
+		}
+	}
 	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
 			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("the topology has version %d", v.Topology.Version)}
@@ -132,6 +144,9 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		g, found := v.FindGroup(id)
 		if !found || g.Deleted {
 			return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "the cluster has no such group"}
+		}
+		if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
+			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("its setting read-replicas asks for %d learners", n)}
 		}
 		leader := g.Leader
 		if !slices.Contains(voters, leader) {

@@ -12,8 +12,9 @@ import (
 )
 
 // CreateGroup creates a group and returns its id once the creation is in the log. kind names the state machine, "" for the
-// default; an unknown kind is CodeBadRequest. If voters is empty, the nodes with the fewest replicas are chosen, up to the
-// replication factor. Placement may move the replicas later.
+// default; an unknown kind is CodeBadRequest. If voters is empty, nodes are chosen that are up, in different zones and have
+// few replicas, up to the replication factor. If too few are up for a majority, the error is CodeConflict. Placement may move the
+// replicas later.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -22,7 +23,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	var made wire.GroupID
 	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
-			return a.s.births.next(v, kind), nil
+			return a.s.newGroup(v, kind)
 		}
 		wanted := slices.Sorted(slices.Values(voters))
 		for _, id := range wanted {
@@ -56,7 +57,11 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	defer a.s.births.enter()()
 	var commands []catalog.Change
 	for range n {
-		commands = append(commands, a.s.births.next(v, kind))
+		c, err := a.s.newGroup(v, kind)
+		if err != nil {
+			return nil, err
+		}
+		commands = append(commands, c)
 	}
 	results, err := a.s.proposeAll(ctx, commands)
 	var made []wire.GroupID
@@ -91,11 +96,23 @@ func (b *births) enter() (leave func()) {
 	}
 }
 
-func (b *births) next(v *catalog.View, kind string) catalog.CreateGroup {
+func (b *births) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.chooser == nil || !b.chooser.Fits(v) {
-		b.chooser = placement.NewChooser(v)
+	if b.chooser == nil || !b.chooser.Fits(v) || !b.chooser.Conditions().Equal(c) {
+		b.chooser = c.NewChooser(v)
 	}
 	return b.chooser.Next(kind)
+}
+
+// newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
+// group 0, it may be the one that is cut off, and leaves the answer to its proposal.
+func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
+	conditions := placement.Conditions{Down: downIn(v, s.alive()), Full: s.full()}
+	c := s.births.next(v, conditions, kind)
+	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
+		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
+			"too few nodes are up and take replicas for a majority of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}
+	}
+	return c, nil
 }

@@ -30,7 +30,9 @@ type Observation struct {
 	Planning bool
 	// Bulk says when to plan in bulk.
 	Bulk placement.Bulk
-	// Balanced is the previous Decision.Balanced.
+	// Conditions are those under which to plan.
+	Conditions placement.Conditions
+	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
 }
 
@@ -67,9 +69,9 @@ func Decide(o *Observation) Decision {
 		if r.Group != wire.MetadataGroup || o.Planning || o.View.Topology.Version == o.Balanced {
 			continue
 		}
-		if bulk := placement.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
+		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
 			d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: "plan placements", Actions: []Action{PlaceAll{o.View, bulk}}, rest: restAfterError})
-		} else if changes := placement.Plan(o.View); len(changes) > 0 {
+		} else if changes := o.Conditions.Plan(o.View); len(changes) > 0 {
 			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
 		} else {
 			d.Balanced = o.View.Topology.Version

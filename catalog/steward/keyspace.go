@@ -42,7 +42,10 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 		return 0, err
 	}
 	defer a.s.births.enter()()
-	c := a.s.births.next(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
+	c, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
+	if err != nil {
+		return 0, err
+	}
 	c.Name, c.Leader = name, a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
 	r, err := a.s.propose(ctx, c)
 	switch {

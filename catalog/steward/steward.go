@@ -48,6 +48,8 @@ type Config struct {
 	Close func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no room for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
+	// Full returns the nodes that had no room for a new replica when they were last asked, sorted. It must not block. May be nil.
+	Full func() []wire.NodeID
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -66,8 +68,10 @@ type Steward struct {
 	tasks      sync.WaitGroup
 	births     births
 	precedence precedence
-	// balanced is the last Decision.Balanced. Only Run uses it.
-	balanced uint64
+	// balanced is the last Decision.Balanced, and conditions are those under which it was found. Only Run uses them, and absences.
+	balanced   uint64
+	conditions placement.Conditions
+	absences   absences
 	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.
 	agenda  *Agenda
 	planned bool
@@ -156,6 +160,10 @@ func (s *Steward) observe() *Observation {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.agenda.Touch(id)
 		}
+	}
+	o.Conditions = s.absences.observe(o.View, o.Alive, time.Now())
+	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
+		s.conditions, o.Balanced = o.Conditions, 0
 	}
 	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
 	o.Groups = s.agenda.Take(room)

@@ -40,6 +40,8 @@ const (
 	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
 	roomAge      = 500 * time.Millisecond
 	roomPatience = 250 * time.Millisecond
+	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
+	fullFor = 10 * time.Minute
 	// importRoomPatience is how long an import waits for the room of a node.
 	importRoomPatience = 2 * time.Second
 
@@ -211,6 +213,21 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 		return nil
 	}
 	return sizes
+}
+
+// FullNodes returns the nodes that had no room for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
+// than fullFor says nothing. The host places no replica there.
+func (n *Node) FullNodes() (ids []flotilla.NodeID) {
+	r := &n.leases.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, o := range r.offers {
+		if o.roomFor(newKeyspace) <= 0 && time.Since(r.at) < fullFor {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // AdmitReplica fails unless this node can store a snapshot of size bytes and the file that is built from it. The host calls it

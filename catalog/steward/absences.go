@@ -1,0 +1,55 @@
+package steward
+
+import (
+	"maps"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/raft/wire"
+)
+
+// absences knows since when each node has been out of this one's reach. Its zero value is ready for use.
+type absences struct{ since map[wire.NodeID]time.Time }
+
+// observe returns the conditions at the time now. While this node reaches no majority of group 0, it may be the one that is cut off,
+// so that time counts against nobody.
+func (a *absences) observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
+	c := placement.Conditions{Down: downIn(v, alive)}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	if len(c.Down) == 0 || !c.Decides(meta.Members.Voters) {
+		a.since = nil
+		return c
+	}
+	if a.since == nil {
+		a.since = map[wire.NodeID]time.Time{}
+	}
+	maps.DeleteFunc(a.since, func(n wire.NodeID, _ time.Time) bool { return alive(n) })
+	after := v.ReplaceAfter()
+	for _, n := range c.Down {
+		if since, known := a.since[n]; !known {
+			a.since[n] = now
+		} else if after > 0 && now.Sub(since) >= after {
+			c.Overdue = append(c.Overdue, n)
+		}
+	}
+	return c
+}
+
+// downIn returns the members of the cluster that are not alive.
+func downIn(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
+	for _, n := range v.Topology.Nodes {
+		if n.State != catalog.NodeRemoved && !alive(n.ID) {
+			down = append(down, n.ID)
+		}
+	}
+	return down
+}
+
+// full returns the nodes that are known to have no room for a new replica.
+func (s *Steward) full() []wire.NodeID {
+	if s.cfg.Full == nil {
+		return nil
+	}
+	return s.cfg.Full()
+}

@@ -1,0 +1,272 @@
+package steward
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// Limits of settings. With them, all settings as text fit one reply of the client protocol.
+const (
+	// maxReplication is that of a cluster's first start: larger quorums only cost.
+	maxReplication  = 9
+	maxReadReplicas = 9
+	maxMaintenance  = 8
+	// minReplaceAfter keeps a pause or a restart from passing for a death. maxReplaceAfter is a year.
+	minReplaceAfter = 5 * time.Second
+	maxReplaceAfter = 365 * 24 * time.Hour
+)
+
+// The words for a value that is not there.
+const (
+	wordNone    = "none"
+	wordOff     = "off"
+	wordDefault = "default" // a keyspace follows the cluster
+)
+
+// setting turns one field of catalog.Wishes into text and back. g is group 0 or a keyspace.
+type setting struct {
+	show func(v *catalog.View, g *catalog.Group) string
+	// set changes g.Wishes, or says why the value is wrong or cannot be met.
+	set func(v *catalog.View, g *catalog.Group, value string) error
+}
+
+var (
+	clusterSettings = map[string]setting{
+		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
+		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
+	}
+	keyspaceSettings = map[string]setting{
+		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
+		"read-replicas": {showReadReplicas, setReadReplicas},
+	}
+)
+
+// Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
+func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	return a.show(wire.MetadataGroup, clusterSettings), nil
+}
+
+// Set changes a setting of the cluster. Replicas and leaders move after it has returned. The names and values are:
+//
+//	replication    the voters of each data group, 1 to 9
+//	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
+//	replace-after  how long a node may be down before its replicas grow again elsewhere, such as 15m, or off
+//	maintenance    the ids of up to eight nodes that are not replaced however long they are down, or none
+//
+// A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is CodeConflict. So is any change while a node may
+// run version 0.2 or older, and such nodes cannot take part afterwards.
+func (a *Admin) Set(ctx context.Context, name, value string) error {
+	return a.set(ctx, wire.MetadataGroup, clusterSettings, name, value)
+}
+
+// KeyspaceSettings is Settings for one keyspace.
+func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
+	id, err := a.FindKeyspace(ctx, keyspace)
+	if err != nil {
+		return nil, err
+	}
+	return a.show(id, keyspaceSettings), nil
+}
+
+// SetKeyspace is Set for one keyspace. It has replication and leader-zones, where the value default stands for the cluster's, and
+// read-replicas: the number of its replicas that serve reads and watches and never vote, 0 to 9.
+func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
+	if err := a.administersKeyspaces(); err != nil {
+		return err
+	}
+	id, err := a.FindKeyspace(ctx, keyspace)
+	if err != nil {
+		return err
+	}
+	return a.set(ctx, id, keyspaceSettings, name, value)
+}
+
+func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]string {
+	v, values := a.s.cfg.Meta.View(), map[string]string{}
+	g, _ := v.FindGroup(id)
+	for name, s := range table {
+		values[name] = s.show(v, &g)
+	}
+	return values
+}
+
+// set passes the upgrade gate only for a value that is right and changes something.
+func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
+	s, found := table[name]
+	if !found {
+		return badRequest("%.40q is no setting here: there are %s", name, strings.Join(slices.Sorted(maps.Keys(table)), ", "))
+	}
+	decide := func(v *catalog.View) (catalog.Change, error) {
+		g, _ := v.FindGroup(id)
+		was, shown := g.Wishes, s.show(v, &g)
+		if err := s.set(v, &g, strings.TrimSpace(value)); err != nil {
+			return nil, err
+		}
+		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
+			return nil, nil
+		}
+		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, nil
+	}
+	if change, err := a.decideCurrent(ctx, decide); change == nil || err != nil {
+		return err
+	}
+	if err := a.s.RequireUpgraded(ctx); err != nil {
+		return err
+	}
+	return a.carry(ctx, decide)
+}
+
+func cannotBeMet(format string, args ...any) error {
+	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(format, args...)}
+}
+
+func eligibleNodes(v *catalog.View) []catalog.Node {
+	return slices.DeleteFunc(slices.Clone(v.Topology.Nodes), func(n catalog.Node) bool { return !v.Eligible(n) })
+}
+
+// emptyWord is the value of a setting of g that asks for nothing.
+func emptyWord(g *catalog.Group) string {
+	if g.ID == wire.MetadataGroup {
+		return wordNone
+	}
+	return wordDefault
+}
+
+// items splits a list at commas and spaces, and sorts it.
+func items(list string) []string {
+	return slices.Compact(slices.Sorted(strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == ' ' })))
+}
+
+func showReplication(v *catalog.View, g *catalog.Group) string {
+	if g.ID != wire.MetadataGroup && g.Wishes.Replication == 0 {
+		return wordDefault
+	}
+	return strconv.FormatUint(v.ReplicationOf(g), 10)
+}
+
+func setReplication(v *catalog.View, g *catalog.Group, value string) error {
+	if value == wordDefault && g.ID != wire.MetadataGroup {
+		g.Wishes.Replication = 0
+		return nil
+	}
+	n, err := strconv.ParseUint(value, 10, 64)
+	if err != nil || n < 1 || n > maxReplication {
+		return badRequest("replication %.40q: a number from 1 to %d", value, maxReplication)
+	}
+	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Wishes.ReadReplicas > nodes {
+		return cannotBeMet("that needs %d nodes that take replicas, and there are %d: let more join first", n+g.Wishes.ReadReplicas, nodes)
+	}
+	g.Wishes.Replication = n
+	return nil
+}
+
+func showReadReplicas(_ *catalog.View, g *catalog.Group) string {
+	return strconv.FormatUint(g.Wishes.ReadReplicas, 10)
+}
+
+func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
+	n, err := strconv.ParseUint(value, 10, 64)
+	if err != nil || n > maxReadReplicas {
+		return badRequest("read-replicas %.40q: a number from 0 to %d", value, maxReadReplicas)
+	}
+	if need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v))); n > g.Wishes.ReadReplicas && need > nodes {
+		return cannotBeMet("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first", need, nodes)
+	}
+	g.Wishes.ReadReplicas = n
+	return nil
+}
+
+func showLeaderZones(_ *catalog.View, g *catalog.Group) string {
+	if len(g.Wishes.LeaderZones) == 0 {
+		return emptyWord(g)
+	}
+	return strings.Join(g.Wishes.LeaderZones, ",")
+}
+
+func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
+	if value == emptyWord(g) {
+		g.Wishes.LeaderZones = nil
+		return nil
+	}
+	zones := items(value)
+	if len(zones) == 0 || len(zones) > catalog.MaxLeaderZones || value == wordNone || value == wordDefault {
+		return badRequest("leader-zones: 1 to %d zones, or %s", catalog.MaxLeaderZones, emptyWord(g))
+	}
+	for _, zone := range zones {
+		if !slices.ContainsFunc(eligibleNodes(v), func(n catalog.Node) bool { return n.Zone == zone }) {
+			return cannotBeMet("no node that takes replicas is in zone %.80q: see flotilla member list", zone)
+		}
+	}
+	g.Wishes.LeaderZones = zones
+	return nil
+}
+
+func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
+	after := v.ReplaceAfter()
+	if seconds := g.Wishes.ReplaceAfter; seconds != 0 { // g may be ahead of v
+		after = time.Duration(seconds%catalog.Never) * time.Second
+	}
+	if after == 0 {
+		return wordOff
+	}
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(after.String())
+}
+
+func setReplaceAfter(_ *catalog.View, g *catalog.Group, value string) error {
+	if value == wordOff {
+		g.Wishes.ReplaceAfter = catalog.Never
+		return nil
+	}
+	after, err := time.ParseDuration(value)
+	if err != nil || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {
+		return badRequest("replace-after %.40q: whole seconds from %v to %.0fh, such as 15m, or %s", value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
+	}
+	g.Wishes.ReplaceAfter = uint64(after / time.Second)
+	return nil
+}
+
+func showMaintenance(_ *catalog.View, g *catalog.Group) string {
+	if len(g.Wishes.Maintenance) == 0 {
+		return wordNone
+	}
+	var ids []string
+	for _, n := range g.Wishes.Maintenance {
+		ids = append(ids, n.String())
+	}
+	return strings.Join(ids, ",")
+}
+
+func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
+	if g.Wishes.Maintenance = nil; value == wordNone {
+		return nil
+	}
+	wrong := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)
+	var ids []wire.NodeID
+	for _, item := range items(value) {
+		id, err := strconv.ParseUint(item, 10, 63)
+		if err != nil {
+			return wrong
+		}
+		if _, err := known(v, wire.NodeID(id)); err != nil {
+			return err
+		}
+		ids = append(ids, wire.NodeID(id))
+	}
+	if len(ids) == 0 || len(ids) > maxMaintenance {
+		return wrong
+	}
+	slices.Sort(ids)
+	g.Wishes.Maintenance = slices.Compact(ids)
+	return nil
+}

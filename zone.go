@@ -1,0 +1,45 @@
+package flotilla
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/pause"
+)
+
+// zoneElections is after how many election timeouts a node says that its zone is not registered yet. One attempt may take as long.
+const zoneElections = 10
+
+// registerZone tells the cluster Config.Zone. It keeps trying, because in a rolling upgrade that is refused until the last node has its turn.
+func (h *Host) registerZone() {
+	patience := zoneElections * h.cfg.ElectionTimeout
+	began, warned := time.Now(), false
+	for rest := h.cfg.Heartbeat; ; rest = min(2*rest, patience) {
+		ctx, cancel := context.WithTimeout(h.life, patience)
+		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
+		if cancel(); err == nil || pause.For(h.life, rest) != nil {
+			return
+		}
+		if !warned && time.Since(began) > patience {
+			warned = true
+			h.log.Warn("the cluster does not know this node's zone yet", "zone", h.cfg.Zone, "error", err)
+		}
+	}
+}
+
+// nearFirst sorts the nodes of this node's zone to the front of ids, and keeps the order otherwise.
+func (h *Host) nearFirst(v *catalog.View, ids []NodeID) []NodeID {
+	if h.cfg.Zone == "" {
+		return ids
+	}
+	distance := func(id NodeID) int {
+		if n, _ := v.Topology.Find(id); n.Zone == h.cfg.Zone {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(ids, func(a, b NodeID) int { return distance(a) - distance(b) })
+	return ids
+}

@@ -3,7 +3,10 @@ package server
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -37,6 +40,11 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 		g, err = a.Group, n.deleteGroup(ctx, a.Group, admin.ForceDeleteGroup)
 	case protocol.OpTransfer:
 		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
+	case protocol.OpSettings:
+		text, err = settingsText(admin.Settings(ctx))
+	case protocol.OpSet:
+		name, value, _ := strings.Cut(a.Text, "=")
+		err = admin.Set(ctx, name, value)
 	case protocol.OpSnapshot:
 		if a.Node != n.host.NodeID() {
 			return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + n.host.NodeID().String()}
@@ -47,6 +55,15 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
 	}
 	return g, text, err
+}
+
+// settingsText turns the result of reading settings into the text of a reply.
+func settingsText(settings map[string]string, err error) (string, error) {
+	var text strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		text.WriteString(name + "=" + settings[name] + "\n")
+	}
+	return text.String(), err
 }
 
 // deleteGroup refuses a keyspace, so that a mistyped number destroys no data.

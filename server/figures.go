@@ -21,6 +21,12 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionKeyspaces {
 		st.Keyspaces, st.KeyspaceTotals = nil, protocol.KeyspaceTotals{}
 	}
+	if v < protocol.VersionAccess {
+		st.Nodes = slices.Clone(st.Nodes)
+		for i := range st.Nodes {
+			st.Nodes[i].Zone = ""
+		}
+	}
 	return &st
 }
 

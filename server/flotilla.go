@@ -117,7 +117,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 			tombs--
 			continue
 		}
-		to := protocol.NodeStatus{ID: m.ID, Address: m.Address, State: m.State, Version: m.Version, Replicas: replicas[m.ID], Leads: leads[m.ID]}
+		to := protocol.NodeStatus{ID: m.ID, Address: m.Address, State: m.State, Version: m.Version, Zone: m.Zone, Replicas: replicas[m.ID], Leads: leads[m.ID]}
 		if m.ID == from.Node {
 			to.Version = n.version
 		}

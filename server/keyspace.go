@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -39,6 +40,11 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 			err = admin.ForceDeleteKeyspace(ctx, k.Name)
 		case protocol.KeyspaceQuota:
 			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
+		case protocol.KeyspaceSettings:
+			reply.Text, err = settingsText(admin.KeyspaceSettings(ctx, k.Name))
+		case protocol.KeyspaceSet:
+			name, value, _ := strings.Cut(string(t.payload), "=")
+			err = admin.SetKeyspace(ctx, k.Name, name, value)
 		case protocol.KeyspaceTrust, protocol.KeyspaceDistrust, protocol.KeyspaceOpen, protocol.KeyspaceClose:
 			err = t.changeAccess(ctx, admin)
 		default:

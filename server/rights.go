@@ -51,7 +51,11 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
 	case protocol.KindKeyspace:
-		reads = q.Keyspace.Op == protocol.KeyspaceList || q.Keyspace.Op == protocol.KeyspaceExport || q.Keyspace.Op == protocol.KeyspaceAccess
+		reads = slices.Contains([]protocol.KeyspaceOp{
+			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
+		}, q.Keyspace.Op)
+	case protocol.KindAdmin:
+		reads = q.Admin.Op == protocol.OpSettings
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

@@ -33,6 +33,10 @@ const (
 	OpSnapshot AdminOp = 11
 	// OpForceDeleteGroup is OpDeleteGroup without closing Group first, for a group without a majority.
 	OpForceDeleteGroup AdminOp = 12
+	// OpSettings reads the settings of the cluster. The reply's Text has a line NAME=VALUE for each.
+	OpSettings AdminOp = 13
+	// OpSet changes one. Text is NAME=VALUE.
+	OpSet AdminOp = 14
 )
 
 // adminOps tells a client how to treat each operation.
@@ -51,6 +55,8 @@ var adminOps = map[AdminOp]struct {
 	OpDeleteGroup:      {action: "delete group", repeatable: true},
 	OpForceDeleteGroup: {action: "delete group", repeatable: true},
 	OpTransfer:         {action: "transfer leadership", repeatable: true},
+	OpSettings:         {action: "read settings", repeatable: true},
+	OpSet:              {action: "change setting", repeatable: true},
 	OpSnapshot:         {action: "write snapshot", repeatable: true, local: true},
 }
 
@@ -65,6 +71,9 @@ func (o AdminOp) Local() bool { return adminOps[o].local }
 
 // AllowedIn reports whether the operation may be sent on a connection of version v.
 func (o AdminOp) AllowedIn(v Version) bool {
+	if o == OpSettings || o == OpSet {
+		return v >= VersionAccess
+	}
 	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer
 }
 

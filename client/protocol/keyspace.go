@@ -25,6 +25,9 @@ const (
 	KeyspaceClose    KeyspaceOp = 11
 	// KeyspaceAccess is answered by a ReplyAccess if the keyspace exists.
 	KeyspaceAccess KeyspaceOp = 12
+	// KeyspaceSettings is OpSettings for a keyspace, and KeyspaceSet is OpSet with NAME=VALUE in Request.Value.
+	KeyspaceSettings KeyspaceOp = 13
+	KeyspaceSet      KeyspaceOp = 14
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.
@@ -33,7 +36,9 @@ func (op KeyspaceOp) AllowedIn(v Version) bool {
 }
 
 // hasValue reports whether a request with op ends with Request.Value.
-func (op KeyspaceOp) hasValue() bool { return op == KeyspaceTrust || op == KeyspaceDistrust }
+func (op KeyspaceOp) hasValue() bool {
+	return op == KeyspaceTrust || op == KeyspaceDistrust || op == KeyspaceSet
+}
 
 // Keyspace holds the operation and arguments of a KindKeyspace request.
 type Keyspace struct {

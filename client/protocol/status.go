@@ -49,6 +49,8 @@ type NodeStatus struct {
 	HTTP string `json:"http,omitzero" record:"-"`
 	// Reached says that some node is connected to it, whatever its State.
 	Reached bool `json:"reached,omitzero" record:"-"`
+	// Zone is "" for a node without one. It is encoded only if it is set, which needs VersionAccess.
+	Zone string `json:"zone,omitzero" record:"-"`
 	// Report is nil if the node gave none, or is too old to give one.
 	Report *NodeReport `json:"report,omitzero" record:"-"`
 }

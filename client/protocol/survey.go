@@ -131,13 +131,16 @@ func surveyOf(s *Status) *surveyRecord {
 // written by hand, because they hold states and times as numbers and continue structs that the status has begun.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
-	dst = appendList(dst, s.Nodes, MaxNodes, 3, func(dst []byte, n *NodeStatus) []byte {
-		dst = wire.AppendBool(wire.AppendString(dst, cut(n.HTTP)), n.Reached)
-		if n.Report == nil {
-			return wire.AppendArray(dst, 0)
+	zoned, fields := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" }), 3
+	if zoned {
+		fields++
+	}
+	dst = appendList(dst, s.Nodes, MaxNodes, fields, func(dst []byte, n *NodeStatus) []byte {
+		dst = appendNodeReport(wire.AppendBool(wire.AppendString(dst, cut(n.HTTP)), n.Reached), n.Report)
+		if zoned {
+			dst = wire.AppendString(dst, cut(n.Zone))
 		}
-		dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(max(n.Report.CertificateExpires.Unix(), 0)))
-		return wire.AppendUint(wire.AppendUint(dst, uint64(n.Report.DiskUsedBytes)), uint64(n.Report.DiskFreeBytes)+1)
+		return dst
 	})
 	limit := 0
 	if replicas {
@@ -160,8 +163,14 @@ func readSurvey(r *wire.Reader, s *Status) {
 	}
 	r.Array(len(s.Nodes))
 	for i := range s.Nodes {
-		r.Array(3)
+		fields := r.ArrayLen(4)
+		if fields < 3 {
+			r.Fail("node", wire.ErrInvalid)
+		}
 		s.Nodes[i].HTTP, s.Nodes[i].Reached, s.Nodes[i].Report = text(), r.Bool(), readNodeReport(r)
+		if fields == 4 {
+			s.Nodes[i].Zone = text()
+		}
 	}
 	r.Array(len(s.Groups))
 	for i := range s.Groups {
@@ -172,6 +181,14 @@ func readSurvey(r *wire.Reader, s *Status) {
 			return ReplicaStatus{wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text()}
 		})
 	}
+}
+
+func appendNodeReport(dst []byte, n *NodeReport) []byte {
+	if n == nil {
+		return wire.AppendArray(dst, 0)
+	}
+	dst = wire.AppendUint(wire.AppendArray(dst, 3), uint64(max(n.CertificateExpires.Unix(), 0)))
+	return wire.AppendUint(wire.AppendUint(dst, uint64(n.DiskUsedBytes)), uint64(n.DiskFreeBytes)+1)
 }
 
 func readNodeReport(r *wire.Reader) *NodeReport {

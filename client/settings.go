@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
+func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpSettings}})
+	if err != nil {
+		return nil, certain(protocol.OpSettings.Action(), nil, err)
+	}
+	return parseSettings(r.Text), nil
+}
+
+// Set changes a setting of the cluster: replication, leader-zones, replace-after or maintenance. docs/placement.md has their values.
+// A wrong name or value is ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to run a version
+// after 0.2, and older ones cannot take part afterwards.
+func (c *Client) Set(ctx context.Context, name, value string) error {
+	text, err := settingText(protocol.OpSet.Action(), name, value)
+	if err == nil {
+		err = c.order(ctx, protocol.Admin{Op: protocol.OpSet, Text: text})
+	}
+	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
+		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" { // the usual hint is about paths and parameters
+			e.Message, e.Hint = w.Detail, ""
+		}
+	}
+	return err
+}
+
+// KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is ErrNotFound.
+func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
+	const op = "read settings of keyspace"
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSettings, Name: keyspace}})
+	if err != nil {
+		return nil, aboutKeyspace(keyspace, certain(op, nil, err))
+	}
+	if err := keyspaceOutcome(op, keyspace, &r); err != nil {
+		return nil, err
+	}
+	return parseSettings(r.Text), nil
+}
+
+// SetKeyspace is Set for one keyspace, which has the settings replication, leader-zones and read-replicas.
+func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
+	const op = "change setting of keyspace"
+	text, err := settingText(op, name, value)
+	if err != nil {
+		return err
+	}
+	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSet, Name: keyspace}, Value: []byte(text)}
+	_, err = c.sendKeyspaceChange(ctx, op, &q, true)
+	return err
+}
+
+// settingText refuses what would arrive as another name or value.
+func settingText(op, name, value string) (string, error) {
+	text := name + "=" + value
+	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {
+		return "", &Error{Op: op, Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: "no setting has such a name or so long a value"}}
+	}
+	return text, nil
+}
+
+func parseSettings(text string) map[string]string {
+	settings := map[string]string{}
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		settings[name] = value
+	}
+	return settings
+}

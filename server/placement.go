@@ -1,0 +1,75 @@
+package server
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// placementFindings returns the warnings about zones, wishes that cannot be met, and nodes that are not replaced. Their texts do not say
+// which node has found them, so a survey has each once.
+func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
+	warn := func(code, text, next string) {
+		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next})
+	}
+	unmet := placement.UnmetIn(v)
+	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
+		warn("zone_at_risk", fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
+	}
+	for _, wish := range []struct {
+		groups     []wire.GroupID
+		text, next string
+	}{
+		{unmet.Voters, "too few nodes take replicas for the replication of ", "let more nodes join, or lower the setting replication"},
+		{unmet.ReadReplicas, "too few nodes take replicas for the read replicas of ", "let more nodes join, or lower the setting read-replicas"},
+		{unmet.LeaderZones, "no node takes replicas in the leader zones of ", "let a node join there, or change the setting leader-zones"},
+	} {
+		if len(wish.groups) > 0 {
+			warn("wish_unmet", wish.text+tenantNames(v, wish.groups), wish.next)
+		}
+	}
+	if v.ReplaceAfter() == 0 {
+		return list
+	}
+	var conditions placement.Conditions
+	for _, n := range v.Topology.Nodes {
+		if n.State != catalog.NodeRemoved && !slices.Contains(reached, n.ID) {
+			conditions.Down = append(conditions.Down, n.ID)
+		}
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {
+		warn("replacement_held", survey.Names("node", held)+" are down together, so their replicas are not replaced",
+			"start them; remove those that are gone for good with `flotilla member remove`")
+	}
+	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
+		warn("maintenance", "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
+	}
+	return list
+}
+
+// tenantNames lists groups for people. If there are keyspaces among them, it names those and only counts the rest.
+func tenantNames(v *catalog.View, ids []wire.GroupID) string {
+	var names []string
+	for _, id := range ids {
+		if g, _ := v.FindGroup(id); g.Name != "" {
+			names = append(names, g.Name)
+		}
+	}
+	switch others := len(ids) - len(names); {
+	case len(names) == 0:
+		return survey.Names("group", ids)
+	case others == 1:
+		return survey.Names("keyspace", names) + ", and of 1 other group"
+	case others > 1:
+		return fmt.Sprintf("%s, and of %d other groups", survey.Names("keyspace", names), others)
+	}
+	return survey.Names("keyspace", names)
+}

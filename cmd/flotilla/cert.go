@@ -22,6 +22,7 @@ func certCommand(sh *shell) *cli.Command {
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
 	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
 	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
+	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them")
 	return &cli.Command{
 		Name: "cert", Usage: "make and look at certificates; private keys are written with mode 0600",
 		Subcommands: []*cli.Command{
@@ -35,7 +36,7 @@ func certCommand(sh *shell) *cli.Command {
 					ca, cmdline.Text("node-id", "", "the node's `ID`"),
 					cmdline.Text("host", "",
 						"`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
-					cluster, validity, out, outputFlag(),
+					cluster, validity, out, force, outputFlag(),
 				},
 				Action: cmdline.Action(sh.certNode),
 			}, {
@@ -43,7 +44,7 @@ func certCommand(sh *shell) *cli.Command {
 				Flags: []cli.Flag{
 					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
 					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
-					cluster, validity, out, outputFlag(),
+					cluster, validity, out, force, outputFlag(),
 				},
 				Action: cmdline.Action(sh.certClient),
 			}, {
@@ -137,7 +138,7 @@ func (sh *shell) certNode(_ context.Context, s *cmdline.Settings) error {
 	}
 	b, err := ca.IssueNode(cluster, id, hosts, life)
 	if err == nil {
-		err = b.WriteNew(dir)
+		err = writeBundle(s, b, dir)
 	}
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
@@ -173,9 +174,16 @@ func (sh *shell) certClient(_ context.Context, s *cmdline.Settings) error {
 	}
 	b, err := ca.IssueClientWithRights(cluster, rights, life)
 	if err == nil {
-		err = b.WriteNew(dir)
+		err = writeBundle(s, b, dir)
 	}
 	return wrote(sh, mode, dir, err, pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+}
+
+func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
+	if s.On("force") {
+		return b.Replace(dir)
+	}
+	return b.WriteNew(dir)
 }
 
 // wrote prints the files written to dir, or returns err if that is not nil.

@@ -17,14 +17,16 @@
 // Running nodes:
 //
 //	node.go           assembles a node: host, keyspaces, native server, HTTP (httpserver.go) and the etcd port
-//	serve.go          runs one node, with its flags in serveflags.go and serveetcd.go; memory.go and sdnotify.go help it
+//	serve.go          runs one node, with its flags in serveflags.go and serveetcd.go; memory.go, sdnotify.go and
+//	                  certwatch.go help it
 //	dev.go            runs several in one process; devcontrol.go kills and restarts them, devfile.go lets other commands
 //	                  find them, and devdata.go, devetcd.go and devlive.go have directories, etcd ports and the display
 //
 // Commands that speak the native protocol, through connect.go:
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
-//	member.go         manages nodes, with force.go (what a removal costs), token.go and follow.go (--wait)
+//	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
+//	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go
 //
 // Commands that speak etcd's API:

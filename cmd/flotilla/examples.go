@@ -29,6 +29,8 @@ var examples = map[string][]string{
 	"keyspace import":   {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export":   {"flotilla keyspace export team-a team-a.db"},
 	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
+	"keyspace get":      {"flotilla keyspace get team-a"},
+	"keyspace set":      {"flotilla keyspace set team-a replication 5", "flotilla keyspace set team-a read-replicas 1"},
 	"keyspace trust":    {"flotilla keyspace trust team-a their-ca.crt"},
 	"keyspace distrust": {"flotilla keyspace distrust team-a their-ca.crt", "flotilla keyspace distrust team-a all"},
 	"keyspace open":     {"flotilla keyspace open sandbox"},
@@ -54,7 +56,11 @@ var examples = map[string][]string{
 	"member replace-address": {"flotilla member replace-address 3 10.0.1.3:7400"},
 	"member drain":           {"flotilla member drain 4 --wait --timeout 10m", "flotilla member drain 4 --undo"},
 	"member remove":          {"flotilla member remove 4 --wait --timeout 10m"},
+	"member can-stop":        {"flotilla member can-stop 3", "flotilla member can-stop --zone eu-west-1a"},
 	"member token":           {"flotilla member token --endpoints 10.0.0.1:7400 --tls-dir admin > join.token"},
+
+	"cluster get": {"flotilla cluster get", "flotilla cluster get replication"},
+	"cluster set": {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
 
 	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},
 	"bench get":   {"flotilla bench get --keys 10000"},

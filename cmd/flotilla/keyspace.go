@@ -59,7 +59,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
-		}, accessCommands(sh)...),
+		}, slices.Concat(keyspaceSettingCommands(sh), accessCommands(sh))...),
 	}
 }
 

@@ -78,7 +78,7 @@ Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
 		Commands: []*cli.Command{
 			serveCommand(sh), devCommand(sh),
 			etcdCommand(sh), keyspaceCommand(sh), kvCommand(sh),
-			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), benchCommand(sh),
+			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), clusterCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), configCommand(sh), versionCommand(sh),
 			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),
 		},

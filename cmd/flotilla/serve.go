@@ -8,12 +8,14 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/timerslack"
+	"flotilla/quictransport/pki"
 
 	"github.com/urfave/cli/v2"
 )
@@ -64,8 +66,12 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 		return err
 	}
 	ready := n.host.Ready()
+	renewed := watchFiles(ctx, certificateLook, s.Text("etcd-cert"), s.Text("etcd-key"),
+		filepath.Join(o.node.TLSDir, pki.CAFile), filepath.Join(o.node.TLSDir, pki.NodeFile), filepath.Join(o.node.TLSDir, pki.NodeKeyFile))
 	for {
 		select {
+		case <-renewed:
+			_ = reloadCertificates(n, log) // it logs the error
 		case <-ready:
 			ready = nil
 			fmt.Fprintln(sh.out, n.readyLine())
@@ -113,15 +119,20 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 	return n, err
 }
 
-// reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
-func reload(s *cmdline.Settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
-	certErr := n.host.TLS().Reload()
-	if certErr != nil {
-		log.Error("certificates not reloaded, the old ones stay", "error", certErr)
+// reloadCertificates reads the node's certificate and that of its etcd port anew.
+func reloadCertificates(n *node, log *slog.Logger) error {
+	err := n.host.TLS().Reload()
+	if err != nil {
+		log.Error("certificates not reloaded, the old ones stay", "error", err)
 	} else {
 		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
 	}
-	certErr = errors.Join(certErr, n.reloadEtcdCertificate(log))
+	return errors.Join(err, n.reloadEtcdCertificate(log))
+}
+
+// reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
+func reload(s *cmdline.Settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
+	certErr := reloadCertificates(n, log)
 	fresh, err := s.Reload() // the file may have changed
 	if err == nil {
 		x := fresh.Find("log-level")

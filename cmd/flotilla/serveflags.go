@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
 )
@@ -22,7 +23,7 @@ const defaultHTTP = "127.0.0.1:7480"
 
 // serveSubjects groups the flags of serve in its help and in the manual.
 var serveSubjects = map[string][]string{
-	"the node":                {"node-id", "data", "listen", "advertise", "tls-dir", "memory", "drain-timeout", "config"},
+	"the node":                {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "config"},
 	"HTTP":                    {"http", "http-tls", "http-token-file", "debug"},
 	"the first start":         {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
 	"elections":               {"heartbeat", "election-timeout"},
@@ -44,6 +45,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		cmdline.Text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
 		cmdline.Text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
+		cmdline.Text("zone", "", "`NAME` of the rack or availability zone that this node is in; voters are spread over the zones"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
 		cmdline.Toggle("http-tls",
 			"serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
@@ -56,7 +58,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
 		cmdline.Text("groups", "4", "`N` data groups; read only at the cluster's first start"),
-		cmdline.Text("replication", "3", "`N` voters per group; read only at the cluster's first start"),
+		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
 		cmdline.Text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
@@ -100,6 +102,12 @@ func readServe(s *cmdline.Settings) serveOptions {
 		logFormat: s.OneOf("log-format", "text", "json"),
 	}
 	readClusterName(s)
+	if x := s.Find("zone"); x.Value != "" {
+		if err := catalog.CheckZone(x.Value); err != nil {
+			s.Fault(x, "%v", err)
+		}
+		o.node.Zone = x.Value
+	}
 	o.etcd = readEtcdOptions(s)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))

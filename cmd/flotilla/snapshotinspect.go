@@ -34,7 +34,7 @@ func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 	m, c := sum.Manifest, sum.Catalog
 	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), orDash(m.Program))
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
-	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Settings.Replication)
+	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Replication())
 	groups := newTable(columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
 	for _, h := range sum.Groups {
 		g, _ := c.FindGroup(h.Group)
@@ -92,7 +92,7 @@ func summaryJSON(path string, sum *archive.Summary) any {
 		Groups      []group    `json:"groups"`
 	}{
 		File: path, Bytes: sum.Bytes, Checksum: hex.EncodeToString(sum.Sum[:]), Cluster: m.Cluster, ClusterID: m.ClusterID.String(),
-		Epoch: uint64(m.Epoch), Saved: m.Saved.Format(time.RFC3339), Program: m.Program, Replication: c.Settings.Replication,
+		Epoch: uint64(m.Epoch), Saved: m.Saved.Format(time.RFC3339), Program: m.Program, Replication: c.Replication(),
 		Nodes: []nodeJSON{}, Groups: []group{},
 	}
 	for _, n := range c.Topology.Nodes {

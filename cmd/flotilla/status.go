@@ -104,7 +104,9 @@ func verdict(st *client.Status) string {
 
 // nodeTable gives only a terminal the extra columns, because scripts read the last column to the end of the line. So does groupTable.
 func nodeTable(sh *shell, nodes []client.NodeStatus) *table {
-	t := newTable(columns(sh.terminal, []string{"node", "address", "state", "replicas", "leads", "version"}, "disk used", "disk free", "certificate until")...)
+	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
+	headings := columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
+	t := newTable(columns(sh.terminal, headings, "disk used", "disk free", "certificate until")...)
 	for _, n := range nodes {
 		used, free, until := "-", "-", "-"
 		if r := n.Report; r != nil {
@@ -113,7 +115,8 @@ func nodeTable(sh *shell, nodes []client.NodeStatus) *table {
 				free = progress.Size(r.DiskFreeBytes)
 			}
 		}
-		t.row(columns[any](sh.terminal, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version)}, used, free, until)...)
+		cells := columns[any](zoned, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, orDash(n.Version)}, orDash(n.Zone))
+		t.row(columns[any](sh.terminal, cells, used, free, until)...)
 	}
 	return t
 }

@@ -50,6 +50,11 @@ func (b *Bundle) WriteNew(dir string) error {
 	if err := refuseExisting(filepath.Join(dir, keyFile), filepath.Join(dir, certFile)); err != nil {
 		return err
 	}
+	return b.Replace(dir)
+}
+
+// Replace is WriteNew for a directory that may hold an earlier key and certificate.
+func (b *Bundle) Replace(dir string) error {
 	path := filepath.Join(dir, CAFile)
 	switch trusted, err := readCertificates(path); {
 	case errors.Is(err, &Error{Fault: FaultMissing}):

@@ -153,9 +153,9 @@ func checkArgs(command, usage string, args []string) error {
 	words := strings.Fields(usage)
 	call := strings.TrimSpace("flotilla " + command + " " + usage)
 	switch {
-	case len(args) < len(words):
+	case len(args) < len(words) && !strings.HasPrefix(words[len(args)], "["):
 		return Usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
-	case len(args) > len(words) && !strings.HasSuffix(usage, "..."):
+	case len(args) > len(words) && !strings.HasSuffix(strings.TrimSuffix(usage, "]"), "..."):
 		return Usagef("usage: %s", call)("unexpected argument %q", args[len(words)])
 	}
 	return nil

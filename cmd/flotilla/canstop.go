@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// stopVerdict is the JSON form of the answer of can-stop. Groups would have no majority, and Keyspaces are the names among them.
+type stopVerdict struct {
+	Nodes     []wire.NodeID  `json:"nodes"`
+	CanStop   bool           `json:"can_stop"`
+	Groups    []wire.GroupID `json:"groups"`
+	Keyspaces []string       `json:"keyspaces"`
+}
+
+func (sh *shell) memberCanStop(ctx context.Context, s *cmdline.Settings) error {
+	zone, ids := s.Text("zone"), []wire.NodeID{}
+	for i := range s.Args {
+		ids = append(ids, readNodeID(s, i))
+	}
+	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is not on the command line.
+	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
+		zone = ""
+	}
+	if len(ids) == 0 && zone == "" {
+		s.Refuse("name the nodes, or --zone")
+	}
+	return statusAction(sh, func(c connection, st client.Status) error {
+		ids, err := stopping(st, ids, zone)
+		if err != nil {
+			return err
+		}
+		v := judgeStop(st, ids)
+		if v.CanStop {
+			return sh.show(c.mode, fmt.Sprintf("every group keeps its majority without %s", survey.Names("node", ids)), v)
+		}
+		if c.mode == "json" {
+			_ = printJSON(sh.out, v) // the exit code has the answer
+		}
+		return &exitError{
+			exitRefused, "unsafe", fmt.Errorf("without %s there is no majority in %s", survey.Names("node", ids), v.losers(st)),
+			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
+		}
+	})(ctx, s)
+}
+
+// stopping returns ids and the nodes of zone, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
+func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, error) {
+	const next = "see which there are: flotilla member list"
+	if st.Verdict == "" {
+		return nil, fail(exitPrecondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node), "ask a node that is upgraded")
+	}
+	for _, id := range ids {
+		if !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id }) {
+			return nil, fail(exitPrecondition, fmt.Errorf("the cluster has no node %d", id), next)
+		}
+	}
+	named := len(ids)
+	for _, n := range st.Nodes {
+		if zone != "" && n.Zone == zone && n.State != "removed" {
+			ids = append(ids, n.ID)
+		}
+	}
+	if zone != "" && len(ids) == named {
+		return nil, fail(exitPrecondition, fmt.Errorf("no node is in zone %.80q", zone), next)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// judgeStop finds the groups in which a stopping node votes, and the other voters are no majority.
+func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
+	v := stopVerdict{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
+	stops := func(id wire.NodeID) bool { return slices.Contains(ids, id) }
+	for _, g := range st.Groups {
+		if slices.ContainsFunc(g.Voters, stops) && 2*votesWithout(g, stops) <= len(g.Voters) {
+			v.Groups = append(v.Groups, g.ID)
+		}
+	}
+	for _, k := range st.Keyspaces {
+		if _, loses := slices.BinarySearch(v.Groups, k.Group); loses {
+			v.Keyspaces = append(v.Keyspaces, k.Name)
+		}
+	}
+	v.CanStop = len(v.Groups) == 0
+	return v
+}
+
+// votesWithout counts the voters of g that go on. Only a replica that is known to be sound counts: one that is far behind or stuck
+// could not commit at once.
+func votesWithout(g client.GroupStatus, stops func(wire.NodeID) bool) (votes int) {
+	if len(g.Replicas) == 0 { // the status was too large for them, so any of the others may be the one in trouble
+		others := len(slices.DeleteFunc(slices.Clone(g.Voters), stops))
+		if g.State == protocol.GroupOK {
+			return others
+		}
+		return others - max(g.Short, 1)
+	}
+	for _, r := range g.Replicas {
+		if r.State == protocol.ReplicaOK && slices.Contains(g.Voters, r.Node) && !stops(r.Node) {
+			votes++
+		}
+	}
+	return votes
+}
+
+// losers names the keyspaces of v, and then its other groups.
+func (v stopVerdict) losers(st client.Status) string {
+	named := map[wire.GroupID]bool{}
+	for _, k := range st.Keyspaces {
+		named[k.Group] = true
+	}
+	var parts []string
+	if len(v.Keyspaces) > 0 {
+		parts = append(parts, survey.Names("keyspace", v.Keyspaces))
+	}
+	if others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool { return named[id] }); len(others) > 0 {
+		parts = append(parts, survey.Names("group", others))
+	}
+	return strings.Join(parts, " and in ")
+}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"os"
+	"time"
+
+	"flotilla/internal/bell"
+	"flotilla/internal/pause"
+)
+
+// certificateLook is the pause between two looks at the files of a node's certificates.
+const certificateLook = 5 * time.Second
+
+// watchFiles returns a channel that receives when the files have changed and have then stayed the same for one look, so that a key and its
+// certificate are taken together. It compares contents, because a kubelet swaps a link above the files, and other tools keep their times.
+func watchFiles(ctx context.Context, every time.Duration, paths ...string) <-chan struct{} {
+	changed, taken := make(chan struct{}, 1), sumOfFiles(paths)
+	go func() {
+		for last := taken; pause.For(ctx, every) == nil; {
+			now := sumOfFiles(paths)
+			if now == last && now != taken {
+				taken = now
+				bell.Ring(changed)
+			}
+			last = now
+		}
+	}()
+	return changed
+}
+
+// sumOfFiles takes a file that cannot be read for an empty one. The reload says what is wrong with it.
+func sumOfFiles(paths []string) [sha256.Size]byte {
+	var all []byte
+	for _, path := range paths {
+		content, _ := os.ReadFile(path)
+		all = append(append(all, content...), 0)
+	}
+	return sha256.Sum256(all)
+}

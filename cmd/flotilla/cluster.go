@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+)
+
+func clusterCommand(sh *shell) *cli.Command {
+	return &cli.Command{
+		Name: "cluster", Usage: "show and change the settings of the running cluster",
+		Subcommands: []*cli.Command{
+			{
+				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
+				Flags: clientFlags(), Action: cmdline.Action(sh.clusterGet),
+			},
+			{
+				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after or maintenance",
+				Flags: clientFlags(), Action: cmdline.Action(sh.clusterSet),
+			},
+		},
+	}
+}
+
+// keyspaceSettingCommands are the subcommands of keyspace that correspond to those of cluster.
+func keyspaceSettingCommands(sh *shell) []*cli.Command {
+	return []*cli.Command{
+		{
+			Name: "get", ArgsUsage: "NAME [SETTING]", Usage: "show the settings of a keyspace, or the value of one",
+			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceGet),
+		},
+		{
+			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change replication, leader-zones or read-replicas of a keyspace",
+			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceSet),
+		},
+	}
+}
+
+func (sh *shell) clusterGet(ctx context.Context, s *cmdline.Settings) error {
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		settings, err := c.Settings(ctx)
+		if err != nil {
+			return err
+		}
+		return sh.showSettings(c.mode, settings, s.Args)
+	})
+}
+
+func (sh *shell) keyspaceGet(ctx context.Context, s *cmdline.Settings) error {
+	keyspace := readKeyspaceNames(s, 1)[0]
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		settings, err := c.KeyspaceSettings(ctx, keyspace)
+		if err != nil {
+			return err
+		}
+		return sh.showSettings(c.mode, settings, s.Args[1:])
+	})
+}
+
+// showSettings prints all settings, or only the one that chosen names.
+func (sh *shell) showSettings(mode string, settings map[string]string, chosen []string) error {
+	names := slices.Sorted(maps.Keys(settings))
+	if len(chosen) > 0 {
+		value, found := settings[chosen[0]]
+		if !found {
+			return cmdline.Usagef("there are %s", strings.Join(names, ", "))("%.40q is no setting here", chosen[0])
+		}
+		return sh.show(mode, value, map[string]string{chosen[0]: value})
+	}
+	t := newTable("setting", "value")
+	for _, name := range names {
+		t.row(name, settings[name])
+	}
+	return sh.show(mode, t.String(), settings)
+}
+
+func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
+	name, value := s.Args[0], s.Args[1]
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.Set(ctx, name, value); err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, fmt.Sprintf("%s is %s; 'status' shows what moves", name, value), map[string]string{name: value})
+	})
+}
+
+func (sh *shell) keyspaceSet(ctx context.Context, s *cmdline.Settings) error {
+	keyspace, name, value := readKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2]
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.SetKeyspace(ctx, keyspace, name, value); err != nil {
+			return err
+		}
+		said := fmt.Sprintf("%s of keyspace %s is %s; 'status' shows what moves", name, keyspace, value)
+		return sh.doneAs(c.mode, said, map[string]string{"name": keyspace, name: value})
+	})
+}

@@ -32,7 +32,8 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
   --plant NAME       build flotilla with a fault, which must then be found: %s
-  --rate N           requests per second of the clients whose histories are checked (default 100)
+  --rate N           requests per second of the clients whose histories are checked (default 100); with 0, only the
+                     writers run that measure gaps
   --heal DURATION    how long the cluster may take to heal after a step (default 1m)
   --out DIR          where the run makes its folder (default: the directory for temporary files)
   --plan             print the schedule and run nothing
@@ -150,7 +151,7 @@ func (o *options) validate() error {
 		}
 	}
 	isEtcd := o.subject == cluster.Etcd
-	refuse(o.Time <= 0 || o.heal <= 0 || o.rate <= 0, "--time, --heal and --rate must be above 0")
+	refuse(o.Time <= 0 || o.heal <= 0 || o.rate < 0, "--time and --heal must be above 0, and --rate not below it")
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
 	refuse(o.Nodes < 3 || o.Nodes > 9, "--nodes must be from 3 to 9")
 	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")

@@ -236,7 +236,12 @@ func (r *run) startLoad(ctx context.Context) error {
 			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
 		}
 	}
-	if r.oldVersion() == "" && !r.cluster.IsEtcd() {
+	if r.rate == 0 && r.oldVersion() != "0.1" {
+		cfg.Workloads = []load.Workload{load.Steady}
+	}
+	// These faults strike files and keyspaces, which the ballast and the tenants supply.
+	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
+	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
 		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx)); err != nil {
 			return err
 		}

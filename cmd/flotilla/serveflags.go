@@ -68,7 +68,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
 		cmdline.Text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
-		cmdline.Text("check-interval", "0", "time between two comparisons of a changed group's replicas, a `DURATION` such as 1h, on all nodes; 0 is off"),
+		cmdline.Text("check-interval", "1h", "time between two comparisons of a changed group's replicas, a `DURATION`; 0 is off"),
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),

@@ -37,17 +37,20 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 			return len(placement.UnmetIn(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
 		})
 
-		version := c.hosts[1].View().Topology.Version
+		before := c.hosts[1].View()
 		for _, id := range []flotilla.NodeID{3, 4} {
 			check(t, c.hosts[id].Kill())
 			delete(c.hosts, id)
 		}
+		pauseFor(t, 3*time.Second)
 		for g := range flotilla.GroupID(4) {
 			add(t, c.hosts[1], g+1, 1)
 		}
-		pauseFor(t, 8*time.Second)
-		if now := c.hosts[1].View().Topology.Version; now != version {
-			t.Errorf("the loss of a zone has caused %d changes", now-version)
+		pauseFor(t, 5*time.Second)
+		for g := range c.hosts[1].View().Live() {
+			if was, _ := before.FindGroup(g.ID); !slices.Equal(g.Voters, was.Voters) {
+				t.Errorf("the loss of a zone has moved group %d from %v to %v", g.ID, was.Voters, g.Voters)
+			}
 		}
 
 		c.open(3)

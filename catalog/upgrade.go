@@ -17,7 +17,7 @@ func MarkVersion(version string) string {
 	return version[:min(len(version), maxVersion-len(upgradedMark))] + upgradedMark
 }
 
-// bornMark stands before upgradedMark in the version of a founder of a cluster that was founded after version 0.2. That is how the cluster
+// bornMark stands before upgradedMark in the versions of the nodes of a cluster that was founded after version 0.2. That is how the cluster
 // remembers its age without passing the upgrade gate.
 const bornMark = "+born"
 
@@ -44,12 +44,11 @@ func (s *View) bornUpgraded() bool {
 }
 
 // VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first founder to register
-// adds the mark of Node.BornUpgraded, and the other founders copy it. So s must be up to date at a node's first registration.
+// adds the mark of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
 func (s *View) VersionToRegister(marked string) string {
 	version, upgraded := strings.CutSuffix(marked, upgradedMark)
-	meta, _ := s.FindGroup(wire.MetadataGroup)
 	first := !slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
-	if !upgraded || !meta.Origin.Contains(s.Identity.NodeID) || !first && !s.bornUpgraded() {
+	if !upgraded || !first && !s.bornUpgraded() {
 		return marked
 	}
 	return version[:min(len(version), maxVersion-len(bornMark+upgradedMark))] + bornMark + upgradedMark

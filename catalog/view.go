@@ -64,7 +64,7 @@ type Node struct {
 	Version string `max:"version"`
 	// Upgraded says that this program is later than version 0.2.
 	Upgraded bool `record:"-"`
-	// BornUpgraded says that the node is a founder, and that the cluster was founded by such a program.
+	// BornUpgraded says that the cluster was founded by such a program too. Any one node that says so decides.
 	BornUpgraded bool `record:"-"`
 	// Zone names the nodes that may fail together with this one; may be empty.
 	Zone string `max:"name" record:",optional"`

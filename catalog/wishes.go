@@ -55,8 +55,8 @@ func (s *View) Replication() uint64 { return cmp.Or(s.Wishes().Replication, s.Se
 // ReplicationOf returns how many voters the data group g is to have.
 func (s *View) ReplicationOf(g *Group) uint64 { return cmp.Or(g.Wishes.Replication, s.Replication()) }
 
-// ReplaceAfter returns how long a node may be down before its replicas grow again elsewhere, or 0 if they never do. Without a wish,
-// they never do in a cluster that was founded by version 0.2 or older, whose operators do not expect it.
+// ReplaceAfter returns how long a node may be down before its replicas grow again elsewhere, or 0 for never.
+// The default is never in a cluster that version 0.2 or older has founded, because its operators do not expect it.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
@@ -172,7 +172,7 @@ func (s *View) validWishes(g *Group) error {
 	case cluster && w.ReadReplicas > 0, !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0):
 		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
 	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
-		return fmt.Errorf("group %d: its leader zones are out of order, or no zones", g.ID)
+		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)
 	}
 	return nil
 }

@@ -35,6 +35,9 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 			warn("wish_unmet", wish.text+tenantNames(v, wish.groups), wish.next)
 		}
 	}
+	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
+		warn("maintenance", "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
+	}
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
@@ -46,11 +49,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {
-		warn("replacement_held", survey.Names("node", held)+" are down together, so their replicas are not replaced",
+		warn("replacement_held", "down together with others, and so not replaced: "+survey.Names("node", held),
 			"start them; remove those that are gone for good with `flotilla member remove`")
-	}
-	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
-		warn("maintenance", "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
 	}
 	return list
 }

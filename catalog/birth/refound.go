@@ -59,7 +59,10 @@ func (r *Refounding) Groups() []catalog.Group {
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{plan.meta()}
 	out[0].Wishes = r.Old.Wishes()
-	out[0].Wishes.Maintenance = nil // it names nodes of the old cluster
+	out[0].Wishes.Maintenance = nil                  // it names nodes of the old cluster
+	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply
+		out[0].Wishes.ReplaceAfter = catalog.Never
+	}
 	n := 0
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {

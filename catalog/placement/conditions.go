@@ -23,8 +23,9 @@ func (c Conditions) Equal(o Conditions) bool {
 }
 
 // Held returns the nodes that are down and not to be replaced, because they seem to share a cause that will pass. Copying their
-// replicas would load the others just when the cluster is weakest, and could fill their disks. That holds for two or more nodes that are
-// a whole zone, or a third of the cluster. A node that has been replaced already does not count.
+// replicas would load the others just when the cluster is weakest, and could fill their disks. That holds if all nodes of a zone of
+// two or more are down. It also holds for two or more that are a third of the cluster, not counting those that have been replaced already
+// or are in maintenance.
 func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	if len(c.Down) < 2 {
 		return nil
@@ -32,17 +33,18 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	r, wanted := newRoster(v, c), map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
-			wanted[n] = true
+			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup // that keeps a dead voter if all nodes vote in it
 		}
 	}
-	missed := filter(c.Down, func(n wire.NodeID) bool { return wanted[n] && r.eligible(n) })
+	missed := filter(c.Down, func(n wire.NodeID) bool {
+		return wanted[n] && r.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
+	})
 	if len(missed) >= 2 && 3*len(missed) >= r.countEligible() {
 		return missed
 	}
 	return filter(missed, func(n wire.NodeID) bool {
-		s := r.find(n)
-		shared := slices.ContainsFunc(missed, func(other wire.NodeID) bool { return other != n && s.sharesZone(r.find(other)) })
-		return shared && !slices.ContainsFunc(r, func(other seat) bool { return other.eligible && !other.down && s.sharesZone(&other) })
+		zone := slices.DeleteFunc(slices.Clone(r), func(other seat) bool { return !other.eligible || !r.find(n).sharesZone(&other) })
+		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other seat) bool { return !other.down })
 	})
 }
 

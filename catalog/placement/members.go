@@ -10,9 +10,11 @@ import (
 // This file chooses the members of one group. Every choice goes by the same ranks, so no plan undoes another: first whether a node is
 // up, then the cost of its zone, then its load.
 
-// cost says how badly s fits beside the voters of g other than s and without. Each of them in the zone of s costs 2. It costs 1 if
-// the group has leader zones and none of them all is in one. A change of voters that lowers the cost lowers a sum over the whole
-// group by as much, so such changes end. They end at the best spread, because that sum is convex in the voters of each zone.
+// cost says how badly s fits among the voters of g, leaving out the voter without. Each other voter in the zone of s costs 2. If g has
+// leader zones, and neither s nor another voter is in one of them, that costs 1.
+//
+// Think of the group's total cost: 2 for each pair of voters that share a zone, plus that 1. Replacing a voter by a cheaper node lowers
+// the total by the difference, so such replacements end. They end at the best spread, because the total is convex in each zone's voters.
 func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *seat) (cost int) {
 	if !p.zoned {
 		return 0
@@ -74,11 +76,11 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 	return best
 }
 
-// weakness ranks the voters of g for removal, the highest first. A node that is down or has no replica yet goes before one that serves,
-// unless the group's spread would suffer. In a tie of load, the leader stays.
+// weakness ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is mended
+// when the node is back, and meanwhile the group needs voters that work. In a tie of load, the leader stays.
 func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.roster.find(n)
-	return rank{one(s.dead), p.cost(g, voters, n, s), one(s.down), one(!g.Members.IsVoter(n)), g.load(s), one(n != g.leader)}
+	return rank{one(s.dead), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.load(s), one(n != g.leader)}
 }
 
 // swap returns a voter of g that should give its place to another node, and that node. It is nil if there is none. All voters must be

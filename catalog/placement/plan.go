@@ -87,7 +87,7 @@ type planner struct {
 	// meta is group 0, and data are the live data groups in order of id. Both include the changes planned so far.
 	meta placed
 	data []placed
-	// moving counts the data groups in motion. One without a majority does not count, because it copies nothing.
+	// moving counts the data groups in motion. One that is stalled does not count, because it copies nothing.
 	moving int
 	limits limits
 	// voting is made by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
@@ -157,9 +157,18 @@ func (p *planner) count(g *placed) {
 	if s := p.roster.find(g.leader); s != nil {
 		s.leads++
 	}
-	if g.moving && p.roster.margin(g.Members.Voters) > 0 {
+	if g.moving && !p.stalled(g) {
 		p.moving++
 	}
+}
+
+// stalled reports whether the moving group g waits for nodes that are down: it has no majority, or one of them is to become a voter.
+func (p *planner) stalled(g *placed) bool {
+	awaited := func(n wire.NodeID) bool {
+		s := p.roster.find(n)
+		return s != nil && s.down && !g.Members.IsVoter(n)
+	}
+	return p.roster.margin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
 // countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.

@@ -83,7 +83,7 @@ func (r roster) byLoad(order int) (seats []*seat) {
 	return seats
 }
 
-// margin returns by how many voters that are up the voters exceed half their number, times two. A group decides if it is above 0.
+// margin returns the voters that are up minus those that are down. A group has a majority if that is above 0.
 func (r roster) margin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {

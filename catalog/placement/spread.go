@@ -123,7 +123,7 @@ func (p *planner) nextMove() (g *placed, from, to wire.NodeID) {
 	targets := slices.DeleteFunc(p.roster.byLoad(1), func(s *seat) bool { return !s.open() })
 	for _, source := range p.roster.byLoad(-1) {
 		for _, target := range targets {
-			if source.replicas-target.replicas < 2 {
+			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
 			if g := p.movable(source, target); g != nil {

@@ -208,6 +208,41 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 	}
 }
 
+func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
+	for _, c := range []struct {
+		zones         string
+		first, second wire.NodeID
+		replaced      bool
+	}{{"-----", 2, 4, true}, {"aabbcc", 6, 5, false}} {
+		v := region(3, c.zones, 30)
+		settle(t, v, placement.Conditions{})
+		settle(t, v, placement.Conditions{Down: ids{c.first}, Overdue: ids{c.first}})
+		both := ids{min(c.first, c.second), max(c.first, c.second)}
+		if copies := settle(t, v, placement.Conditions{Down: both, Overdue: both}); (copies > 0) != c.replaced {
+			t.Errorf("%s: the loss of node %d after node %d causes %d copies", c.zones, c.second, c.first, copies)
+		}
+	}
+}
+
+func TestMovesToANodeThatIsDownHoldUpNoOthers(t *testing.T) {
+	v := region(3, "--------", 40)
+	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 9, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	for _, c := range placed(placement.Plan(v)) { // they begin, and never end
+		v.Groups[c.ID].Voters, v.Groups[c.ID].Learners, v.Groups[c.ID].Leader = c.Voters, c.Learners, c.Leader
+	}
+	if settle(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}}); votesOn(v, 8) > 0 {
+		t.Errorf("the dead node is still wanted in %d groups", votesOn(v, 8))
+	}
+}
+
+func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
+	v := region(5, "aabbc", 10)
+	v.Groups[0].Wishes.Replication = 3
+	if settle(t, v, placement.Conditions{Down: ids{5}}); votesOn(v, 5) > 1 {
+		t.Errorf("the node that is down is one of three voters in %d groups", votesOn(v, 5)-1)
+	}
+}
+
 func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
 	v := region(5, "---------", 40)
 	last := &v.Groups[40]

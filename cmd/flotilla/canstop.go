@@ -40,7 +40,7 @@ func (sh *shell) memberCanStop(ctx context.Context, s *cmdline.Settings) error {
 		}
 		v := judgeStop(st, ids)
 		if v.CanStop {
-			return sh.show(c.mode, fmt.Sprintf("every group keeps its majority without %s", survey.Names("node", ids)), v)
+			return sh.show(c.mode, fmt.Sprintf("no group loses its majority without %s", survey.Names("node", ids)), v)
 		}
 		if c.mode == "json" {
 			_ = printJSON(sh.out, v) // the exit code has the answer
@@ -76,12 +76,14 @@ func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, 
 	return slices.Compact(ids), nil
 }
 
-// judgeStop finds the groups in which a stopping node votes, and the other voters are no majority.
+// judgeStop finds the groups in which a stopping node votes or is about to, and the other voters are no majority.
 func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 	v := stopVerdict{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
-	stops := func(id wire.NodeID) bool { return slices.Contains(ids, id) }
+	stops, going := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, goingOn(st, ids)
 	for _, g := range st.Groups {
-		if slices.ContainsFunc(g.Voters, stops) && 2*votesWithout(g, stops) <= len(g.Voters) {
+		now := slices.ContainsFunc(g.Voters, stops) && 2*soundVotes(g, going) <= len(g.Voters)
+		soon := slices.ContainsFunc(g.WantedVoters, stops) && 2*countOf(g.WantedVoters, going) <= len(g.WantedVoters)
+		if now || soon {
 			v.Groups = append(v.Groups, g.ID)
 		}
 	}
@@ -94,19 +96,44 @@ func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 	return v
 }
 
-// votesWithout counts the voters of g that go on. Only a replica that is known to be sound counts: one that is far behind or stuck
-// could not commit at once.
-func votesWithout(g client.GroupStatus, stops func(wire.NodeID) bool) (votes int) {
-	if len(g.Replicas) == 0 { // the status was too large for them, so any of the others may be the one in trouble
-		others := len(slices.DeleteFunc(slices.Clone(g.Voters), stops))
-		if g.State == protocol.GroupOK {
-			return others
+// goingOn returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
+func goingOn(st client.Status, ids []wire.NodeID) map[wire.NodeID]bool {
+	going := map[wire.NodeID]bool{}
+	for _, n := range st.Nodes {
+		going[n.ID] = n.Reached && !slices.Contains(ids, n.ID)
+	}
+	for _, f := range st.Findings {
+		if f.Code == "disk" || f.Code == "rebuilding" || f.Code == survey.NodeFailed {
+			going[f.Node] = false
 		}
-		return others - max(g.Short, 1)
+	}
+	for _, f := range st.Findings {
+		if a, b, down := survey.LinkOf(f); down && going[a] {
+			going[b] = false
+		}
+	}
+	return going
+}
+
+func countOf(ids []wire.NodeID, going map[wire.NodeID]bool) (n int) {
+	for _, id := range ids {
+		if going[id] {
+			n++
+		}
+	}
+	return n
+}
+
+// soundVotes counts the voters of g that go on. Only a replica that is known to be sound counts: one that is far behind or stuck
+// could not commit at once.
+func soundVotes(g client.GroupStatus, going map[wire.NodeID]bool) int {
+	votes := countOf(g.Voters, going)
+	if len(g.Replicas) == 0 && g.State != protocol.GroupOK { // the status was too large for them, so any voter may be the one in trouble
+		return votes - max(g.Short, 1)
 	}
 	for _, r := range g.Replicas {
-		if r.State == protocol.ReplicaOK && slices.Contains(g.Voters, r.Node) && !stops(r.Node) {
-			votes++
+		if r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node) && going[r.Node] {
+			votes--
 		}
 	}
 	return votes

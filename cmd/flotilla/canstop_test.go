@@ -16,6 +16,7 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 		}}
 	}
 	st := client.Status{
+		Nodes: []client.NodeStatus{{ID: 1, Reached: true}, {ID: 2, Reached: true}, {ID: 3, Reached: true}, {ID: 4, Reached: true}},
 		Groups: []client.GroupStatus{
 			group(0, protocol.ReplicaOK), group(1, protocol.ReplicaLagging), group(2, protocol.ReplicaDown),
 			{ID: 3, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupOK}, {ID: 4, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupShort, Short: 1},
@@ -27,5 +28,17 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 	}
 	if v := judgeStop(st, []wire.NodeID{4}); !v.CanStop {
 		t.Errorf("without a learner: %+v", v)
+	}
+
+	st.Groups = st.Groups[:1]
+	for _, f := range []protocol.Finding{{Code: "disk", Node: 3}, {Code: "link_down", Text: "no connection between nodes 2 and 3"}} {
+		st.Findings = []protocol.Finding{f}
+		if judgeStop(st, []wire.NodeID{1}).CanStop || !judgeStop(st, []wire.NodeID{3}).CanStop {
+			t.Errorf("with the finding %s, node 3 can stop and node 1 cannot", f.Code)
+		}
+	}
+	st.Findings, st.Groups[0].WantedVoters = nil, []wire.NodeID{2, 3, 4}
+	if judgeStop(st, []wire.NodeID{3, 4}).CanStop {
+		t.Error("two of the three voters that the group moves to can stop")
 	}
 }

@@ -36,7 +36,7 @@ func memberCommand(sh *shell) *cli.Command {
 				cmdline.Toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), cmdline.Toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
-			node("can-stop", "[ID...]", "exit with 0 only if every group keeps its majority without these nodes", sh.memberCanStop,
+			node("can-stop", "[ID...]", "exit with 0 only if no group loses its majority without these nodes", sh.memberCanStop,
 				cmdline.Text("zone", "", "ask for all nodes of the zone of this `NAME`")),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
 		},

@@ -61,17 +61,20 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialPause, maxFoundingWait)
+	renewed := watchFiles(ctx, certificateLook, s.Text("etcd-cert"), s.Text("etcd-key"),
+		filepath.Join(o.node.TLSDir, pki.CAFile), filepath.Join(o.node.TLSDir, pki.NodeFile), filepath.Join(o.node.TLSDir, pki.NodeKeyFile))
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err
 	}
 	ready := n.host.Ready()
-	renewed := watchFiles(ctx, certificateLook, s.Text("etcd-cert"), s.Text("etcd-key"),
-		filepath.Join(o.node.TLSDir, pki.CAFile), filepath.Join(o.node.TLSDir, pki.NodeFile), filepath.Join(o.node.TLSDir, pki.NodeKeyFile))
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-renewed:
-			_ = reloadCertificates(n, log) // it logs the error
+			retry = renew(n, log)
+		case <-retry:
+			retry = renew(n, log)
 		case <-ready:
 			ready = nil
 			fmt.Fprintln(sh.out, n.readyLine())
@@ -117,6 +120,15 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 		return nil, fail(exitInterrupted, fmt.Errorf("stopped while starting: %w", err), "")
 	}
 	return n, err
+}
+
+// renew reloads certificates whose files have changed. If that fails, it returns when to try again: a file's mode may be corrected, or
+// a certificate may become valid, without another change of the contents.
+func renew(n *node, log *slog.Logger) (retry <-chan time.Time) {
+	if reloadCertificates(n, log) != nil {
+		return time.After(time.Minute)
+	}
+	return nil
 }
 
 // reloadCertificates reads the node's certificate and that of its etcd port anew.

@@ -28,6 +28,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -193,7 +194,9 @@ func (c *Checker) Run(ctx context.Context) {
 func (c *Checker) pass(ctx context.Context) {
 	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
 	clear(c.laggards)
-	for _, g := range c.cfg.Node.Led() {
+	led := c.cfg.Node.Led()
+	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
+	for _, g := range led {
 		if _, rests := c.rests[g]; !rests && ctx.Err() == nil {
 			c.check(ctx, g)
 		}

@@ -141,7 +141,9 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				waits = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
-				r.laggards[id] = answer.Standing == working
+				if r.laggards[id] = answer.Standing == working; r.laggards[id] {
+					r.cfg.Log.Warn("a node does not get on with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
+				}
 				waits = true
 				return true
 			}

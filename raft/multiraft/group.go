@@ -2,8 +2,10 @@ package multiraft
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"sync/atomic"
+	"syscall"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -140,7 +142,7 @@ func (g *group) ailingPeers() ailingPeers {
 type logReader struct {
 	store LogStore
 	id    wire.GroupID
-	// unread is added to the error of a read that has met an Obstacle. It decides what becomes of the replica.
+	// unread is added to the error of a read that the disk has failed. It decides what becomes of the replica.
 	unread error
 }
 
@@ -150,7 +152,7 @@ func (l logReader) Term(i wire.Index) (wire.Term, error) { return l.store.Term(l
 
 func (l logReader) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	entries, err := l.store.Entries(l.id, dst, lo, hi, maxBytes)
-	if err != nil && Obstacle(err) {
+	if errors.Is(err, syscall.EIO) {
 		err = fmt.Errorf("%w: %w", l.unread, err)
 	}
 	return entries, err

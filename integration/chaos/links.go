@@ -23,9 +23,25 @@ func (r *run) disturb(ctx context.Context, x *strike) error {
 	err = r.hold(ctx, x)
 	after := r.network.Counts()
 	x.missed = after.Seen == before.Seen
-	x.detail = fmt.Sprintf("%+v; meanwhile %d packets were dropped, %d delayed and %d doubled",
-		fault, after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
+	x.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
+		inWords(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
+}
+
+func inWords(f network.Fault) string {
+	switch {
+	case f.Flap > 0:
+		return fmt.Sprint("links go down and up every ", f.Flap)
+	case f.Loss > 0:
+		return fmt.Sprintf("%.0f%% of the packets are lost", 100*f.Loss)
+	case f.Delay > 0:
+		return fmt.Sprint("packets are delayed by about ", f.Delay)
+	case f.Duplicate > 0:
+		return fmt.Sprintf("%.0f%% of the packets come twice", 100*f.Duplicate)
+	case f.MTU > 0:
+		return fmt.Sprintf("packets above %d bytes are lost", f.MTU)
+	}
+	return "links are cut"
 }
 
 // pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps

@@ -27,6 +27,11 @@ const (
 // network.Isolate starts the program again. These variables tell it there what the first process has chosen and built.
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
+const planLegend = `Each line is a step, with its earliest start. The faults of a step overlap, and each says when it begins within the step.
+The numbers in brackets are ranks, not node ids: the run ranks the nodes anew for each step.
+"held until reported" means that the fault lasts until status and health tell of it.
+`
+
 func main() {
 	if !network.Restarted() { // an inherited name would have the run use and delete a folder that is not its own
 		_, _ = os.Unsetenv(dirVariable), os.Unsetenv(seedVariable)
@@ -40,6 +45,7 @@ func main() {
 		fmt.Fprintf(os.Stderr, "chaos: %v\n  -> see: scripts/chaos.sh --help\n", err)
 		os.Exit(exitUsage)
 	case o.plan:
+		fmt.Print(o.command(), "\n", planLegend)
 		for _, s := range schedule.Plan(o.Config) {
 			fmt.Println(s)
 		}
@@ -86,6 +92,9 @@ func prepare(o options) (code int, err error) {
 	}
 	dir, err := os.MkdirTemp(o.out, fmt.Sprintf("chaos-%d-", o.Seed))
 	if err != nil {
+		return exitUsage, err
+	}
+	if err := os.Chmod(dir, 0o755); err != nil { // whoever has used sudo must be able to open the report; the keys are in workDir
 		return exitUsage, err
 	}
 	if err := build(ctx, o, filepath.Join(dir, workDir)); err != nil {

@@ -152,6 +152,8 @@ func (o *options) validate() error {
 	}
 	isEtcd := o.subject == cluster.Etcd
 	refuse(o.Time <= 0 || o.heal <= 0 || o.rate < 0, "--time and --heal must be above 0, and --rate not below it")
+	refuse(o.faults != "none" && !slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep }),
+		"--faults leaves no fault to inject; to run without any, say none")
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
 	refuse(o.Nodes < 3 || o.Nodes > 9, "--nodes must be from 3 to 9")
 	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")

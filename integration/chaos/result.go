@@ -67,6 +67,18 @@ func (c *record) count(k schedule.Kind, missed bool) {
 	}
 }
 
+// neverStruck returns those of kinds that the run has not got to.
+func (c *record) neverStruck(kinds []schedule.Kind) (names []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, k := range kinds {
+		if c.struck[k] == 0 {
+			names = append(names, string(k))
+		}
+	}
+	return names
+}
+
 func (c *record) healed(after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -146,6 +158,9 @@ func (r *run) judges() (judges []report.Judge) {
 
 // conclude ends the cluster, writes the page and prints the verdict. cause is why the run has ended early, if it has.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
+	if unmet := r.record.neverStruck(r.Kinds); len(unmet) > 0 {
+		r.record.fact("not met", strings.Join(unmet, ", "))
+	}
 	r.record.fact("machine", r.observer.machine())
 	page := report.Run{
 		Title: fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject), Seed: r.Seed, Command: r.command(), Length: time.Since(r.began),
@@ -190,10 +205,14 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	return code, err
 }
 
+const gapLegend = `A gap is a time in which some group acknowledged no write. It counts for every fault that overlaps it, as a shared cause.
+To measure each fault by itself, use --alone.
+`
+
 func summarize(page report.Run) string {
 	var b strings.Builder
 	if kinds := page.Kinds(); len(kinds) > 0 {
-		fmt.Fprintf(&b, "\n%s", report.Markdown(kinds))
+		fmt.Fprintf(&b, "\n%s\n%s", gapLegend, report.Markdown(kinds))
 	}
 	b.WriteString("\n")
 	for _, f := range page.Facts {

@@ -49,7 +49,7 @@ const (
 	Network Family = "network"
 	Disk    Family = "disk"
 	Clock   Family = "clock"
-	Members Family = "members"
+	Members Family = "members and keyspaces"
 )
 
 // A Fault is one injection.

@@ -182,9 +182,12 @@ func Kinds() (all []Kind) {
 	return all
 }
 
-// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again. The order of the result is that
-// of Kinds, so that two spellings of one set give one schedule.
+// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again, and out of all if it comes
+// first. The order of the result is that of Kinds, so that two spellings of one set give one schedule.
 func Parse(list string) ([]Kind, error) {
+	if strings.HasPrefix(strings.TrimSpace(list), "-") {
+		list = "all," + list
+	}
 	chosen := map[Kind]bool{}
 	for item := range strings.SplitSeq(list, ",") {
 		name, without := strings.CutPrefix(strings.TrimSpace(item), "-")

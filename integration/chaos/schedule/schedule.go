@@ -109,7 +109,14 @@ func (s Step) length() (d time.Duration) {
 func (s Step) String() string {
 	var parts []string
 	for _, f := range s.Faults {
-		parts = append(parts, fmt.Sprintf("%s %v +%v for %v", f.Name(), f.Ranks, f.After, f.For))
+		part := f.Name()
+		if len(f.Ranks) > 0 {
+			part += fmt.Sprint(" ", f.Ranks)
+		}
+		if part += fmt.Sprint(" +", f.After); f.For > 0 {
+			part += fmt.Sprint(" for ", f.For)
+		}
+		parts = append(parts, part)
 	}
 	line := fmt.Sprintf("%8v  %s", s.At.Round(time.Second), strings.Join(parts, "; "))
 	if s.AtLeader {

@@ -183,7 +183,11 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 	if s.On("force") {
 		return b.Replace(dir)
 	}
-	return b.WriteNew(dir)
+	err := b.WriteNew(dir)
+	if exists, ok := errors.AsType[*pki.Error](err); ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
+		return fmt.Errorf("%w; to renew it, add --force", err)
+	}
+	return err
 }
 
 // wrote prints the files written to dir, or returns err if that is not nil.

@@ -39,6 +39,8 @@ type node struct {
 	etcdCert *pki.ServerCertificate
 	// serving is etcd for the goroutines that answer for the status.
 	serving atomic.Pointer[etcd.Server]
+	// notReloaded has the result of the last reload of the certificates.
+	notReloaded atomic.Pointer[error]
 }
 
 // startNode opens a node. HTTP is served at once; paths that need readiness answer 503 until then.
@@ -83,12 +85,20 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 	return n, nil
 }
 
-// findings are those that the node's keyspaces and its etcd port add to its status.
+// findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
 func (n *node) findings() []protocol.Finding {
+	list := n.keyspaces.Findings()
 	if s := n.serving.Load(); s != nil {
-		return append(n.keyspaces.Findings(), s.Findings()...)
+		list = append(list, s.Findings()...)
 	}
-	return n.keyspaces.Findings()
+	if err := n.notReloaded.Load(); err != nil && *err != nil {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "certificate_not_reloaded", Node: n.host.NodeID(),
+			Text: fmt.Sprintf("node %d has refused its certificate files, and keeps the old certificate", n.host.NodeID()),
+			Next: "its log says why; correct the files now, because it would not start with them",
+		})
+	}
+	return list
 }
 
 func (n *node) warnOfEtcdCertificate(log *slog.Logger) {

@@ -61,8 +61,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialPause, maxFoundingWait)
-	renewed := watchFiles(ctx, certificateLook, s.Text("etcd-cert"), s.Text("etcd-key"),
-		filepath.Join(o.node.TLSDir, pki.CAFile), filepath.Join(o.node.TLSDir, pki.NodeFile), filepath.Join(o.node.TLSDir, pki.NodeKeyFile))
+	renewed := watchFiles(ctx, certificateLook, certificateFiles(s, o.node.TLSDir)...)
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err
@@ -122,6 +121,12 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 	return n, err
 }
 
+func certificateFiles(s *cmdline.Settings, dir string) []string {
+	return []string{
+		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile), filepath.Join(dir, pki.NodeKeyFile), s.Text("etcd-cert"), s.Text("etcd-key"),
+	}
+}
+
 // renew reloads certificates whose files have changed. If that fails, it returns when to try again: a file's mode may be corrected, or
 // a certificate may become valid, without another change of the contents.
 func renew(n *node, log *slog.Logger) (retry <-chan time.Time) {
@@ -139,7 +144,9 @@ func reloadCertificates(n *node, log *slog.Logger) error {
 	} else {
 		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
 	}
-	return errors.Join(err, n.reloadEtcdCertificate(log))
+	err = errors.Join(err, n.reloadEtcdCertificate(log))
+	n.notReloaded.Store(&err)
+	return err
 }
 
 // reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.

@@ -53,8 +53,15 @@ func (b *Bundle) WriteNew(dir string) error {
 	return b.Replace(dir)
 }
 
-// Replace is WriteNew for a directory that may hold an earlier key and certificate.
+// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if those are another node's.
 func (b *Bundle) Replace(dir string) error {
+	certFile, _ := fileNames(b.Name.Role)
+	earlier, _ := readCertificates(filepath.Join(dir, certFile)) // one that is missing or damaged may be replaced
+	for _, c := range earlier {
+		if name, err := NameOf(c); err == nil && name != b.Name {
+			return &Error{Fault: FaultExists, Path: filepath.Join(dir, certFile), Detail: "it is that of " + name.String()}
+		}
+	}
 	path := filepath.Join(dir, CAFile)
 	switch trusted, err := readCertificates(path); {
 	case errors.Is(err, &Error{Fault: FaultMissing}):

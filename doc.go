@@ -51,7 +51,7 @@
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
 //	splitbrain.go    noticing that a cluster was founded over an earlier one
 //	readiness.go     when the node serves, and when it is ready
-//	zone.go          registering the node's zone, and asking its neighbours first
+//	zone.go          the node's zone, and the log lines that say why replicas move
 //	upgrade.go       telling which nodes are later than version 0.2
 //
 // Groups and machines:

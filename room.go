@@ -31,12 +31,11 @@ type roomKeeper interface {
 	AdmitKeyspace(ctx context.Context) error
 	AdmitReplica(size int64) error
 	ShortOfRoom() (sizes map[GroupID]int64)
-	FullNodes() []NodeID
 }
 
 // fullNodes is steward.Config.Full.
 func (h *Host) fullNodes() []NodeID {
-	if keeper, ok := h.cfg.EtcdFiles.(roomKeeper); ok {
+	if keeper, ok := h.cfg.EtcdFiles.(interface{ FullNodes() []NodeID }); ok {
 		return keeper.FullNodes()
 	}
 	return nil

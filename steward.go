@@ -24,7 +24,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Full: h.fullNodes, Upgraded: h.saysUpgraded,
+		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Full: h.fullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
 	})
 }
 

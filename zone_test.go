@@ -34,7 +34,7 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 		c.restsWith(3, func(id flotilla.GroupID, _ []flotilla.NodeID) bool {
 			at3, _ := c.hosts[3].Replica(id)
 			at4, _ := c.hosts[4].Replica(id)
-			return len(placement.UnmetIn(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
+			return len((placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
 		})
 
 		before := c.hosts[1].View()
@@ -55,7 +55,7 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 
 		c.open(3)
 		c.restsWith(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
-		if risks := placement.UnmetIn(c.hosts[1].View()).AtRisk; len(risks) > 0 {
+		if risks := (placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk; len(risks) > 0 {
 			t.Errorf("after node 4 was replaced, at risk are %v", risks)
 		}
 		c.open(4)

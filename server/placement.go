@@ -18,7 +18,13 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	warn := func(code, text, next string) {
 		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next})
 	}
-	unmet := placement.UnmetIn(v)
+	var conditions placement.Conditions
+	for _, n := range v.Topology.Nodes {
+		if n.State != catalog.NodeRemoved && !slices.Contains(reached, n.ID) {
+			conditions.Down = append(conditions.Down, n.ID)
+		}
+	}
+	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
 		warn("zone_at_risk", fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
 			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
@@ -28,8 +34,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		text, next string
 	}{
 		{unmet.Voters, "too few nodes take replicas for the replication of ", "let more nodes join, or lower the setting replication"},
-		{unmet.ReadReplicas, "too few nodes take replicas for the read replicas of ", "let more nodes join, or lower the setting read-replicas"},
-		{unmet.LeaderZones, "no node takes replicas in the leader zones of ", "let a node join there, or change the setting leader-zones"},
+		{unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of ", "start nodes or let more join, or lower the setting read-replicas"},
+		{unmet.LeaderZones, "no node is up and takes replicas in the leader zones of ", "start a node there, or change the setting leader-zones"},
 	} {
 		if len(wish.groups) > 0 {
 			warn("wish_unmet", wish.text+tenantNames(v, wish.groups), wish.next)
@@ -40,12 +46,6 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	}
 	if v.ReplaceAfter() == 0 {
 		return list
-	}
-	var conditions placement.Conditions
-	for _, n := range v.Topology.Nodes {
-		if n.State != catalog.NodeRemoved && !slices.Contains(reached, n.ID) {
-			conditions.Down = append(conditions.Down, n.ID)
-		}
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {

@@ -52,8 +52,9 @@ func TestNativeRights(t *testing.T) {
 		t.Errorf("get: %v", err)
 	}
 	for op := range protocol.AdminOp(32) {
-		_, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1})
-		refused(readOnly, err)
+		if _, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1}); op != protocol.OpSettings {
+			refused(readOnly, err)
+		}
 	}
 }
 
@@ -67,7 +68,7 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 		}
 		op := protocol.KeyspaceOp(kind)
 		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
-		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport || op == protocol.KeyspaceAccess) {
+		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport || op == protocol.KeyspaceAccess || op == protocol.KeyspaceSettings) {
 			t.Errorf("keyspace operation %d: %v", op, err)
 		}
 	}

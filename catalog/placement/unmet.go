@@ -13,16 +13,17 @@ type Unmet struct {
 	AtRisk map[string][]wire.GroupID
 	// Voters and ReadReplicas have the groups that cannot get as many of those as was wished, for lack of nodes.
 	Voters, ReadReplicas []wire.GroupID
-	// LeaderZones has the groups in whose leader zones no node is eligible.
+	// LeaderZones has the groups in whose leader zones no eligible node is up.
 	LeaderZones []wire.GroupID
 }
 
-// UnmetIn judges v. Wishes that moves under way will meet are not listed, but a risk is listed until it has passed.
-func UnmetIn(v *catalog.View) (u Unmet) {
+// Unmet judges v. Wishes that moves under way will meet are not listed, but a risk is listed until it has passed.
+func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	if !v.Upgraded { // so it has neither zones nor wishes
 		return u
 	}
-	p := newPlanner(v, Conditions{})
+	p := newPlanner(v, c)
+	up := slices.DeleteFunc(slices.Clone(p.roster), func(s seat) bool { return !s.eligible || s.down })
 	var zones []string
 	for _, s := range p.roster {
 		if s.state != catalog.NodeRemoved && s.zone != "" && !slices.Contains(zones, s.zone) {
@@ -42,10 +43,10 @@ func UnmetIn(v *catalog.View) (u Unmet) {
 		if wished && g.want < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
 		}
-		if g.want+int(g.Wishes.ReadReplicas) > p.eligible {
+		if n := int(g.Wishes.ReadReplicas); n > 0 && g.want+n > len(up) {
 			u.ReadReplicas = append(u.ReadReplicas, g.ID)
 		}
-		if len(g.leaderZones) > 0 && !slices.ContainsFunc(p.roster, func(s seat) bool { return s.eligible && p.mayLead(g, &s) }) {
+		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(s seat) bool { return p.mayLead(g, &s) }) {
 			u.LeaderZones = append(u.LeaderZones, g.ID)
 		}
 	}

@@ -157,11 +157,11 @@ func wishesMet(v *catalog.View, g *catalog.Group) error {
 func TestNoZoneHasAMajority(t *testing.T) {
 	for _, zones := range []string{"aabbcc", "aabc", "aaabc", "aaaaabbcc"} {
 		v := region(3, zones, 60)
-		if len(placement.UnmetIn(v).AtRisk) == 0 {
+		if len((placement.Conditions{}).Unmet(v).AtRisk) == 0 {
 			t.Errorf("%s: no risk is reported before the replicas have moved", zones)
 		}
 		settle(t, v, placement.Conditions{})
-		if risks := placement.UnmetIn(v).AtRisk; len(risks) > 0 {
+		if risks := (placement.Conditions{}).Unmet(v).AtRisk; len(risks) > 0 {
 			t.Errorf("%s: at risk are %v", zones, risks)
 		}
 		if first, second := votesOn(v, 1), votesOn(v, 2); max(first-second, second-first) > 2 {
@@ -170,7 +170,7 @@ func TestNoZoneHasAMajority(t *testing.T) {
 	}
 	v := region(3, "aabb", 4)
 	settle(t, v, placement.Conditions{})
-	if risks := slices.Sorted(maps.Keys(placement.UnmetIn(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
+	if risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
 		t.Errorf("with two zones, at risk are %v", risks)
 	}
 }

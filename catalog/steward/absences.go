@@ -2,6 +2,7 @@ package steward
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -52,4 +53,12 @@ func (s *Steward) full() []wire.NodeID {
 		return nil
 	}
 	return s.cfg.Full()
+}
+
+func (s *Steward) tellOverdue(before, now []wire.NodeID) {
+	for _, n := range now {
+		if s.cfg.Overdue != nil && !slices.Contains(before, n) {
+			s.cfg.Overdue(n)
+		}
+	}
 }

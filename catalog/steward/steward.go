@@ -48,6 +48,8 @@ type Config struct {
 	Close func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no room for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
+	// Overdue is told of a node that has just been down for catalog.View.ReplaceAfter. It must not block. May be nil.
+	Overdue func(wire.NodeID)
 	// Full returns the nodes that had no room for a new replica when they were last asked, sorted. It must not block. May be nil.
 	Full func() []wire.NodeID
 }
@@ -163,6 +165,7 @@ func (s *Steward) observe() *Observation {
 	}
 	o.Conditions = s.absences.observe(o.View, o.Alive, time.Now())
 	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
+		s.tellOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
 	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())

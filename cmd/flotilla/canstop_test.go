@@ -19,7 +19,8 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 		Nodes: []client.NodeStatus{{ID: 1, Reached: true}, {ID: 2, Reached: true}, {ID: 3, Reached: true}, {ID: 4, Reached: true}},
 		Groups: []client.GroupStatus{
 			group(0, protocol.ReplicaOK), group(1, protocol.ReplicaLagging), group(2, protocol.ReplicaDown),
-			{ID: 3, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupOK}, {ID: 4, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupShort, Short: 1},
+			{ID: 3, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupOK},
+			{ID: 4, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupShort, Short: 1},
 		},
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "team-a", Group: 2}, {Name: "team-b", Group: 3}},
 	}

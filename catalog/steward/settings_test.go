@@ -1,7 +1,6 @@
 package steward
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -76,12 +75,12 @@ func TestLongestSettingsFitAReply(t *testing.T) {
 		LeaderZones: slices.Repeat([]string{strings.Repeat("z", 63)}, catalog.MaxLeaderZones),
 		Maintenance: slices.Repeat([]wire.NodeID{wire.MaxNodeID}, maxMaintenance),
 	}
-	text := ""
+	size := 0
 	for name, s := range clusterSettings {
-		text += fmt.Sprintf("%s=%s\n", name, s.show(v, &v.Groups[0]))
+		size += len(name + "=" + s.show(v, &v.Groups[0]) + "\n")
 	}
-	if len(text) > maxText {
-		t.Errorf("they have %d bytes", len(text))
+	if size > maxText {
+		t.Errorf("they have %d bytes", size)
 	}
 }
 

@@ -39,7 +39,8 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 			return nil, err
 		}
 		self, _ := meta.View().Topology.Find(c.ID)
-		c.Addr, c.Version = self.Addr, meta.View().VersionToRegister(version)
+		c.Addr = self.Addr
+		c.Version = meta.View().VersionToRegister(version)
 		return meta.ProposeMeta(ctx, c.Append(nil))
 	})
 	switch {

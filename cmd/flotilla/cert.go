@@ -185,7 +185,7 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 	}
 	err := b.WriteNew(dir)
 	if exists, ok := errors.AsType[*pki.Error](err); ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
-		return fmt.Errorf("%w; to renew it, add --force", err)
+		return &exitError{exitAuth, "certificate", fmt.Errorf("%s: exists already", exists.Path), "choose an empty directory; to renew the certificate, add --force"}
 	}
 	return err
 }

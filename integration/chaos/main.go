@@ -94,7 +94,9 @@ func prepare(o options) (code int, err error) {
 	if err != nil {
 		return exitUsage, err
 	}
-	if err := os.Chmod(dir, 0o755); err != nil { // whoever has used sudo must be able to open the report; the keys are in workDir
+	// Under sudo the folder belongs to root, and the user's browser must still read the report. The private keys lie in workDir, which
+	// only its owner can read.
+	if err := os.Chmod(dir, 0o755); err != nil {
 		return exitUsage, err
 	}
 	if err := build(ctx, o, filepath.Join(dir, workDir)); err != nil {

@@ -23,6 +23,8 @@ type Wishes struct {
 	ReplaceAfter uint64 `max:"seconds"`
 	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only group 0 has them.
 	Maintenance []wire.NodeID
+	// CountOnly says that nothing is to move for measured work or bytes. Only group 0 has it.
+	CountOnly bool `record:",optional"`
 }
 
 const (
@@ -37,7 +39,7 @@ func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
 
 // Equal reports whether w and o ask for the same.
 func (w Wishes) Equal(o Wishes) bool {
-	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter &&
+	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter && w.CountOnly == o.CountOnly &&
 		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance)
 }
 
@@ -169,7 +171,7 @@ func (s *View) validWishes(g *Group) error {
 		return nil
 	case !s.Upgraded || !cluster && g.Name == "":
 		return fmt.Errorf("group %d has wishes, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
-	case cluster && w.ReadReplicas > 0, !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0):
+	case cluster && w.ReadReplicas > 0, !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
 		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
 	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
 		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)

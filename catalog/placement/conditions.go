@@ -15,11 +15,28 @@ type Conditions struct {
 	Down, Full []wire.NodeID
 	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are replaced, unless they are Held.
 	Overdue []wire.NodeID
+	// Filling are the nodes whose disks may soon be full. They shed replicas, and get further ones only if the spread needs them.
+	Filling []wire.NodeID
+	// Shifts are those of the last Relief.
+	Shifts []Shift
+	// Load may be nil. Only the leader of group 0 measures it, so a new leader is without it at first.
+	Load *Load
 }
 
 // Equal reports whether c and o lead to the same plans.
 func (c Conditions) Equal(o Conditions) bool {
-	return slices.Equal(c.Down, o.Down) && slices.Equal(c.Full, o.Full) && slices.Equal(c.Overdue, o.Overdue)
+	return slices.Equal(c.Down, o.Down) && slices.Equal(c.Full, o.Full) && slices.Equal(c.Overdue, o.Overdue) &&
+		slices.Equal(c.Filling, o.Filling) && slices.Equal(c.Shifts, o.Shifts) && c.Load == o.Load
+}
+
+// Down returns the members of the cluster that are not alive, for Conditions.Down.
+func Down(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
+	for _, n := range v.Topology.Nodes {
+		if n.State != catalog.NodeRemoved && !alive(n.ID) {
+			down = append(down, n.ID)
+		}
+	}
+	return down
 }
 
 // Held returns the nodes that are down and not to be replaced, because they seem to share a cause that will pass. Copying their

@@ -7,7 +7,8 @@
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-// members.go chooses the members of one group by zones and load, and conditions.go says which nodes are down or dead (docs/adr/0022).
+// members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead (docs/adr/0022).
+// load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by them (docs/adr/0023).
 // The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:
@@ -17,5 +18,5 @@
 //   - A new voter is a learner first.
 //   - An unwanted voter is removed only when all wanted voters vote and the remaining ones have a quorum.
 //   - At rest, each group's voters are spread over the zones as evenly as the nodes allow.
-//   - Planning converges: in the end Plan returns nothing.
+//   - Planning converges: in the end Plan returns nothing, and under a constant load neither does Relieve.
 package placement

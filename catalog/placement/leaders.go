@@ -20,7 +20,7 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 }
 
 // lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced by one of a better
-// standing, or if it leads at least two groups more than another voter. With a difference of one, a move would just swap their counts.
+// standing, or by one that leads fewer groups, unless that would make their work uneven.
 func (p *planner) lead() {
 	moved := 0
 	for i := range p.data {
@@ -33,7 +33,8 @@ func (p *planner) lead() {
 			continue
 		}
 		if now := p.roster.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			if p.standing(g, now) == p.standing(g, to) && now.leads-to.leads < 2 || moved == p.limits.leaders {
+			better := p.standing(g, now) != p.standing(g, to) || now.leadsMore(to) && p.harmless(leaderWork, g, now, to)
+			if !better || moved == p.limits.leaders {
 				continue
 			}
 			moved++
@@ -72,9 +73,7 @@ func (p *planner) bestLeader(g *placed) (best *seat) {
 
 // appoint makes to the preferred leader of g.
 func (p *planner) appoint(g *placed, to *seat) {
-	if was := p.roster.find(g.leader); was != nil {
-		was.leads--
-	}
+	p.roster.countLeader(g.leader, -1, g.Weight)
 	g.leader = to.id
-	to.leads++
+	p.roster.countLeader(g.leader, 1, g.Weight)
 }

@@ -24,5 +24,32 @@ const (
 	maxBulkChanges = 2048
 )
 
+// Limits of weighing and relieving. Work is in requests a minute.
+const (
+	// A group has work once it has had leastGroupWork, which keeps it awake, in steadyRounds rounds of readings in a row. Its work is the
+	// median of up to weighedRounds.
+	leastGroupWork = 30
+	steadyRounds   = 3
+	weighedRounds  = 5
+	// A node gives work to another if it has leastNodeWork, and over workTolerance percent more than that one.
+	leastNodeWork = 20 * 60
+	workTolerance = 15
+	// bytesPerWork is how much of a replica is worth copying for each request a minute that moves with it: 8 MiB for one a second.
+	bytesPerWork = 8 << 20 / 60
+	// A node gives bytes to another if it has leastBytesGap and over bytesTolerance percent more. The tolerance is wide because sizes
+	// rise and fall with each compaction.
+	leastBytesGap  = 256 << 20
+	bytesTolerance = 50
+	// A node reports the sizes from leastBytes on, and while it is filling, those from leastShedBytes on.
+	leastBytes     = 1 << 20
+	leastShedBytes = 64 << 10
+	// leastCushion is the room below which any node is filling.
+	leastCushion = 256 << 20
+	// footprint is how many times its size a replica usually takes on disk: once for its state, and twice for snapshots.
+	footprint = 3
+	// maxReliefLeaders bounds the leaderships that one Relieve moves.
+	maxReliefLeaders = 16
+)
+
 // limits bound one plan: the data groups in motion, the commands, and the preferred leaders that move.
 type limits struct{ moving, changes, leaders int }

@@ -8,7 +8,7 @@ import (
 )
 
 // This file chooses the members of one group. Every choice goes by the same ranks, so no plan undoes another: first whether a node is
-// up, then the cost of its zone, then its load.
+// up, then the cost of its zone, then its room and its number of replicas.
 
 // cost says how badly s fits among the voters of g, leaving out the voter without. Each other voter in the zone of s costs 2. If g has
 // leader zones, and neither s nor another voter is in one of them, that costs 1.
@@ -55,8 +55,8 @@ func one(condition bool) int {
 	return 0
 }
 
-// load is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
-func (g *placed) load(s *seat) int { return s.replicas * one(!g.meta) }
+// replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
+func (g *placed) replicasOn(s *seat) int { return s.replicas * one(!g.meta) }
 
 // newcomer returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns nil
 // if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
@@ -68,7 +68,7 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 			continue
 		}
 		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
-		r := rank{one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s), one(reads), g.load(s)}
+		r := rank{one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s), one(!s.holds(g) && !g.meta), one(reads), g.replicasOn(s)}
 		if best == nil || r.below(lowest) {
 			best, lowest = s, r
 		}
@@ -77,10 +77,10 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 }
 
 // weakness ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is mended
-// when the node is back, and meanwhile the group needs voters that work. In a tie of load, the leader stays.
+// when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
 func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.roster.find(n)
-	return rank{one(s.dead), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.load(s), one(n != g.leader)}
+	return rank{one(s.dead), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.replicasOn(s), one(n != g.leader)}
 }
 
 // swap returns a voter of g that should give its place to another node, and that node. It is nil if there is none. All voters must be
@@ -134,6 +134,7 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 
 // readers returns the learners that the data group g should have beside voters. Without a wish for a number, those that were placed by
 // hand stay. Before the upgrade gate none does, because the next leader of group 0 might be of a version that removes them.
+// Those that were not placed by hand leave a node that is dead, or is filling while another has room.
 func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {
@@ -141,6 +142,14 @@ func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	})
 	if want > 0 && len(learners) > want {
 		return learners[:want]
+	}
+	for _, n := range learners {
+		if want == 0 || g.Bytes == 0 || !p.roster.find(n).filling {
+			continue
+		}
+		if s := p.newcomer(g, slices.Concat(voters, learners), n); s != nil && s.open() && s.holds(g) {
+			learners = membership.With(membership.Without(learners, n), s.id)
+		}
 	}
 	for len(learners) < want {
 		s := p.newcomer(g, slices.Concat(voters, learners), wire.NoNode)

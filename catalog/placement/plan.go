@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"flotilla/catalog"
@@ -70,11 +71,7 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
-	var out []catalog.PlaceGroup
-	for _, g := range p.chosen {
-		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader})
-	}
-	return out
+	return p.placements()
 }
 
 // planner holds the state of one call of Plan.
@@ -102,6 +99,7 @@ type planner struct {
 // placed is a group with its planned members and leader.
 type placed struct {
 	*catalog.Group
+	Weight
 	voters, learners []wire.NodeID
 	leader           wire.NodeID
 	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes the group.
@@ -137,6 +135,12 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 			s.dead, p.anyDead = true, true
 		}
 	}
+	load := cmp.Or(c.Load, &Load{})
+	for n, room := range load.Room {
+		if s := p.roster.find(n); s != nil {
+			s.capacity = room
+		}
+	}
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		switch {
@@ -145,7 +149,11 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 			p.meta.meta, p.meta.leaderZones = true, nil
 		case !g.Deleted:
 			p.data = append(p.data, p.place(g))
-			p.count(&p.data[len(p.data)-1])
+			last := &p.data[len(p.data)-1]
+			if last.Weight = load.Groups[g.ID]; last.Bytes > 0 {
+				p.roster.countStored(last)
+			}
+			p.count(last)
 		}
 	}
 	return p
@@ -154,9 +162,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 // count adds g's wanted members and leader to the roster's counts.
 func (p *planner) count(g *placed) {
 	p.countReplicas(g, 1)
-	if s := p.roster.find(g.leader); s != nil {
-		s.leads++
-	}
+	p.roster.countLeader(g.leader, 1, g.Weight)
 	if g.moving && !p.stalled(g) {
 		p.moving++
 	}
@@ -173,8 +179,8 @@ func (p *planner) stalled(g *placed) bool {
 
 // countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
 func (p *planner) countReplicas(g *placed, delta int) {
-	if p.roster.count(g.voters, delta); p.v.Upgraded {
-		p.roster.count(g.learners, delta)
+	if p.roster.count(g.voters, delta, g.Weight); p.v.Upgraded {
+		p.roster.count(g.learners, delta, g.Weight)
 	}
 }
 
@@ -189,12 +195,21 @@ func (p *planner) change(g *placed) {
 	}
 }
 
+// placements turns the plan into commands that require no version of the topology.
+func (p *planner) placements() (out []catalog.PlaceGroup) {
+	for _, g := range p.chosen {
+		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader})
+	}
+	return out
+}
+
 // changes turns the plan into commands.
 func (p *planner) changes() []catalog.Change {
 	var out []catalog.Change
 	version := p.v.Topology.Version
-	for _, g := range p.chosen {
-		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader, IfVersion: version})
+	for _, c := range p.placements() {
+		c.IfVersion = version
+		out = append(out, c)
 		version++
 	}
 	for _, n := range p.gone {

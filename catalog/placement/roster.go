@@ -16,11 +16,40 @@ type seat struct {
 	registered bool
 	// eligible: the node may be given replicas.
 	eligible bool
-	// down and full are as in Conditions. dead: it is down, and its voters are to be replaced.
-	down, full, dead bool
-	zone             string
-	// replicas and leads count the data groups that want the node as a member and as their leader.
+	// down, full and filling are as in Conditions. dead: it is down, and its voters are to be replaced.
+	down, full, filling, dead bool
+	zone                      string
+	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
 	replicas, leads int
+	load            [measures]int64
+	shift           Shift
+	// capacity is the room that the node would have without any replica. shedding counts the replicas that it has but is not to keep.
+	capacity int64
+	shedding int
+}
+
+// unmeasured is the room of a node that has not reported any.
+const unmeasured = 1 << 60
+
+// spare returns the room that s will have beyond its cushion, once it has its wanted replicas and another of so many bytes.
+func (s *seat) spare(bytes int64) int64 {
+	held := s.load[replicaBytes] + bytes
+	return s.capacity - footprint*held - cushion(held)
+}
+
+// holds reports whether s can take a replica of g and still be far from filling.
+func (s *seat) holds(g *placed) bool {
+	return !s.filling && (g.Bytes == 0 || s.spare(g.Bytes) >= cushion(s.load[replicaBytes]+g.Bytes)/2)
+}
+
+// hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a difference of one, a move would
+// just swap them. A difference that Relieve has made does not count.
+func (s *seat) hasMoreReplicas(other *seat) bool {
+	return s.replicas-other.replicas >= 2+max(s.shift.Replicas-other.shift.Replicas, 0)
+}
+
+func (s *seat) leadsMore(other *seat) bool {
+	return s.leads-other.leads >= 2+max(s.shift.Leads-other.shift.Leads, 0)
 }
 
 // open reports whether a replica may move to s although it could stay where it is.
@@ -37,7 +66,13 @@ func newRoster(v *catalog.View, c Conditions) roster {
 	for i, n := range v.Topology.Nodes {
 		r[i] = seat{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
-			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID),
+			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), filling: slices.Contains(c.Filling, n.ID),
+			capacity: unmeasured,
+		}
+	}
+	for _, shift := range c.Shifts {
+		if s := r.find(shift.Node); s != nil {
+			s.shift = shift
 		}
 	}
 	return r
@@ -72,8 +107,8 @@ func (r roster) zoned() bool {
 	return slices.ContainsFunc(r, func(s seat) bool { return s.eligible && s.zone != "" })
 }
 
-// byLoad returns the eligible nodes, those with the fewest replicas first if order is 1, and last if it is -1. The lowest id wins a tie.
-func (r roster) byLoad(order int) (seats []*seat) {
+// byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and last if it is -1. The lowest id wins a tie.
+func (r roster) byReplicas(order int) (seats []*seat) {
 	for i := range r {
 		if r[i].eligible {
 			seats = append(seats, &r[i])
@@ -94,11 +129,37 @@ func (r roster) margin(voters []wire.NodeID) int {
 	return 2*up - len(voters)
 }
 
-// count adds delta to the replica counts of the nodes in list.
-func (r roster) count(list []wire.NodeID, delta int) {
+// count adds delta replicas of weight w to the nodes in list.
+func (r roster) count(list []wire.NodeID, delta int, w Weight) {
 	for _, n := range list {
 		if s := r.find(n); s != nil {
 			s.replicas += delta
+			s.load[replicaWork] += int64(delta) * w.Work
+			s.load[replicaBytes] += int64(delta) * w.Bytes
+		}
+	}
+}
+
+// countLeader adds delta leaderships of weight w to node n.
+func (r roster) countLeader(n wire.NodeID, delta int, w Weight) {
+	if s := r.find(n); s != nil {
+		s.leads += delta
+		s.load[leaderWork] += int64(delta) * w.Work
+	}
+}
+
+// countStored adds the room that the replicas of g take now to the capacity of their nodes.
+func (r roster) countStored(g *placed) {
+	holders := g.Members.Members()
+	for _, left := range g.Left {
+		if !g.Members.Contains(left.Node) {
+			holders = append(holders, left.Node)
+		}
+	}
+	for _, n := range holders {
+		if s := r.find(n); s != nil {
+			s.capacity += footprint * g.Bytes
+			s.shedding += one(!g.Wants(n))
 		}
 	}
 }

@@ -114,27 +114,30 @@ func (p *planner) balance() {
 		if g == nil {
 			return
 		}
-		p.replace(g, membership.With(membership.Without(g.voters, from), to))
+		p.moveVoter(g, from, to)
 	}
 }
 
 // nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
-func (p *planner) nextMove() (g *placed, from, to wire.NodeID) {
-	targets := slices.DeleteFunc(p.roster.byLoad(1), func(s *seat) bool { return !s.open() })
-	for _, source := range p.roster.byLoad(-1) {
+func (p *planner) nextMove() (g *placed, from, to *seat) {
+	targets := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return !s.open() })
+	for _, source := range p.roster.byReplicas(-1) {
 		for _, target := range targets {
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
+			if !source.hasMoreReplicas(target) || target.filling && !source.filling {
+				continue
+			}
 			if g := p.movable(source, target); g != nil {
-				return g, source.id, target.id
+				return g, source, target
 			}
 			if !p.zoned && p.moving > 0 { // its candidates are moving, and a move between other nodes might have to be undone
-				return nil, wire.NoNode, wire.NoNode
+				return nil, nil, nil
 			}
 		}
 	}
-	return nil, wire.NoNode, wire.NoNode
+	return nil, nil, nil
 }
 
 // movable returns a group at rest that can move between the two nodes, or nil. It prefers a group with another leader than from.
@@ -171,7 +174,20 @@ type move struct {
 	led      bool
 }
 
+// allows reports whether g may make the move m for the numbers of replicas. It must give Relieve no cause to undo it.
 func (p *planner) allows(m move, g *placed) bool {
-	return !g.moving && (g.leader == m.from.id) == m.led && !g.Wants(m.to.id) &&
-		p.cost(g, g.voters, m.from.id, m.to) <= p.cost(g, g.voters, m.from.id, m.from) && p.roster.margin(g.voters) > 0
+	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
+		(m.to.holds(g) || m.from.filling && m.to.spare(g.Bytes) >= m.from.spare(0)) &&
+		p.harmless(replicaWork, g, m.from, m.to) && p.harmless(replicaBytes, g, m.from, m.to)
+}
+
+// canMove reports whether g is at rest and has a majority, and is spread no worse with a voter on to instead of from.
+func (p *planner) canMove(g *placed, from, to *seat) bool {
+	return !g.moving && !g.Wants(to.id) && p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from) &&
+		p.roster.margin(g.voters) > 0 && !p.wantsRemoved(g)
+}
+
+// moveVoter gives the place of one voter of g to another node.
+func (p *planner) moveVoter(g *placed, from, to *seat) {
+	p.replace(g, membership.With(membership.Without(g.voters, from.id), to.id))
 }

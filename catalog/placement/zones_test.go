@@ -49,14 +49,20 @@ func settle(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) 
 		if len(plan) == 0 {
 			return copies
 		}
-		for _, p := range plan {
-			g := &v.Groups[p.ID]
-			copies += len(only(slices.Concat(p.Voters, p.Learners), func(n wire.NodeID) bool { return !g.Wants(n) }))
-			g.Voters, g.Learners, g.Leader = p.Voters, p.Learners, p.Leader
-			g.Members = wire.Membership{Voters: p.Voters, Learners: p.Learners}
-		}
+		copies += carryOut(v, plan)
 	}
 	t.Fatalf("no rest under %+v: %s", c, changes(c.Plan(v)))
+	return copies
+}
+
+// carryOut gives the groups their planned members at once, and returns how many replicas were made.
+func carryOut(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
+	for _, p := range plan {
+		g := &v.Groups[p.ID]
+		copies += len(only(slices.Concat(p.Voters, p.Learners), func(n wire.NodeID) bool { return !g.Wants(n) }))
+		g.Voters, g.Learners, g.Leader = p.Voters, p.Learners, p.Leader
+		g.Members = wire.Membership{Voters: p.Voters, Learners: p.Learners}
+	}
 	return copies
 }
 

@@ -1,0 +1,344 @@
+package placement_test
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/internal/testenv"
+	"flotilla/raft/wire"
+)
+
+const mib, gib = 1 << 20, 1 << 30
+
+// market is a cluster whose groups have requests and sizes. Its nodes report as the product's do, and moves take no time.
+type market struct {
+	t testing.TB
+	v *catalog.View
+	// weights are the true ones. noise is by how many percent a reading of work may be off.
+	weights map[wire.GroupID]placement.Weight
+	noise   int64
+	r       *rand.Rand
+	// disks has the room of a node without replicas, if that is not ample.
+	disks map[wire.NodeID]int64
+
+	scales     placement.Scales
+	conditions placement.Conditions
+	// moved counts how often each group was placed anew.
+	moved map[wire.GroupID]int
+}
+
+func newMarket(t testing.TB, v *catalog.View) *market {
+	settle(t, v, placement.Conditions{})
+	return &market{
+		t: t, v: v, r: rand.New(rand.NewPCG(1, 23)),
+		weights: map[wire.GroupID]placement.Weight{}, disks: map[wire.NodeID]int64{}, moved: map[wire.GroupID]int{},
+	}
+}
+
+// sum adds up one figure of the groups at each node.
+func (m *market) sum(figure func(g *catalog.Group, n wire.NodeID) int64) (sums []int64) {
+	for _, n := range m.v.Topology.Nodes {
+		sum := int64(0)
+		for g := range m.v.Live() {
+			if g.Wants(n.ID) {
+				sum += figure(g, n.ID)
+			}
+		}
+		sums = append(sums, sum)
+	}
+	return sums
+}
+
+func (m *market) bytes(g *catalog.Group, _ wire.NodeID) int64 { return m.weights[g.ID].Bytes }
+
+// work counts twice at the leader.
+func (m *market) work(g *catalog.Group, n wire.NodeID) int64 {
+	if g.Leader == n {
+		return 2 * m.weights[g.ID].Work
+	}
+	return m.weights[g.ID].Work
+}
+
+func (m *market) reading(n wire.NodeID) placement.Reading {
+	room, known := m.disks[n]
+	if !known {
+		room = 1 << 50
+	}
+	work, sizes := map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
+	for g := range m.v.Live() {
+		w := m.weights[g.ID]
+		if g.Wants(n) {
+			sizes[g.ID], room = w.Bytes, room-3*w.Bytes
+		}
+		if g.Leader == n && w.Work > 0 {
+			work[g.ID] = w.Work * (100 - m.noise + m.r.Int64N(2*m.noise+1)) / 100
+		}
+	}
+	return placement.NewReading(room, work, sizes)
+}
+
+// rounds does what the leader of group 0 does in so many rounds of readings, and returns in how many of them something moved.
+func (m *market) rounds(count int) (moving int) {
+	for range count {
+		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
+		for _, n := range m.v.Topology.Nodes {
+			readings[n.ID] = m.reading(n.ID)
+		}
+		c.Load, c.Filling = m.scales.Weigh(readings)
+		plan := placed(c.Plan(m.v))
+		if len(plan) == 0 {
+			relief := c.Relieve(m.v)
+			plan, c.Shifts = relief.Commands, relief.Shifts
+		}
+		carryOut(m.v, plan)
+		still := true
+		for i, g := range m.v.Groups {
+			if was := before[i]; g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners) {
+				m.moved[g.ID]++
+				still = false
+			}
+		}
+		if !still {
+			moving++
+		}
+	}
+	return moving
+}
+
+// crowd gives work to the groups that node 1 leads.
+func (m *market) crowd(work int64) {
+	for g := range m.v.Live() {
+		if g.Leader == 1 {
+			m.weights[g.ID] = placement.Weight{Work: work}
+		}
+	}
+}
+
+func (m *market) wantSleepersLeftAlone() {
+	m.t.Helper()
+	for id := range m.moved {
+		if m.weights[id].Work == 0 {
+			m.t.Fatalf("group %d slept, and has moved", id)
+		}
+	}
+}
+
+func TestBusyGroupsSpreadAndRest(t *testing.T) {
+	for _, zones := range []string{"---", "-----", "aabbcc", "aaabbbccc"} {
+		m := newMarket(t, region(3, zones, 20*len(zones)))
+		m.noise = 10
+		m.crowd(6000)
+		if m.rounds(2) > 0 {
+			t.Errorf("%s: a burst has moved %v", zones, m.moved)
+		}
+		m.rounds(8)
+		if work := m.sum(m.work); 100*slices.Max(work) > 125*slices.Min(work) && len(zones) < 9 || slices.Max(work) > 11*6000 && len(zones) == 9 {
+			t.Errorf("%s: the nodes have the work %v", zones, work)
+		}
+		if again := m.rounds(360); again > 0 {
+			t.Errorf("%s: in the next hour there were moves in %d rounds", zones, again)
+		}
+		m.wantSleepersLeftAlone()
+		if risks := m.conditions.Unmet(m.v).AtRisk; len(risks) > 0 {
+			t.Errorf("%s: at risk are %v", zones, risks)
+		}
+
+		m.scales = placement.Scales{} // another node leads group 0
+		if clear(m.weights); m.rounds(10) > 0 {
+			t.Errorf("%s: groups have moved back when the load ended", zones)
+		}
+	}
+}
+
+func TestWhatIsNotWorthAMove(t *testing.T) {
+	for why, prepare := range map[string]func(*market){
+		"little work":        func(m *market) { m.crowd(40) },
+		"balancing by count": func(m *market) { m.crowd(6000); m.v.Groups[0].Wishes.CountOnly = true },
+		"one group has nearly all": func(m *market) {
+			m.crowd(60)
+			m.weights[slices.Min(slices.Collect(maps.Keys(m.weights)))] = placement.Weight{Work: 60_000}
+		},
+		"large groups that sleep": func(m *market) {
+			m.crowd(1)
+			for id := range m.weights {
+				m.weights[id] = placement.Weight{Bytes: gib}
+			}
+		},
+	} {
+		m := newMarket(t, region(3, "-----", 100))
+		if prepare(m); m.rounds(20) > 0 {
+			t.Errorf("%s: %d groups have moved", why, len(m.moved))
+		}
+	}
+}
+
+func TestLeadersStayInTheirZones(t *testing.T) {
+	v := region(3, "aabbcc", 40)
+	v.Groups[0].Wishes.LeaderZones = []string{"a"}
+	m := newMarket(t, v)
+	m.crowd(6000)
+	m.rounds(20)
+	leads := map[wire.NodeID]int{}
+	for id := range m.weights {
+		leads[v.Groups[id].Leader]++
+	}
+	if len(leads) != 2 || leads[1] > 11 || leads[2] > 11 {
+		t.Errorf("the busy groups are led by %v", leads)
+	}
+}
+
+func TestBytesAreEvenedOut(t *testing.T) {
+	m := newMarket(t, region(3, "------", 120))
+	m.crowd(40)
+	for id := range m.weights {
+		m.weights[id] = placement.Weight{Work: 40, Bytes: gib}
+	}
+	m.rounds(20)
+	if bytes := m.sum(m.bytes); 2*slices.Max(bytes) > 3*slices.Min(bytes) || m.rounds(20) > 0 {
+		t.Errorf("the nodes have the bytes %v", bytes)
+	}
+	m.wantSleepersLeftAlone()
+}
+
+func TestAFillingDiskSheds(t *testing.T) {
+	for _, c := range []struct {
+		why, zones string
+		others     int64
+		sheds      bool
+	}{
+		{"others have room", "-----", 1 << 40, true},
+		{"its zone has room", "aabbcc", 1 << 40, true},
+		{"it is alone in its zone", "abbcc", 1 << 40, false},
+		{"the others would fill", "-----", 12*3*gib + 8*gib, false},
+	} {
+		m := newMarket(t, region(3, c.zones, 20))
+		for id := range wire.GroupID(20) {
+			m.weights[id+1] = placement.Weight{Bytes: gib}
+		}
+		for _, n := range m.v.Topology.Nodes {
+			m.disks[n.ID] = c.others
+		}
+		held := m.sum(m.bytes)[0]
+		m.disks[1] = 3*held + gib
+		m.rounds(10)
+		reading := m.reading(1)
+		if shed := len(m.moved); c.sheds && (reading.Filling() || shed > 3) || !c.sheds && shed > 0 {
+			t.Errorf("%s: %d groups have moved, and node 1 has %d MiB of room for %d MiB", c.why, shed, reading.Room/mib, reading.Held/mib)
+		}
+		if risks := m.conditions.Unmet(m.v).AtRisk; m.rounds(10) > 0 || len(risks) > 0 {
+			t.Errorf("%s: there is no rest, or at risk are %v", c.why, risks)
+		}
+	}
+}
+
+func TestAFillingDiskShedsReadReplicas(t *testing.T) {
+	v := region(3, "-----", 1)
+	v.Groups[1].Wishes.ReadReplicas = 1
+	m := newMarket(t, v)
+	m.weights[1], m.disks[4] = placement.Weight{Bytes: gib}, 3*gib
+	if m.rounds(3); !slices.Equal(v.Groups[1].Learners, ids{5}) {
+		t.Errorf("the read replicas are on %v", v.Groups[1].Learners)
+	}
+}
+
+func TestNewGroupsAvoidAFillingDisk(t *testing.T) {
+	for zones, want := range map[string]ids{"----": {2, 3, 4}, "abbc": {1, 2, 4}} {
+		if voters := (placement.Conditions{Filling: ids{1}}).NewChooser(region(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
+			t.Errorf("%s: a new group is on %v", zones, voters)
+		}
+	}
+}
+
+func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
+	m := newMarket(t, region(3, "---", 60))
+	m.crowd(6000)
+	m.rounds(10)
+	m.v.Topology.Nodes = append(m.v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	m.rounds(30)
+	if work, count := m.sum(m.work), votesOn(m.v, 4); 100*slices.Max(work) > 125*slices.Min(work) || count < 40 {
+		t.Errorf("the nodes have the work %v, and the new one has %d replicas", work, count)
+	}
+}
+
+// Under any constant load, the moves for zones, numbers, work, bytes and room end, and every wish is still met.
+func TestRandomLoads(t *testing.T) {
+	worlds := 2000
+	if testenv.Quick() {
+		worlds /= 10
+	}
+	moves := 0
+	for seed := range uint64(worlds) {
+		r := rand.New(rand.NewPCG(seed, 23))
+		m := randomMarket(t, r, int(seed%5))
+		for tries := 0; m.rounds(4) > 0; tries++ {
+			if tries == 15 {
+				t.Fatalf("seed %d: no rest; the groups have moved so often: %v", seed, m.moved)
+			}
+		}
+		for g := range m.v.Live() {
+			if err := wishesMet(m.v, g); err != nil {
+				t.Fatalf("seed %d: group %d on %v + %v by %d with %+v: %v", seed, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+			}
+		}
+		moves += len(m.moved)
+	}
+	if moves < 2*worlds {
+		t.Errorf("only %d groups have moved in %d worlds", moves, worlds)
+	}
+}
+
+func randomMarket(t *testing.T, r *rand.Rand, zoneCount int) *market {
+	zones := make([]byte, 2+r.IntN(7))
+	for i := range zones {
+		zones[i] = "-abcd"[r.IntN(1+zoneCount)]
+	}
+	v := region(1+r.Uint64N(4), string(zones), 1+r.IntN(40))
+	for i := range v.Groups {
+		if r.IntN(8) == 0 {
+			v.Groups[i].Wishes.LeaderZones = []string{"a"}
+		}
+		if i > 0 && r.IntN(8) == 0 {
+			v.Groups[i].Wishes.ReadReplicas = 1
+		}
+	}
+	m := newMarket(t, v)
+	for id := range wire.GroupID(len(v.Groups) - 1) {
+		m.weights[id+1] = placement.Weight{Work: r.Int64N(2) << r.IntN(16), Bytes: r.Int64N(2) << (18 + r.IntN(16))}
+	}
+	for i, held := range m.sum(m.bytes) {
+		if r.IntN(3) == 0 {
+			m.disks[wire.NodeID(i+1)] = 3*held + r.Int64N(held+gib)
+		}
+	}
+	if r.IntN(3) == 0 {
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: wire.NodeID(len(zones) + 1), Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	}
+	return m
+}
+
+// All groups have work and sizes. The zones are unequal, so the load stays uneven, and each call must find out that no move is allowed.
+func BenchmarkRelieve(b *testing.B) {
+	zones := make([]byte, 64)
+	for i := range zones {
+		zones[i] = "abbccccc"[i%8]
+	}
+	m := newMarket(b, region(3, string(zones), 10_000))
+	for id := range wire.GroupID(10_000) {
+		m.weights[id+1] = placement.Weight{Work: 60 + m.r.Int64N(600), Bytes: mib + m.r.Int64N(100*mib)}
+	}
+	m.rounds(4)
+	for name, plan := range map[string]func(){
+		"relieve": func() { m.conditions.Relieve(m.v) },
+		"plan":    func() { m.conditions.PlanBulk(m.v, placement.BulkIfLarge); m.conditions.Plan(m.v) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				plan()
+			}
+		})
+	}
+}

@@ -92,5 +92,6 @@
 //	health.go           whether the workers and the disk of the node respond
 //	status.go           the status of each group, the feed of changes, the totals
 //	stats.go            counters
+//	work.go             the requests of each group, by which placement evens out the load
 //	events.go           what Config.Events receives
 package multiraft

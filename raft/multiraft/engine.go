@@ -59,6 +59,7 @@ type Engine struct {
 	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
 	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
 	stats       counters
+	worked      workBook
 
 	// The time, written by the ticker.
 	ticks    atomic.Int64                  // since the start

@@ -89,6 +89,7 @@ type group struct {
 
 	// Written by any goroutine.
 	overheard atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	work      atomic.Uint32 // requests since the last TakeWork
 	bytes     atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
 	nextAbort atomic.Int64  // the tick from which RequestPanicked is emitted again
 

@@ -105,6 +105,7 @@ func (r *request) answered(out outcome) {
 	if r.read != nil {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
+			r.g.countWork(1, len(out.result.Value))
 		}
 		r.read.recycle()
 	}

@@ -35,7 +35,7 @@ type counters struct {
 	quarantined, stalls                  atomic.Uint64
 	errors                               [codes]atomic.Uint64
 	visits, sleeps, wakes, beacons       atomic.Uint64
-	acquisitions                         atomic.Uint64
+	acquisitions, work                   atomic.Uint64
 	snapshotsMade, snapshotsFailed       atomic.Uint64
 	snapshotsSent, snapshotsInstalled    atomic.Uint64
 	groups, led, withLeader              atomic.Int64
@@ -67,6 +67,8 @@ type Stats struct {
 	// CommandsApplied counts what the machines were given, Applied local proposals that succeeded, Reads queries
 	// answered, ReadRetries read rounds refused and asked again, Forwarded requests sent to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
+	// Work is the sum of all that TakeWork has returned.
+	Work uint64
 	// Errors counts failed requests by code; StepErrors messages and ChangeErrors changes that cores refused.
 	Errors                   map[wire.Code]uint64
 	StepErrors, ChangeErrors uint64
@@ -129,7 +131,8 @@ func (e *Engine) Stats() Stats {
 		CommitTime: time.Duration(c.commitNanos.Load()), CommandsApplied: c.commandsApplied.Load(), CommitTimes: c.commitTimes.Counts(),
 		Applied: c.applied.Load(), Reads: c.reads.Load(), ReadRetries: c.readRetries.Load(), Forwarded: c.forwarded.Load(),
 		StepErrors: c.stepErrors.Load(), ChangeErrors: c.changeErrors.Load(), Promotions: c.promotions.Load(),
-		Stalls: c.stalls.Load(), Acquisitions: c.acquisitions.Load(), Led: int(c.led.Load()), Quarantined: int(c.quarantined.Load()),
+		Stalls: c.stalls.Load(), Acquisitions: c.acquisitions.Load(), Work: c.work.Load(),
+		Led: int(c.led.Load()), Quarantined: int(c.quarantined.Load()),
 		SnapshotsMade: c.snapshotsMade.Load(), SnapshotsFailed: c.snapshotsFailed.Load(),
 		SnapshotsSent: c.snapshotsSent.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
 		Visits: c.visits.Load(), Sleeps: c.sleeps.Load(), Wakes: c.wakes.Load(), Beacons: c.beacons.Load(),

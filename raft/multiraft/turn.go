@@ -232,7 +232,10 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 	} else if props[0].empty {
 		index, term, err = g.core.ProposeEmpty()
 	} else {
-		index, term, err = g.core.Propose(pack(props))
+		data := pack(props)
+		if index, term, err = g.core.Propose(data); err == nil {
+			g.countWork(len(props), len(data))
+		}
 	}
 	if err != nil {
 		for _, p := range props {

@@ -1,0 +1,49 @@
+package multiraft
+
+import (
+	"sync"
+
+	"flotilla/raft/wire"
+)
+
+// bytesPerWork is how many bytes of a command or an answer cost about as much as one more request.
+const bytesPerWork = 8 << 10
+
+// workBook lists the groups that have had requests, so that TakeWork need not visit those that sleep.
+type workBook struct {
+	mu sync.Mutex
+	// listed has the groups whose work is not 0. It holds their ids, because a pointer would keep the machine of a removed replica.
+	listed map[wire.GroupID]struct{}
+}
+
+// countWork counts requests that were served here, with so many bytes in all.
+func (g *group) countWork(requests, bytes int) {
+	work := uint32(requests + bytes/bytesPerWork)
+	if g.id == wire.MetadataGroup || g.work.Add(work) != work {
+		return
+	}
+	b := &g.e.worked
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.listed == nil {
+		b.listed = map[wire.GroupID]struct{}{}
+	}
+	b.listed[g.id] = struct{}{}
+}
+
+// TakeWork returns the requests that each data group has had here since the last call. A command counts at the leader that appends it, and a
+// query at the replica that answers it, so the sum over all nodes does not depend on where a group is. Large ones count as several.
+func (e *Engine) TakeWork() map[wire.GroupID]int64 {
+	e.worked.mu.Lock()
+	listed := e.worked.listed
+	e.worked.listed = nil
+	e.worked.mu.Unlock()
+	work := make(map[wire.GroupID]int64, len(listed))
+	for id := range listed {
+		if g := e.lookup(id); g != nil {
+			work[id] = int64(g.work.Swap(0))
+			e.stats.work.Add(uint64(work[id]))
+		}
+	}
+	return work
+}

@@ -71,6 +71,7 @@
 //
 //	admin.go         Admin
 //	steward.go       what the steward, which carries out placement, may do to this node
+//	load.go          measuring the work and the sizes of the replicas here, for the steward
 //	closegroup.go    closing a group before it is deleted
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup

@@ -19,6 +19,8 @@ type Health struct {
 	Disk error
 	// SlowDisk is set while one write to the log after another is slow. The node serves, and leaves leading to others.
 	SlowDisk bool
+	// Filling is set while the disk has little room for the size of the replicas on it. They move away if other nodes have more.
+	Filling bool
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
@@ -43,7 +45,7 @@ type Health struct {
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
-	health.SlowDisk = h.engine.DiskSlow()
+	health.SlowDisk, health.Filling = h.engine.DiskSlow(), slices.Contains(h.steward.Filling(), h.identity.NodeID)
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	if h.founding.Load() {

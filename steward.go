@@ -20,12 +20,15 @@ func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	h.calls.Handle(closeService, h.serveClose)
 	h.Handle(upgrade.Service, h.serveUpgrade)
-	return steward.New(steward.Config{
+	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Full: h.fullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
+		Scale: hostScale{h},
 	})
+	h.Handle(weighService, s.ServeWeighing)
+	return s
 }
 
 // stewardHost is the node as the steward sees it. The steward decides what is to be done and knows neither engine nor files, so that

@@ -18,12 +18,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	warn := func(code, text, next string) {
 		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next})
 	}
-	var conditions placement.Conditions
-	for _, n := range v.Topology.Nodes {
-		if n.State != catalog.NodeRemoved && !slices.Contains(reached, n.ID) {
-			conditions.Down = append(conditions.Down, n.ID)
-		}
-	}
+	conditions := placement.Conditions{Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) })}
 	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
 		warn("zone_at_risk", fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),

@@ -99,6 +99,9 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if 0 <= free && free < lowDiskBytes {
 		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
+	} else if h.Filling {
+		find(protocol.LevelWarning, "disk_filling", fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
+			"they move away if another node has room and keeps them spread; if this lasts, enlarge the disk or add a node")
 	}
 	if h.SlowDisk && h.Disk == nil {
 		find(protocol.LevelFault, "disk_slow", fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")

@@ -10,13 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// absences knows since when each node has been out of this one's reach. Its zero value is ready for use.
-type absences struct{ since map[wire.NodeID]time.Time }
+// Absences knows since when each node has been out of this one's reach. Its zero value is ready for use. It is not safe for concurrent use.
+type Absences struct{ since map[wire.NodeID]time.Time }
 
-// observe returns the conditions at the time now. While this node reaches no majority of group 0, it may be the one that is cut off,
+// Observe returns the conditions at the time now. While this node reaches no majority of group 0, it may be the one that is cut off,
 // so that time counts against nobody.
-func (a *absences) observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
-	c := placement.Conditions{Down: downIn(v, alive)}
+func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
+	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if len(c.Down) == 0 || !c.Decides(meta.Members.Voters) {
 		a.since = nil
@@ -35,16 +35,6 @@ func (a *absences) observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		}
 	}
 	return c
-}
-
-// downIn returns the members of the cluster that are not alive.
-func downIn(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
-	for _, n := range v.Topology.Nodes {
-		if n.State != catalog.NodeRemoved && !alive(n.ID) {
-			down = append(down, n.ID)
-		}
-	}
-	return down
 }
 
 // full returns the nodes that are known to have no room for a new replica.

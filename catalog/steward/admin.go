@@ -129,15 +129,7 @@ func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
 // The learners of a data group are read replicas: they stay, serve reads and never vote. Like a setting, they are refused with
 // CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part afterwards.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
-	if v := a.s.cfg.Meta.View(); id != wire.MetadataGroup && len(learners) > 0 && !v.Upgraded {
-		if err := a.s.RequireUpgraded(ctx); err != nil {
-			return err
-		}
-		if version == v.Topology.Version { // passing the gate is one change of the topology
-			version++
-		}
-	}
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
 			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("the topology has version %d", v.Topology.Version)}
 		}
@@ -153,7 +145,42 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 			leader = wire.NoNode
 		}
 		return catalog.PlaceGroup{ID: id, Voters: voters, Learners: learners, Leader: leader, IfVersion: v.Topology.Version}, nil
+	}
+	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
+		if err := a.rehearse(ctx, decide); err != nil { // the gate cannot be taken back, so a wrong call must not pass it
+			return err
+		}
+		if err := a.s.RequireUpgraded(ctx); err != nil {
+			return err
+		}
+		if version != 0 { // passing the gate is one change of the topology
+			version++
+		}
+	}
+	return a.carry(ctx, decide)
+}
+
+// rehearse returns the error with which carry would fail on the present catalog, and changes nothing.
+func (a *Admin) rehearse(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
+	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
+		change, err := decide(v)
+		if err != nil {
+			return nil, err
+		}
+		command, err := catalog.Encode(change)
+		if err != nil {
+			return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+		}
+		_, results, err := v.After(v.Applied+1, []catalog.Command{{Index: v.Applied + 1, Term: v.EpochTerm, Data: command}})
+		if err != nil {
+			return nil, &wire.Error{Code: wire.CodeInternal, Cause: err}
+		}
+		if result, _ := catalog.ParseResult(results[0]); result.Outcome.Refused() {
+			return nil, &wire.Error{Code: wire.CodeConflict, Detail: result.Outcome.String()}
+		}
+		return change, nil
 	})
+	return err
 }
 
 // TransferLeader hands a group's leadership to another voter. That voter stays preferred as long as leaderships are spread

@@ -34,6 +34,8 @@ type Observation struct {
 	Conditions placement.Conditions
 	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
+	// Weighed says that the nodes have reported their load since the last Decision with a Relief.
+	Weighed bool
 }
 
 // Decision is what a node has to do now.
@@ -44,6 +46,8 @@ type Decision struct {
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
 	Balanced uint64
+	// Relief is set if the load was looked at. Its commands are among the tasks, and its shifts are those of the next Conditions.
+	Relief *placement.Relief
 }
 
 // Decide returns everything that a node has to do to match the catalog. It has no side effects and reads no clock.
@@ -66,18 +70,34 @@ func Decide(o *Observation) Decision {
 		if o.waits(r) {
 			d.Waiting = append(d.Waiting, r.Group)
 		}
-		if r.Group != wire.MetadataGroup || o.Planning || o.View.Topology.Version == o.Balanced {
-			continue
-		}
-		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
-			d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: "plan placements", Actions: []Action{PlaceAll{o.View, bulk}}, rest: restAfterError})
-		} else if changes := o.Conditions.Plan(o.View); len(changes) > 0 {
-			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
-		} else {
-			d.Balanced = o.View.Topology.Version
+		if r.Group == wire.MetadataGroup && !o.Planning {
+			o.plan(&d)
 		}
 	}
 	return d
+}
+
+// plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have all else that they need.
+func (o *Observation) plan(d *Decision) {
+	placeAll := func(what string, commands []catalog.PlaceGroup) {
+		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{PlaceAll{o.View, commands}}, rest: restAfterError})
+	}
+	if o.View.Topology.Version != o.Balanced {
+		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
+			placeAll("plan placements", bulk)
+			return
+		}
+		if changes := o.Conditions.Plan(o.View); len(changes) > 0 {
+			d.Tasks = append(d.Tasks, planTask(o.View.Topology.Version, changes))
+			return
+		}
+		d.Balanced = o.View.Topology.Version
+	}
+	if o.Weighed {
+		if d.Relief = new(o.Conditions.Relieve(o.View)); len(d.Relief.Commands) > 0 {
+			placeAll("relieve nodes", d.Relief.Commands)
+		}
+	}
 }
 
 // waits reports whether a group that is led here has yet to reach its wanted members or its preferred leader.

@@ -7,6 +7,7 @@
 //   - task.go, steward.go: tasks, and the loop that runs them.
 //   - admin.go, create.go, import.go, keyspace.go, settings.go: administrative commands.
 //   - absences.go: which nodes are down, and for how long. zone.go: telling the cluster this node's zone.
+//   - weighing.go: asking the nodes for their load, and answering that.
 //   - welcome.go: the member's side of a join. joiner.go, enter.go: the joiner's side. replace.go: replacing a disk.
 //
 // A steward stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step

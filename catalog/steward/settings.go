@@ -31,6 +31,9 @@ const (
 	wordDefault = "default" // a keyspace follows the cluster
 )
 
+// The values of the setting balance.
+const wordLoad, wordCount = "load", "count"
+
 // setting turns one field of catalog.Wishes into text and back. g is group 0 or a keyspace.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
@@ -42,6 +45,7 @@ var (
 	clusterSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
+		"balance": {showBalance, setBalance},
 	}
 	keyspaceSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
@@ -63,6 +67,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
 //	replace-after  how long a node may be down before its replicas grow again elsewhere, such as 15m, or off
 //	maintenance    the ids of up to eight nodes that are not replaced however long they are down, or none
+//	balance        load, to even out measured work and bytes too, or count
 //
 // A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is CodeConflict. So is any change while a node may
 // run version 0.2 or older, and such nodes cannot take part afterwards.
@@ -268,5 +273,20 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	}
 	slices.Sort(ids)
 	g.Wishes.Maintenance = slices.Compact(ids)
+	return nil
+}
+
+func showBalance(_ *catalog.View, g *catalog.Group) string {
+	if g.Wishes.CountOnly {
+		return wordCount
+	}
+	return wordLoad
+}
+
+func setBalance(_ *catalog.View, g *catalog.Group, value string) error {
+	if value != wordLoad && value != wordCount {
+		return badRequest("balance %.40q: %s or %s", value, wordLoad, wordCount)
+	}
+	g.Wishes.CountOnly = value == wordCount
 	return nil
 }

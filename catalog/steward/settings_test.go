@@ -85,7 +85,7 @@ func TestLongestSettingsFitAReply(t *testing.T) {
 }
 
 func TestNodeIsOverdueOnlyAfterAnUnbrokenAbsence(t *testing.T) {
-	v, a := fiveNodes(), absences{}
+	v, a := fiveNodes(), Absences{}
 	v.Groups[0].Wishes.ReplaceAfter = 60
 	for _, step := range []struct {
 		second        int
@@ -100,7 +100,7 @@ func TestNodeIsOverdueOnlyAfterAnUnbrokenAbsence(t *testing.T) {
 		{201, []wire.NodeID{2}, nil},
 		{261, []wire.NodeID{2}, []wire.NodeID{2}},
 	} {
-		c := a.observe(v, func(n wire.NodeID) bool { return !slices.Contains(step.down, n) }, time.Unix(int64(step.second), 0))
+		c := a.Observe(v, func(n wire.NodeID) bool { return !slices.Contains(step.down, n) }, time.Unix(int64(step.second), 0))
 		if !slices.Equal(c.Down, step.down) || !slices.Equal(c.Overdue, step.overdue) {
 			t.Errorf("at second %d: %+v, want %v overdue", step.second, c, step.overdue)
 		}

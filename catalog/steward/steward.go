@@ -52,6 +52,8 @@ type Config struct {
 	Overdue func(wire.NodeID)
 	// Full returns the nodes that had no room for a new replica when they were last asked, sorted. It must not block. May be nil.
 	Full func() []wire.NodeID
+	// Scale may be nil. Nothing moves for load or room then.
+	Scale Scale
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -70,10 +72,11 @@ type Steward struct {
 	tasks      sync.WaitGroup
 	births     births
 	precedence precedence
+	weighing   weighing
 	// balanced is the last Decision.Balanced, and conditions are those under which it was found. Only Run uses them, and absences.
 	balanced   uint64
 	conditions placement.Conditions
-	absences   absences
+	absences   Absences
 	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.
 	agenda  *Agenda
 	planned bool
@@ -93,6 +96,7 @@ func New(cfg Config) *Steward {
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
+	s.weighing.readAt = time.Now()
 	return s
 }
 
@@ -111,6 +115,9 @@ func (s *Steward) touch(id wire.GroupID) {
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)
+	if s.cfg.Scale != nil {
+		s.tasks.Go(func() { s.keepWeighing(ctx) })
+	}
 	every := time.NewTicker(LookEvery)
 	defer every.Stop()
 	for woken := true; ctx.Err() == nil; {
@@ -142,7 +149,9 @@ func (s *Steward) look(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
-		s.agenda.Keep(&d)
+		if s.agenda.Keep(&d); d.Relief != nil {
+			s.noteRelief(d.Relief)
+		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
 		}
@@ -163,7 +172,8 @@ func (s *Steward) observe() *Observation {
 			s.agenda.Touch(id)
 		}
 	}
-	o.Conditions = s.absences.observe(o.View, o.Alive, time.Now())
+	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
+	s.weighing.observe(o)
 	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
 		s.tellOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0

@@ -215,6 +215,15 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	return sizes
 }
 
+// Room returns by how many bytes the keyspaces here may grow before that is refused, and their sizes. The host asks, so that replicas
+// can move away in time.
+func (n *Node) Room() (room int64, sizes map[flotilla.GroupID]int64, err error) {
+	if !n.hosted.Load() {
+		return 0, nil, errors.New("the keyspaces have not started")
+	}
+	return n.leases.room.measure()
+}
+
 // FullNodes returns the nodes that had no room for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
 // than fullFor says nothing. The host places no replica there.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {

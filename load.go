@@ -1,0 +1,44 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/catalog/placement"
+	"flotilla/internal/diskspace"
+)
+
+// weighService is answered by steward.Steward.ServeWeighing.
+const weighService = "flotilla.weigh"
+
+// hostScale implements steward.Scale.
+type hostScale struct{ *Host }
+
+func (h hostScale) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
+
+// Room takes the size of a keyspace from its machine, and that of any other group from its newest snapshot.
+func (h hostScale) Room() (room int64, sizes map[GroupID]int64, err error) {
+	if keeper, ok := h.cfg.EtcdFiles.(roomKeeper); ok {
+		room, sizes, err = keeper.Room()
+	} else {
+		room, err = diskspace.Free(h.logPath())
+		room, sizes = room-shortBytes, map[GroupID]int64{}
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, id := range h.snapshots.Groups() {
+		if _, known := sizes[id]; !known && id != 0 {
+			_, sizes[id], _ = h.shelf.Newest(id)
+		}
+	}
+	return room, sizes, nil
+}
+
+func (h hostScale) Ask(ctx context.Context, node NodeID, request []byte) ([]byte, error) {
+	return h.Call(ctx, node, weighService, request)
+}
+
+func (h hostScale) Relieved(r placement.Relief) {
+	h.log.Info("replicas and leaders move to relieve nodes", "replicas_for_room", r.ForRoom, "replicas_for_work", r.ForWork,
+		"replicas_for_bytes", r.ForBytes, "leaders_for_work", r.Leaders)
+}

@@ -26,6 +26,9 @@ func (s *Sim) beginFaults() {
 	} else {
 		s.repeat(p.ChangeEvery, anywhere(s.change))
 	}
+	s.repeat(p.ZoneCrashEvery, s.crashZone)
+	s.repeat(p.SettingEvery, s.changeSetting)
+	s.repeat(p.LoadEvery, s.skewLoad)
 	s.repeat(p.JoinEvery, s.newcomer)
 	s.repeat(p.LeaveEvery, s.sendAway)
 	s.repeat(p.LossEvery, s.planLoss)

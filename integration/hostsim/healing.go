@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/placement"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -85,7 +84,9 @@ func (s *Sim) probe() {
 	case why == "" && s.round < s.plan.Rounds:
 		s.beginRound()
 	case why == "":
-		s.end()
+		if !s.holdFuneral() {
+			s.end()
+		}
 	case s.now > s.heal.limit:
 		s.broken("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
 	default:
@@ -163,10 +164,7 @@ func (s *Sim) misplaced() string {
 			return err.Error()
 		}
 	}
-	if changes := placement.Plan(&v); len(changes) > 0 {
-		return fmt.Sprintf("something is to be planned: %+v", changes[0])
-	}
-	return ""
+	return s.unplanned(&v)
 }
 
 // agreed returns the status that all members of group g share, or how they differ.

@@ -139,6 +139,7 @@ func (s *Sim) birth(id wire.NodeID) catalog.View {
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
+	s.plan.foundZones(&c)
 	for i := range c.Routing.Shards {
 		c.Routing.Shards[i] = wire.GroupID(i%s.plan.Groups + 1)
 	}
@@ -188,6 +189,9 @@ func (s *Sim) start(h *host) {
 	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
 		h.after(between(s.rng, 0, steward.LookEvery), func() { s.look(h) })
+	}
+	if s.plan.Zones > 0 {
+		h.after(steward.WeighEvery, func() { s.weigh(h) })
 	}
 	for _, l := range h.links {
 		if l.up {

@@ -112,7 +112,7 @@ func (s *Sim) join(h *host) {
 		return
 	}
 	own := h.catalog.Identity.Generation
-	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), "")
+	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), catalog.MarkVersion(""))
 	if s.broken("catalog", err) {
 		return
 	}

@@ -65,6 +65,7 @@ type Plan struct {
 	DownMax, PauseMax, CutMax                                                          time.Duration
 
 	Membership
+	Placing
 	Snapshots
 	Imports
 
@@ -133,6 +134,7 @@ func Draw(seed uint64) Plan {
 		p.drawFaults(r)
 	}
 	p.drawMembership()
+	p.drawPlacing()
 	p.drawSnapshots()
 	p.drawImports()
 	p.drawSleep(r)

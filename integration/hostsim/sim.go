@@ -38,6 +38,7 @@ type Sim struct {
 	// fates says what has become of each group.
 	fates []fate
 	care  care
+	load  load
 	// imports holds all imports, indexed by token minus one.
 	imports []*importing
 	// generations counts the data directories that came after the first ones.

@@ -26,6 +26,12 @@ type stewardState struct {
 	agenda   *steward.Agenda // nil before the first look
 	feed     *multiraft.Feed
 	imports  map[uint64]bool // tokens of the running imports
+
+	// What it knows of the other nodes and of the load. weighed is Observation.Weighed.
+	absences   steward.Absences
+	scales     placement.Scales
+	conditions placement.Conditions
+	weighed    bool
 }
 
 // look calls lookNow periodically.
@@ -47,7 +53,10 @@ func (s *Sim) lookNow(h *host) {
 	}
 	d := steward.Decide(s.observe(h))
 	h.steward.agenda.Keep(&d)
-	h.steward.balanced = d.Balanced
+	if h.steward.balanced = d.Balanced; d.Relief != nil {
+		h.steward.conditions.Shifts, h.steward.weighed = d.Relief.Shifts, false
+		s.stats.Relieved += len(d.Relief.Commands)
+	}
 	for i := range d.Tasks {
 		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
 			s.runTask(h, t, 0)
@@ -65,6 +74,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 	if s.plan.Seed%bulkSeeds == 0 {
 		o.Bulk = placement.BulkAlways
 	}
+	s.observeConditions(h, o)
 	h.steward.agenda.Follow(o.View, o.Alive, h.steward.feed.Take())
 	o.Groups = h.steward.agenda.Take(h.steward.schedule.Room())
 	for _, id := range o.Groups {

@@ -94,7 +94,7 @@ type Stats struct {
 	// Managed membership.
 	Joined, Left, Replaced, Ghosts int
 	Made, Ended, Reports, Disowned int
-	BulkPlaced                     int
+	BulkPlaced, Relieved, Funerals int
 	Created, Deleted               int
 	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by a crash.
 	Unfit, Begun, Imported, TakenBack, GivenUp, CutOff int
@@ -131,6 +131,7 @@ func (s Stats) String() string {
 		"%d elections, %d epochs, %d transfers, %d changes of membership; %d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n"+
 		"%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), %d commands applied first; %d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n"+
 		"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n"+
+		"%d moves for load, %d nodes down until they were replaced\n"+
 		"%d exports unfit, %d imports begun, %d made, %d taken back, %d given up, %d cut off\n"+
 		"%d snapshots made (%d asked for), %d sent (%d bytes; %d gone on with, %d whole, %d taken over), %d taken over by machines, %d by logs (%d at a start, %d named there)\n"+
 		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
@@ -140,6 +141,7 @@ func (s Stats) String() string {
 		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
 		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
 		s.Joined, s.Left, s.Replaced, s.Reverted, s.Ghosts, s.Disowned, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
+		s.Relieved, s.Funerals,
 		s.Unfit, s.Begun, s.Imported, s.TakenBack, s.GivenUp, s.CutOff,
 		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.TakenOver, s.Restored, s.Installed, s.Finished, s.Adopted,
 		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless,

@@ -9,7 +9,7 @@ import (
 )
 
 // Placed checks a healed cluster: every group has its wanted members and the configured number of voters, all voters are active
-// nodes, no node is still leaving, and exactly the members have replicas.
+// nodes and spread over the zones as well as can be, no node is still leaving, and exactly the members have replicas.
 type Placed struct{}
 
 // Healed checks the catalog against the replicas of each running node.
@@ -59,10 +59,33 @@ func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if want := min(int(v.Settings.Replication), len(active)); g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
+	if most := mostInOneZone(v, g.Voters); most > 1 && fit(v, active, most-1) >= len(g.Voters) {
+		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, most, g.Voters)
+	}
 	for _, n := range active {
 		if g.ID == wire.MetadataGroup && !g.Members.Contains(n) {
 			return fmt.Errorf("node %d is no member of group 0", n)
 		}
 	}
 	return nil
+}
+
+// fit returns how many of the nodes can be chosen with at most perZone from each zone. A node without a zone is one of its own.
+func fit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
+	taken := map[string]int{}
+	for _, id := range nodes {
+		n, _ := v.Topology.Find(id)
+		if taken[n.Zone]++; n.Zone == "" || taken[n.Zone] <= perZone {
+			count++
+		}
+	}
+	return count
+}
+
+func mostInOneZone(v *catalog.View, nodes []wire.NodeID) int {
+	most := 1
+	for fit(v, nodes, most) < len(nodes) {
+		most++
+	}
+	return most
 }

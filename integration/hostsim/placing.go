@@ -1,0 +1,197 @@
+package hostsim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/catalog/steward"
+	"flotilla/raft/wire"
+)
+
+// Placing is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
+type Placing struct {
+	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of version 0.2 and has nothing of this part.
+	Zones int
+	// ReplaceAfter is the setting of that name. It is short enough for many crashes and cuts to pass for a death.
+	ReplaceAfter time.Duration
+	// ZoneCrashEvery, SettingEvery and LoadEvery are the mean times between crashes of a whole zone, between changes of a node's zone or
+	// of the leader zones, and between changes of the load.
+	ZoneCrashEvery, SettingEvery, LoadEvery time.Duration
+}
+
+// drawPlacing uses its own random source, like drawMembership.
+func (p *Plan) drawPlacing() {
+	r := rand.New(rand.NewPCG(p.Seed, 0x8ebc6af09c88c6e3))
+	if !p.Managed || chance(r, 400) {
+		return
+	}
+	p.Zones, p.ReplaceAfter = pick(r, 1, 2, 3, 3, 3), time.Duration(5+r.IntN(20))*time.Second
+	p.ZoneCrashEvery = fault(r, 40*time.Second, 4*time.Minute)
+	p.SettingEvery = fault(r, 30*time.Second, 4*time.Minute)
+	p.LoadEvery = between(r, 40*time.Second, 3*time.Minute)
+}
+
+// load is what the nodes say that they bear. The clients' own requests are too few and come in bursts, so it is made up.
+type load struct {
+	weights map[wire.GroupID]placement.Weight
+	// cramped is the node whose disk has little room, or NoNode.
+	cramped wire.NodeID
+}
+
+func zoneName(i int) string { return string(rune('a' + i)) }
+
+// foundZones gives the catalog of a founding member its zones and settings.
+func (p *Plan) foundZones(c *catalog.View) {
+	if p.Zones == 0 {
+		return
+	}
+	c.Upgraded = true
+	c.Groups[0].Wishes.ReplaceAfter = uint64(p.ReplaceAfter / time.Second)
+	for i := range c.Topology.Nodes {
+		c.Topology.Nodes[i].Zone = zoneName(i % p.Zones)
+	}
+}
+
+// crashZone crashes all nodes of one zone at once.
+func (s *Sim) crashZone() {
+	zone := zoneName(s.rng.IntN(s.plan.Zones))
+	s.tell("zone %s crashes", zone)
+	for _, n := range s.newest().Topology.Nodes {
+		if n.Zone == zone {
+			s.die(s.hosts[n.ID-1])
+		}
+	}
+}
+
+// changeSetting puts a node into another zone or into none, or changes the leader zones.
+func (s *Sim) changeSetting() {
+	m := s.member()
+	if m == nil {
+		return
+	}
+	zone := ""
+	if chance(s.rng, 800) {
+		zone = zoneName(s.rng.IntN(s.plan.Zones))
+	}
+	var c catalog.Change = catalog.SetZone{ID: pick(s.rng, s.hosts...).id, Zone: zone}
+	if was := m.catalog.Wishes(); chance(s.rng, 300) {
+		wishes := was
+		if wishes.LeaderZones = nil; zone != "" {
+			wishes.LeaderZones = []string{zone}
+		}
+		c = catalog.SetWishes{Was: was, Wishes: wishes}
+	}
+	s.tell("node %d is asked for %T %+v", m.id, c, c)
+	s.propose(m, c, func(catalog.Result, error) {})
+}
+
+// skewLoad makes the groups of one node busy or large, and sometimes fills that node's disk.
+func (s *Sim) skewLoad() {
+	h := s.someone()
+	s.load = load{weights: map[wire.GroupID]placement.Weight{}}
+	for g := range s.newest().Live() {
+		if g.ID != wire.MetadataGroup && g.Wants(h.id) {
+			s.load.weights[g.ID] = placement.Weight{Work: pick[int64](s.rng, 0, 60, 6000, 6000, 9000), Bytes: pick[int64](s.rng, 0, 4<<20, 400<<20)}
+		}
+	}
+	if chance(s.rng, 300) {
+		s.load.cramped = h.id
+	}
+	s.tell("the load is now %+v", s.load)
+}
+
+// reading returns what h says of its load.
+func (s *Sim) reading(h *host) placement.Reading {
+	room, work, sizes := int64(1<<40), map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
+	if h.id == s.load.cramped {
+		room = 2 << 30
+	}
+	for _, st := range h.engine().Status() {
+		w := s.load.weights[st.ID]
+		if sizes[st.ID], room = w.Bytes, room-3*w.Bytes; h.leads(st.ID) {
+			work[st.ID] = w.Work
+		}
+	}
+	return placement.NewReading(room, work, sizes)
+}
+
+// weigh is one round of readings at h, and schedules the next. The calls take no time and are never lost.
+func (s *Sim) weigh(h *host) {
+	h.after(steward.WeighEvery, func() { s.weigh(h) })
+	readings, own := map[wire.NodeID]placement.Reading{}, &h.steward.conditions
+	for _, other := range s.hosts {
+		if h.leads(wire.MetadataGroup) && other.up && (other == h || s.link(h.id, other.id).up) {
+			readings[other.id] = s.reading(other)
+			other.steward.conditions.Filling, other.steward.conditions.Shifts = own.Filling, own.Shifts
+		}
+	}
+	var filling []wire.NodeID
+	if own.Load, filling = h.steward.scales.Weigh(readings); len(readings) > 0 {
+		own.Filling = filling
+	}
+	h.steward.balanced, h.steward.weighed = 0, own.Load != nil
+}
+
+// observeConditions completes o as the product's steward does.
+func (s *Sim) observeConditions(h *host, o *steward.Observation) {
+	if s.plan.Zones == 0 {
+		return
+	}
+	absent, c := h.steward.absences.Observe(o.View, o.Alive, s.clock()), &h.steward.conditions
+	if !slices.Equal(absent.Down, c.Down) || !slices.Equal(absent.Overdue, c.Overdue) {
+		c.Down, c.Overdue, o.Balanced = absent.Down, absent.Overdue, 0
+	}
+	o.Conditions, o.Weighed = *c, h.steward.weighed
+}
+
+// unplanned returns what the leader of group 0 has yet to propose, or "".
+func (s *Sim) unplanned(v *catalog.View) string {
+	var c placement.Conditions
+	for _, h := range s.living() {
+		if h.leads(wire.MetadataGroup) {
+			c = h.steward.conditions
+		}
+	}
+	if changes := c.Plan(v); len(changes) > 0 {
+		return fmt.Sprintf("something is to be planned: %+v", changes[0])
+	}
+	if relief := c.Relieve(v); len(relief.Commands) > 0 {
+		return fmt.Sprintf("a node is to be relieved: %+v", relief)
+	}
+	return ""
+}
+
+// holdFuneral takes a node of a healed cluster down until its replicas have grown again elsewhere, and lets the cluster heal once more.
+// It does so once in a run, and reports whether it has begun.
+func (s *Sim) holdFuneral() bool {
+	active := nodesIn(s.newest(), catalog.NodeActive)
+	if s.plan.Zones == 0 || s.stats.Funerals > 0 || len(active) <= s.plan.Replicas {
+		return false
+	}
+	h, limit := s.hosts[pick(s.rng, active...)-1], s.now+s.plan.ReplaceAfter+placeTime
+	s.stats.Funerals++
+	s.tell("node %d stays down until it is replaced", h.id)
+	s.crash(h)
+	var await func()
+	await = func() {
+		for g := range s.newest().Live() {
+			switch {
+			case g.ID == wire.MetadataGroup || !g.Members.IsVoter(h.id):
+				continue
+			case s.now > limit:
+				s.broken("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g.ID, s.report()))
+			default:
+				s.after(probeEvery, await)
+			}
+			return
+		}
+		s.heal.calmSince = 0
+		s.beginHealing()
+	}
+	await()
+	return true
+}

@@ -29,7 +29,7 @@ type record struct {
 
 var colours = map[string]report.Family{
 	"process": report.Process, "crash": report.Process, "network": report.Network, "disk": report.Disk, "clock": report.Clock,
-	"members": report.Members, "keyspaces": report.Members,
+	"members": report.Members, "placement": report.Members, "keyspaces": report.Members,
 }
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.

@@ -23,14 +23,15 @@ import (
 
 // The driver's own judges. Those of the clients are in package judge.
 const (
-	judgeExits    judge.Name = "no node ends without a cause"
-	judgeKept     judge.Name = "only damage costs a directory"
-	judgeHealing  judge.Name = "the cluster heals in time"
-	judgeTruth    judge.Name = "status and health tell the truth"
-	judgeDiverged judge.Name = "no replica diverges"
-	judgeFiles    judge.Name = "offline verify is clean"
-	judgeTenants  judge.Name = "keyspaces come and go whole"
-	judgeLeaks    judge.Name = "goroutines, files and memory stay flat"
+	judgeExits     judge.Name = "no node ends without a cause"
+	judgeKept      judge.Name = "only damage costs a directory"
+	judgeHealing   judge.Name = "the cluster heals in time"
+	judgeTruth     judge.Name = "status and health tell the truth"
+	judgeDiverged  judge.Name = "no replica diverges"
+	judgeFiles     judge.Name = "offline verify is clean"
+	judgeTenants   judge.Name = "keyspaces come and go whole"
+	judgePlacement judge.Name = "zones and dead nodes are survived"
+	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
 // errRejected ends the work of a run after a judge has spoken. The board has the reason.
@@ -137,6 +138,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	}
 	if r.subject == cluster.Etcd {
 		cfg.Program.Version = cluster.Etcd
+	}
+	if r.has(schedule.KillZone) {
+		cfg.Zones = zones
 	}
 	cfg.Env = r.plantedEnv
 	cfg.Founder = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}

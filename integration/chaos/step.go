@@ -52,6 +52,8 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 
 	schedule.Join: (*run).join, schedule.Drain: (*run).drain, schedule.Leave: (*run).leave, schedule.LoseDisk: (*run).loseDisk,
 
+	schedule.KillZone: (*run).killZone, schedule.DeadNode: (*run).killForLong,
+
 	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
 }
 

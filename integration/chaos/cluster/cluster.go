@@ -37,7 +37,9 @@ type Config struct {
 	// Env returns what is added to the environment of a node.
 	Env                func(node int) []string
 	Nodes, Replication int
-	Network            *network.Network
+	// Zones is the number of zones, or 0.
+	Zones   int
+	Network *network.Network
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
@@ -119,7 +121,7 @@ func (c *Cluster) makeAuthority(ctx context.Context) error {
 func (c *Cluster) Add(ctx context.Context) (n *Node, err error) {
 	c.mu.Lock()
 	c.mu.lastID++
-	n = &Node{ID: c.mu.lastID, cluster: c}
+	n = &Node{ID: c.mu.lastID, Zone: c.smallestZone(), cluster: c}
 	c.mu.Unlock()
 	n.mu.program = c.Program
 	if n.place, err = c.Network.Add(n.ID); err != nil {
@@ -142,6 +144,20 @@ func (c *Cluster) Add(ctx context.Context) (n *Node, err error) {
 	defer c.mu.Unlock()
 	c.mu.members = append(c.mu.members, n)
 	return n, nil
+}
+
+// smallestZone returns the zone with the fewest members, or "" without zones. The caller holds c.mu.
+func (c *Cluster) smallestZone() (smallest string) {
+	sizes := map[string]int{}
+	for _, n := range c.mu.members {
+		sizes[n.Zone]++
+	}
+	for i := range c.Zones {
+		if zone := string(rune('a' + i)); i == 0 || sizes[zone] < sizes[smallest] {
+			smallest = zone
+		}
+	}
+	return smallest
 }
 
 // Members returns the members in the order of their ids, whether they run or not.

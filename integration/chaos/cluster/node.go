@@ -27,6 +27,7 @@ const peerPort, httpPort, etcdPort = 17400, 17480, 12379
 // Node is a member. It outlives its processes. Its methods are safe for concurrent use.
 type Node struct {
 	ID    int
+	Zone  string // a node of a released version is not told
 	Disk  *disk.Disk
 	Clock *clock.Clock
 
@@ -150,6 +151,9 @@ func (n *Node) flotillaArgs(members []*Node) []string {
 	}
 	if n.mu.program.Version != "0.1" {
 		args = append(args, "--etcd-listen", n.Etcd(), "--etcd-tls")
+	}
+	if n.Zone != "" && n.mu.program.Version == "" {
+		args = append(args, "--zone", n.Zone)
 	}
 	if !n.mu.founder {
 		return append(args, "--join", list(slices.DeleteFunc(members, func(m *Node) bool { return m == n }), (*Node).Peer))

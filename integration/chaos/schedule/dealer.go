@@ -114,7 +114,7 @@ func (d *dealer) possible(k Kind) Kind {
 	switch {
 	case k == Join && d.members > d.Nodes:
 		return Leave
-	case k == Leave && d.members == d.Nodes, k == Drain && d.members <= d.Replication:
+	case k == Leave && d.members == d.Nodes, (k == Drain || k == DeadNode) && d.members <= d.Replication:
 		return Join
 	}
 	return k
@@ -127,6 +127,8 @@ func clash(a, b Kind) bool {
 	case b.Family() == "crash": // it comes first, because rank 0 is chosen to pass the point
 		return true
 	case a == PauseCut, b == PauseCut: // it tests something only if the others can replace the leader meanwhile
+		return true
+	case a.Family() == "placement", b.Family() == "placement": // the others must go on serving, which is judged
 		return true
 	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
 		return true

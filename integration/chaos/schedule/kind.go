@@ -53,6 +53,9 @@ const (
 	Leave    Kind = "leave"
 	LoseDisk Kind = "lose-disk"
 
+	KillZone Kind = "kill-zone" // the nodes of rank 0's zone
+	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
+
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
@@ -60,6 +63,9 @@ const (
 	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
 	Sleep Kind = "sleep"
 )
+
+// ReplaceAfter is the cluster's setting of that name during DeadNode.
+const ReplaceAfter = 5 * time.Second
 
 // The kinds of file that FlipBit and CutFile damage.
 const (
@@ -139,6 +145,9 @@ var table = []traits{
 	{Leave, "members", moves, 1, 0, 0, nil},
 	{LoseDisk, "members", destroy, 1, 0.1, 1, nil},
 
+	{KillZone, "placement", stops, 1, 0.1, 2, nil},
+	{DeadNode, "placement", moves, 1, 0.1, 1, nil},
+
 	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
 	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
@@ -165,6 +174,9 @@ func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
 // extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows any step.
 func (k Kind) extra() time.Duration {
+	if k == DeadNode {
+		return ReplaceAfter + 4*time.Second
+	}
 	if class := k.traits().class; class == destroy || class == moves {
 		return 4 * time.Second
 	}

@@ -28,6 +28,8 @@ type Options struct {
 	Brisk bool
 	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
 	TLS bool
+	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
+	Zones string
 	// Flags come last on every node's command line.
 	Flags []string
 }
@@ -154,7 +156,7 @@ func (c *Cluster) prepareFlotilla(ctx context.Context) error {
 		return err
 	}
 	initial := c.each(func(m *Member) string { return m.ID + "=" + m.Peer })
-	for _, m := range c.Members {
+	for i, m := range c.Members {
 		certs := c.path("tls-" + m.ID)
 		if _, err := Flotilla.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", m.ID, "--host", "127.0.0.1,*"+domain, "--out", certs); err != nil {
 			return err
@@ -162,6 +164,9 @@ func (c *Cluster) prepareFlotilla(ctx context.Context) error {
 		m.args = []string{
 			"serve", "--node-id", m.ID, "--data", m.Data, "--tls-dir", certs, "--groups", "1", "--debug",
 			"--listen", m.Peer, "--http", m.HTTP, "--etcd-listen", m.Addr, "--initial-cluster", strings.Join(initial, ","),
+		}
+		if c.Zones != "" {
+			m.args = append(m.args, "--zone", c.Zones[i:i+1])
 		}
 		if c.TLS {
 			m.args = append(m.args, "--etcd-tls")

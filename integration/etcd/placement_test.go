@@ -1,0 +1,332 @@
+package etcd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/etcd/rig"
+	"flotilla/raft/wire"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+var (
+	fullPlacement = flag.Bool("placement", false, "run the tests of placement at full size, and judge their times")
+	restFor       = flag.Duration("placement-rest", 10*time.Minute, "for how long nothing may move once the load is even")
+)
+
+// fleet is a cluster with many keyspaces.
+type fleet struct {
+	*rig.Cluster
+	t     *testing.T
+	names []string
+}
+
+func startFleet(t *testing.T, o rig.Options, keyspaces int) *fleet {
+	onlyFlotilla(t)
+	o.Server = rig.Flotilla
+	f := &fleet{Cluster: start(t, o), t: t}
+	for i := range keyspaces {
+		f.names = append(f.names, fmt.Sprint("k", i))
+	}
+	for names := range slices.Chunk(f.names, 100) {
+		f.admin(append([]string{"keyspace", "create"}, names...)...)
+	}
+	f.awaitRest(f.Members[0], nil)
+	return f
+}
+
+func (f *fleet) admin(args ...string) {
+	f.t.Helper()
+	_, err := f.Admin(patient(f.t), args...)
+	must(f.t, err)
+}
+
+func askNode(ctx context.Context, m *rig.Member, path string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.HTTP+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	return io.ReadAll(response.Body)
+}
+
+// groups returns the keyspaces' groups by name, as a survey at m has them.
+func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus, error) {
+	var status protocol.Status
+	body, err := askNode(ctx, m, "/v1/status")
+	if err == nil {
+		err = json.Unmarshal(body, &status)
+	}
+	byID, byName := map[wire.GroupID]protocol.GroupStatus{}, map[string]protocol.GroupStatus{}
+	for _, g := range status.Groups {
+		byID[g.ID] = g
+	}
+	for _, k := range status.Keyspaces {
+		byName[k.Name] = byID[k.Group]
+	}
+	return byName, err
+}
+
+// awaitRest waits until all keyspaces are sound, are where they are wanted and pass check, in two surveys that find them alike.
+func (f *fleet) awaitRest(at *rig.Member, check func(protocol.GroupStatus) bool) (last map[string]protocol.GroupStatus) {
+	f.t.Helper()
+	must(f.t, rig.Eventually(f.t.Context(), func(ctx context.Context) (err error) {
+		before := last
+		rig.Pause(ctx, time.Second)
+		if last, err = groups(ctx, at); err != nil {
+			return err
+		}
+		for _, name := range f.names {
+			if g := last[name]; g.State != protocol.GroupOK || g.Moving || g.Leader != g.Preferred || check != nil && !check(g) {
+				return fmt.Errorf("%s is not at rest: %+v", name, g)
+			}
+		}
+		if moved := changed(before, last); len(moved) > 0 {
+			return fmt.Errorf("%d keyspaces have just moved", len(moved))
+		}
+		return nil
+	}))
+	return last
+}
+
+// changed returns the keyspaces that have had an election or other voters.
+func changed(before, now map[string]protocol.GroupStatus) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(now)), func(name string) bool {
+		return before[name].Term == now[name].Term && slices.Equal(before[name].WantedVoters, now[name].WantedVoters)
+	})
+}
+
+// writer puts to one keyspace at one node. It repeats nothing by itself.
+type writer struct {
+	name string
+	kv   pb.KVClient
+	// failure is the last error. upsets counts the runs of puts that failed or took over slowPut.
+	failure      error
+	puts, upsets int
+}
+
+const slowPut = 500 * time.Millisecond
+
+// connect returns a writer for each name. They use the nodes in turn, and have put once.
+func (f *fleet) connect(names []string, nodes []*rig.Member) (writers []*writer, disconnect func()) {
+	var conns []io.Closer
+	for i, name := range names {
+		conn, err := rig.Dial(name, nodes[i%len(nodes)].Addr)
+		must(f.t, err)
+		conns, writers = append(conns, conn), append(writers, &writer{name: name, kv: pb.NewKVClient(conn)})
+	}
+	f.putEverywhere(writers)
+	return writers, func() {
+		for _, conn := range conns {
+			_ = conn.Close()
+		}
+	}
+}
+
+func (w *writer) put(ctx context.Context) error {
+	_, err := w.kv.Put(ctx, &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 100)})
+	return err
+}
+
+// putEverywhere returns when each writer has had a put acknowledged.
+func (f *fleet) putEverywhere(writers []*writer) {
+	f.t.Helper()
+	errs := make([]error, len(writers))
+	var all sync.WaitGroup
+	for i, w := range writers {
+		all.Go(func() { errs[i] = rig.Eventually(f.t.Context(), w.put) })
+	}
+	all.Wait()
+	must(f.t, errors.Join(errs...))
+}
+
+// keepWriting has each writer put at that interval, until stop is called.
+func (f *fleet) keepWriting(writers []*writer, every time.Duration) (stop func()) {
+	running, cancel := context.WithCancel(f.t.Context())
+	var all sync.WaitGroup
+	for i, w := range writers {
+		all.Go(func() {
+			rig.Pause(running, every*time.Duration(i)/time.Duration(len(writers)))
+			for upset, ticks := false, time.Tick(every); running.Err() == nil; <-ticks {
+				began := time.Now()
+				ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
+				err := w.put(ctx)
+				if cancel(); err != nil {
+					w.failure = err
+				}
+				was := upset
+				if upset = err != nil || time.Since(began) > slowPut; upset && !was {
+					w.upsets++
+				}
+				w.puts++
+			}
+		})
+	}
+	stop = func() {
+		cancel()
+		all.Wait()
+	}
+	f.t.Cleanup(stop)
+	return stop
+}
+
+// Six nodes in three zones lose each zone in turn, and then one node for good.
+func TestZonesAndADeadNode(t *testing.T) {
+	keyspaces, zones := 1000, 3
+	if !*fullPlacement {
+		keyspaces, zones = 20, 1
+		t.Parallel()
+	}
+	f := startFleet(t, rig.Options{Nodes: 6, Zones: "aabbcc", Brisk: !*fullPlacement}, keyspaces)
+	for zone := range zones {
+		lost, others := f.Members[2*zone:2*zone+2], slices.Delete(slices.Clone(f.Members), 2*zone, 2*zone+2)
+		writers, disconnect := f.connect(f.names, others)
+		f.awaitRest(others[0], nil)
+		f.admin("member", "can-stop", "--zone", "abc"[zone:zone+1])
+		began := time.Now()
+		must(t, errors.Join(lost[0].Kill(), lost[1].Kill()))
+		f.putEverywhere(writers)
+		took := time.Since(began)
+		if t.Logf("without zone %c, all %d keyspaces took a write within %v", 'a'+zone, keyspaces, took); *fullPlacement && took > 5*time.Second {
+			t.Error("that is over 5 s")
+		}
+		disconnect()
+		must(t, errors.Join(lost[0].Start(), lost[1].Start()))
+		f.awaitRest(others[0], nil)
+	}
+
+	f.admin("cluster", "set", "replace-after", "5s")
+	writers, disconnect := f.connect(f.names[:keyspaces/5], f.Members[:5])
+	defer disconnect()
+	stop, began := f.keepWriting(writers, 500*time.Millisecond), time.Now()
+	must(t, f.Members[5].Kill())
+	f.awaitRest(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == 3 && !slices.Contains(g.Voters, 6) })
+	t.Logf("%v after the death of node 6, all keyspaces were whole and at rest", time.Since(began))
+	stop()
+	upset := 0
+	for _, w := range writers {
+		if upset += min(w.upsets, 1); *fullPlacement && w.upsets > 1 {
+			t.Errorf("%s was upset %d times; the last error: %v", w.name, w.upsets, w.failure)
+		}
+	}
+	t.Logf("%d of %d tenants that wrote twice a second had puts that failed or took over %v", upset, len(writers), slowPut)
+}
+
+func TestReplicationRisesAndFalls(t *testing.T) {
+	keyspaces := 200
+	if !*fullPlacement {
+		keyspaces = 5
+		t.Parallel()
+	}
+	f := startFleet(t, rig.Options{Nodes: 5}, keyspaces)
+	writers, disconnect := f.connect(f.names, f.Members)
+	defer disconnect()
+	stop := f.keepWriting(writers, 200*time.Millisecond)
+	for _, voters := range []int{5, 3} {
+		began := time.Now()
+		f.admin("cluster", "set", "replication", strconv.Itoa(voters))
+		f.awaitRest(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == voters })
+		t.Logf("all keyspaces had %d voters after %v", voters, time.Since(began))
+	}
+	stop()
+	puts := 0
+	for _, w := range writers {
+		if puts += w.puts; w.failure != nil {
+			t.Errorf("%s: %v", w.name, w.failure)
+		}
+	}
+	t.Logf("%d puts", puts)
+}
+
+// counters returns the sum of some metrics at each node.
+func (f *fleet) counters(names ...string) (sums []float64) {
+	for _, m := range f.Members {
+		body, err := askNode(patient(f.t), m, "/metrics")
+		must(f.t, err)
+		sum := 0.0
+		for line := range strings.Lines(string(body)) {
+			if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); slices.Contains(names, name) {
+				n, err := strconv.ParseFloat(value, 64)
+				must(f.t, err)
+				sum += n
+			}
+		}
+		sums = append(sums, sum)
+	}
+	return sums
+}
+
+// spreadOver waits for d, and returns by how many percent the busiest node has exceeded the idlest meanwhile: in commands that it has applied
+// or led, and in processor time.
+func (f *fleet) spreadOver(d time.Duration) (work, processor float64) {
+	measure := func() [2][]float64 {
+		return [2][]float64{f.counters("flotilla_applied_commands_total", "flotilla_work_total"), f.counters("process_cpu_seconds_total")}
+	}
+	before := measure()
+	rig.Pause(f.t.Context(), d)
+	var spread [2]float64
+	for i, now := range measure() {
+		for node := range now {
+			now[node] -= before[i][node]
+		}
+		spread[i] = 100 * (slices.Max(now)/slices.Min(now) - 1)
+	}
+	return spread[0], spread[1]
+}
+
+// Twenty busy keyspaces begin on one leader, among eighty that sleep.
+func TestBusyKeyspacesSpreadOut(t *testing.T) {
+	if !*fullPlacement {
+		t.Skip("it takes minutes, so it needs -placement; TestBusyGroupsSpreadOut of the root package runs on fake time")
+	}
+	f := startFleet(t, rig.Options{Nodes: 5}, 103)
+	first := f.awaitRest(f.Members[0], nil)
+	busy := slices.DeleteFunc(slices.Clone(f.names), func(name string) bool { return first[name].Leader != 1 })[:20]
+	writers, disconnect := f.connect(busy, f.Members)
+	defer disconnect()
+	stop := f.keepWriting(writers, 40*time.Millisecond)
+	work, processor := f.spreadOver(20 * time.Second)
+	t.Logf("at first the nodes differ by %.0f %% in work, and %.0f %% in processor time", work, processor)
+	rig.Pause(t.Context(), 100*time.Second)
+	even, err := groups(patient(t), f.Members[0])
+	must(t, err)
+	work, processor = f.spreadOver(*restFor)
+	if t.Logf("from two minutes on they differ by %.0f %% in work, and %.0f %% in processor time", work, processor); work > 25 {
+		t.Error("that is over 25 %")
+	}
+	last, err := groups(patient(t), f.Members[0])
+	must(t, err)
+	stop()
+	if moved := changed(even, last); len(moved) > 0 {
+		t.Errorf("%v have moved after that", moved)
+	}
+	t.Logf("%d keyspaces have moved in all", len(changed(first, last)))
+	for _, name := range changed(first, last) {
+		if !slices.Contains(busy, name) {
+			t.Errorf("%s slept, and has moved", name)
+		}
+	}
+	for _, w := range writers {
+		if w.failure != nil {
+			t.Errorf("%s: %v", w.name, w.failure)
+		}
+	}
+}

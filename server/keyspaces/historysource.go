@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/highest"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
@@ -22,15 +23,20 @@ const (
 	// services. Beyond it, a source asks every pollPause.
 	maxPolls  = 3072
 	pollPause = time.Second
+	// goNearEvery is how often a source that gets its news from another zone tries its own again. If the member there lags, each try
+	// delays the watches by historyWait.
+	goNearEvery = time.Minute
 )
 
-// source reads the history of one keyspace from a replica that serves. It prefers the one here.
+// source reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
 type source struct {
 	node  *Node
 	group flotilla.GroupID
 	// cursor picks the member to ask. It moves on when that member fails or has no news, so a member that lags holds nobody up.
 	cursor    atomic.Uint32
 	doublings atomic.Int32
+	// wentNear is when the cursor was last put back to this zone, in Unix seconds.
+	wentNear atomic.Int64
 	// term is the highest that another member has answered with.
 	term atomic.Uint64
 }
@@ -78,22 +84,43 @@ func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
 // askMembers returns the first answer of the other members.
 func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
 	host := s.node.Host()
-	placed, _ := host.View().FindGroup(s.group)
-	members := append(placed.Members.Members(), placed.Voters...)
-	slices.Sort(members)
-	members = slices.DeleteFunc(slices.Compact(members), func(id flotilla.NodeID) bool { return id == host.NodeID() })
+	members, near := otherMembers(host.View(), s.group, host.NodeID())
 	err = notServing(s.group)
 	for range members {
 		cursor := s.cursor.Load()
-		h, err = s.ask(ctx, members[(uint64(cursor)+uint64(s.group))%uint64(len(members))], q)
-		if err != nil || h.Empty() {
+		at := int(cursor % uint32(len(members)))
+		h, err = s.ask(ctx, members[at], q)
+		switch now := time.Now().Unix(); {
+		case err != nil || h.Empty():
 			s.cursor.CompareAndSwap(cursor, cursor+1)
+		case 0 < near && near <= at && now-s.wentNear.Load() >= int64(goNearEvery/time.Second):
+			s.wentNear.Store(now)
+			s.cursor.Store(0)
 		}
 		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
 	return h, err
+}
+
+// otherMembers returns the members of group g other than self, and how many of them are in its zone. Those come first. Within each part,
+// the order differs from group to group, so that no node is asked for all.
+func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, near int) {
+	placed, _ := v.FindGroup(g)
+	all := slices.Compact(slices.Sorted(slices.Values(append(placed.Members.Members(), placed.Voters...))))
+	all = slices.DeleteFunc(all, func(id flotilla.NodeID) bool { return id == self })
+	here, _ := v.Topology.Find(self)
+	for i := range all {
+		id := all[(uint64(i)+uint64(g))%uint64(len(all))]
+		if n, _ := v.Topology.Find(id); n.Zone != "" && n.Zone == here.Zone {
+			members = slices.Insert(members, near, id)
+			near++
+		} else {
+			members = append(members, id)
+		}
+	}
+	return members, near
 }
 
 func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyRequest) (history, error) {

@@ -104,6 +104,12 @@ func TestPlacedLearnerStaysAndServes(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = 1 }
 		c.openAll()
+		for group, learner := range map[flotilla.GroupID]flotilla.NodeID{1: 9, 9: 4} {
+			err := c.hosts[4].Admin().PlaceGroup(t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0)
+			if err == nil || c.hosts[4].View().Upgraded {
+				t.Errorf("node %d as a learner of group %d: %v; the gate is passed: %v", learner, group, err, c.hosts[4].View().Upgraded)
+			}
+		}
 		check(t, c.hosts[4].Admin().PlaceGroup(t.Context(), 1, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{4}, 0))
 		pauseFor(t, 5*time.Second)
 		add(t, c.hosts[1], 1, 7)

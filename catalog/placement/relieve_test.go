@@ -167,6 +167,7 @@ func TestWhatIsNotWorthAMove(t *testing.T) {
 			for id := range m.weights {
 				m.weights[id] = placement.Weight{Bytes: gib}
 			}
+			m.weights[2] = placement.Weight{Work: 60} // so that the load is looked at
 		},
 	} {
 		m := newMarket(t, region(3, "-----", 100))

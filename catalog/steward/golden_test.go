@@ -1,9 +1,12 @@
 package steward
 
 import (
+	"errors"
 	"math"
+	"reflect"
 	"testing"
 
+	"flotilla/catalog/placement"
 	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
@@ -24,5 +27,18 @@ func TestGoldenJoining(t *testing.T) {
 		"certified":     codec.Marshal(&certified{Certificate: []byte("c")}, joinVersion),
 	} {
 		testenv.Golden(t, name, b)
+	}
+}
+
+func TestGoldenWeighing(t *testing.T) {
+	news := bulletin{Filling: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
+	reading := placement.NewReading(-5, map[wire.GroupID]int64{7: 600}, map[wire.GroupID]int64{7: 1, 9: 1 << 30})
+	testenv.Golden(t, "bulletin", weighingCodec.Marshal(&news))
+	testenv.Golden(t, "reading", weighingCodec.Marshal(&reading))
+	var newsRead bulletin
+	var readingRead placement.Reading
+	err := errors.Join(weighingCodec.Unmarshal(weighingCodec.Marshal(&news), &newsRead), weighingCodec.Unmarshal(weighingCodec.Marshal(&reading), &readingRead))
+	if err != nil || !reflect.DeepEqual(newsRead, news) || !reflect.DeepEqual(readingRead, reading) {
+		t.Errorf("they are read as %+v and %+v: %v", newsRead, readingRead, err)
 	}
 }

@@ -21,7 +21,7 @@ func clusterCommand(sh *shell) *cli.Command {
 				Flags: clientFlags(), Action: cmdline.Action(sh.clusterGet),
 			},
 			{
-				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after or maintenance",
+				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after, maintenance or balance",
 				Flags: clientFlags(), Action: cmdline.Action(sh.clusterSet),
 			},
 		},

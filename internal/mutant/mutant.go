@@ -33,7 +33,10 @@ type Edit struct {
 
 // All returns the faults of all tables.
 func All() []Mutant {
-	return slices.Concat(coreFaults, logstoreFaults, catalogFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults, keyspaceFaults)
+	return slices.Concat(
+		coreFaults, logstoreFaults, catalogFaults, placingFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults,
+		keyspaceFaults,
+	)
 }
 
 // Package returns the package of the first edit, relative to the module's root.

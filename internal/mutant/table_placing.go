@@ -1,0 +1,82 @@
+package mutant
+
+// placingFaults are the faults of placement by zones, dead nodes and load.
+var placingFaults = []Mutant{
+	{
+		Name: "zones-ignored", Breaks: "voters of one zone cost nothing",
+		Killer: "catalog/placement TestNoZoneHasAMajority",
+		Edits: []Edit{{
+			"catalog/placement/members.go",
+			"cost += 2",
+			"if !FAULT { cost += 2 }",
+		}},
+	},
+	{
+		Name: "zone-replaced", Breaks: "the nodes of a lost zone are replaced",
+		Killer: "catalog/placement TestWhichDeadNodesAreReplaced",
+		Edits: []Edit{{
+			"catalog/placement/conditions.go",
+			"if len(c.Down) < 2 {",
+			"if FAULT || len(c.Down) < 2 {",
+		}},
+	},
+	{
+		Name: "born-on-the-dead", Breaks: "new groups are placed on nodes that are down",
+		Killer: "catalog/placement TestNewGroupsAvoidNodesThatAreDownOrFull",
+		Edits: []Edit{{
+			"catalog/placement/members.go",
+			"r := rank{one(s.down), one(s.full",
+			"r := rank{one(s.down && !FAULT), one(s.full",
+		}},
+	},
+	{
+		Name: "shifts-forgotten", Breaks: "sleeping groups move back for each move for load",
+		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
+		Edits: []Edit{{
+			"catalog/placement/roster.go",
+			"s.shift = shift",
+			"if !FAULT { s.shift = shift }",
+		}},
+	},
+	{
+		Name: "burst-moves", Breaks: "a burst of requests counts as work",
+		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
+		Edits: []Edit{{
+			"catalog/placement/load.go",
+			"if len(streak) < steadyRounds {",
+			"if len(streak) < steadyRounds && (!FAULT || len(streak) == 0) {",
+		}},
+	},
+	{
+		Name: "sleepers-move", Breaks: "sleeping groups move for their size",
+		Killer: "catalog/placement TestWhatIsNotWorthAMove",
+		Edits: []Edit{{
+			"catalog/placement/relieve.go",
+			"g.Work > 0 && 5*weight",
+			"(g.Work > 0 || FAULT) && 5*weight",
+		}},
+	},
+	{
+		Name: "shed-anywhere", Breaks: "a filling disk sheds to one that then fills",
+		Killer: "catalog/placement TestAFillingDiskSheds",
+		Edits: []Edit{{
+			"catalog/placement/relieve.go",
+			"s.open() && s.holds(g) && (best == nil",
+			"s.open() && (s.holds(g) || FAULT) && (best == nil",
+		}},
+	},
+	{
+		Name: "relief-crowds", Breaks: "a move for load or room may spoil the spread",
+		Killer: "catalog/placement TestAFillingDiskSheds",
+		Edits: []Edit{{
+			"catalog/placement/spread.go",
+			"p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from) &&",
+			"(FAULT || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&",
+		}},
+	},
+	{
+		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",
+		Killer: ". TestBusyGroupsSpreadOut",
+		Edits:  []Edit{{"catalog/steward/weighing.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
+	},
+}

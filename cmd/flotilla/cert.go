@@ -48,6 +48,9 @@ func certCommand(sh *shell) *cli.Command {
 				},
 				Action: cmdline.Action(sh.certClient),
 			}, {
+				Name: "token", Usage: "write a random token for --http-token-file to http.token, and print it; one that is there is kept",
+				Flags: []cli.Flag{out, outputFlag()}, Action: cmdline.Action(sh.certToken),
+			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
 				Flags: []cli.Flag{outputFlag()}, Action: cmdline.Action(sh.printing(sh.certInspect)),
 			},

@@ -1,16 +1,21 @@
 package main
 
 import (
+	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"unicode"
 
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/atomicfile"
 	"flotilla/internal/secretfile"
 	"flotilla/quictransport/pki"
 )
@@ -34,6 +39,32 @@ func readSecret(what, flag, file string) (string, error) {
 		return "", fail(exitAuth, fmt.Errorf("%s %s: %w lets others read it", what, file, err), "run chmod 600 on it")
 	}
 	return strings.TrimSpace(text), nil
+}
+
+// httpTokenFile is what cert token writes.
+const httpTokenFile = "http.token"
+
+// certToken makes a token where there is no shell to do it, as in the image. It also shows a forgotten one.
+func (sh *shell) certToken(_ context.Context, s *cmdline.Settings) error {
+	dir, mode := readRequired(s, "out"), readOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	path := filepath.Join(dir, httpTokenFile)
+	if !exists(path) {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return err
+		}
+		if err := atomicfile.WriteMode(path, []byte(rand.Text()+"\n"), 0o600); err != nil {
+			return err
+		}
+	}
+	token, err := readHTTPToken(path)
+	if err != nil {
+		return err
+	}
+	keepPrivate(sh.out)
+	return sh.show(mode, string(token), map[string]string{"token": string(token), "file": path})
 }
 
 // checkToken refuses a token that no client would send.

@@ -128,13 +128,18 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		file.HTTP = append(file.HTTP, n.httpAddr)
 	}
 	holder, err := file.write()
-	if err != nil {
+	unfound := ""
+	switch {
+	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // as in the root directory of the image
+		unfound = "this directory cannot be written, so commands do not find this dev by themselves:"
+	case err != nil:
 		return err
-	}
-	if holder == 0 {
+	case holder != 0:
+		unfound = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder)
+	default:
 		defer func() { err = errors.Join(err, removeDevFile()) }()
 	}
-	d.welcome(holder)
+	d.welcome(unfound)
 	return d.live(signals)
 }
 

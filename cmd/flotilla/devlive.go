@@ -24,9 +24,9 @@ func callName(arg0 string) string {
 	return escape.Word(arg0)
 }
 
-// welcome prints commands to try. If another dev, process holder, owns the file in this directory, or if the environment
-// names a cluster, they include flags to reach this one.
-func (d *devCluster) welcome(holder int) {
+// welcome prints commands to try. unfound says why commands will not find this dev by its file, or is empty. If they will not, or
+// if the environment names a cluster, they include flags to reach this one.
+func (d *devCluster) welcome(unfound string) {
 	call, http := callName(os.Args[0]), d.nodes[0].httpAddr
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
@@ -36,15 +36,15 @@ func (d *devCluster) welcome(holder int) {
 			where, suffix = name+" may lead to another cluster; for this one:", flags
 		}
 	}
-	if holder != 0 {
-		where, suffix = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder), flags
+	if unfound != "" {
+		where, suffix = unfound, flags
 	}
 	etcdSuffix := ""
 	if suffix != "" {
 		etcdSuffix = etcdFlags
 	}
 	crash := "" // dev kill finds a dev only by the file
-	if holder == 0 {
+	if unfound == "" {
 		crash = fmt.Sprintf("  crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1\n", call)
 	}
 	title := "flotilla dev"

@@ -121,10 +121,12 @@ var storeys = map[string]int{
 	"cmd/flotilla/internal/units":      7,
 	"cmd/flotilla/internal/yamlflags":  7,
 	"cmd/flotilla/internal/typo":       7,
+	"cmd/flotilla/internal/kubeapi":    7,
 
 	"integration/hostsim": 8,
 
 	"cmd/flotilla/internal/cmdline": 8,
+	"cmd/flotilla/internal/chart":   8,
 
 	"server/etcd":          8,
 	"server/etcd/etcdtest": 9,

@@ -36,6 +36,7 @@
 //	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
 //
 // The rest works on files (cert.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
+// kubernetes.go has the jobs of the Helm chart, whose work is in internal/chart.
 // version.go names the release, and latencies.go keeps the times that bench prints.
 //
 // # Adding a command

@@ -82,6 +82,10 @@ var examples = map[string][]string{
 		"flotilla snapshot restore backup.snap --data new-1 --node-id 1 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
 	},
 
+	"kubernetes prepare": {"flotilla kubernetes prepare --name flotilla --replicas 3 --keyspaces team-a"},
+	"kubernetes finish":  {"flotilla kubernetes finish --name flotilla --keyspaces team-a"},
+	"kubernetes renew":   {"flotilla kubernetes renew --name flotilla --keyspaces team-a"},
+
 	"config print":    {"flotilla config print --config /etc/flotilla/flotilla.yaml"},
 	"version":         {"flotilla version"},
 	"completion bash": {"flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla"},

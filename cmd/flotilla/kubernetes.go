@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/chart"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/quictransport/pki"
+)
+
+func kubernetesCommand(sh *shell) *cli.Command {
+	job := func(name, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
+		return &cli.Command{Name: name, Usage: usage, Action: cmdline.Action(run), Flags: append(flags,
+			cmdline.Text("name", "flotilla", "`NAME` of the StatefulSet"),
+			cmdline.Text("domain", "cluster.local", "DNS `DOMAIN` of Kubernetes"),
+			cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
+			cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
+			cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
+			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate lives, a `DURATION`"),
+			cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
+		)}
+	}
+	return &cli.Command{
+		Name: "kubernetes", Usage: "the jobs of the Helm chart; they run in a pod, with its service account",
+		Subcommands: []*cli.Command{
+			job("prepare", "before pods change: remove the nodes of those that go, and give the others ids and certificates", sh.kubernetesPrepare,
+				cmdline.Text("replicas", "", "`N` pods that there are to be"),
+				cmdline.Text("issuer", "", "`NAME` of the issuer of cert-manager that makes the certificates (default: the jobs make them)"),
+				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io", "API `GROUP` of that issuer")),
+			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces",
+				func(ctx context.Context, s *cmdline.Settings) error {
+					return sh.withRelease(ctx, s, (*chart.Release).Finish)
+				}),
+			job("renew", "issue all certificates anew",
+				func(ctx context.Context, s *cmdline.Settings) error {
+					return sh.withRelease(ctx, s, (*chart.Release).Renew)
+				}),
+		},
+	}
+}
+
+func (sh *shell) kubernetesPrepare(ctx context.Context, s *cmdline.Settings) error {
+	readRequired(s, "replicas")
+	replicas := int(s.Number("replicas", 1, chart.MaxReplicas))
+	return sh.withRelease(ctx, s, func(r *chart.Release, ctx context.Context) error {
+		r.Issuer = chart.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
+		return r.Prepare(ctx, replicas)
+	})
+}
+
+// withRelease runs a job within the timeout. Faults of the settings found before it are reported first.
+func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(*chart.Release, context.Context) error) (err error) {
+	r := &chart.Release{
+		Name: readRequired(s, "name"), Domain: readRequired(s, "domain"), Cluster: readClusterName(s),
+		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
+		Dial: func(ctx context.Context, c client.Config) (chart.Nodes, error) { return client.Dial(ctx, c) },
+		Log:  newLogger(sh.err, "text", slog.LevelInfo),
+	}
+	if s.Text("host") != "" {
+		r.Hosts = readHosts(s, "host")
+	}
+	for _, name := range r.Keyspaces {
+		if err := (pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}).Validate(); err != nil {
+			s.Fault(s.Find("keyspaces"), "%v", err)
+		}
+	}
+	timeout := s.Duration("timeout", time.Second, 7*24*time.Hour)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	if host == "" {
+		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("this is no pod of Kubernetes")
+	}
+	if r.API, err = kubeapi.Open(net.JoinHostPort(host, port), kubeapi.AccountDir); err != nil {
+		return err
+	}
+	ctx, stop := untilSignal(ctx)
+	defer stop()
+	timed, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = job(r, timed)
+	if refusal, ok := errors.AsType[*chart.RefusalError](err); ok {
+		err = fail(exitRefused, err, refusal.Next)
+	} else if is[*kubeapi.RefusalError](err) {
+		err = fail(exitUnavailable, err, "the API server of Kubernetes has refused: mend what it names, and run helm again")
+	}
+	return orInterrupted(ctx, err)
+}

@@ -1,4 +1,4 @@
-# Built by `scripts/package.sh image`, which supplies the program, the licences of what it links, and an empty directory volume/data.
+# Built by `scripts/package.sh image`, which supplies the program, the licences of what it links, and the empty directories in volume/.
 FROM scratch
 COPY flotilla LICENSE /
 COPY licenses /licenses

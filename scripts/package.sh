@@ -98,7 +98,8 @@ stage() {
 	describe completion zsh >"$share/zsh/site-functions/_flotilla"
 	describe completion fish >"$share/fish/vendor_completions.d/flotilla.fish"
 	cp -R "$root"/{README.md,LICENSE,docs} "$share/doc/flotilla"
-	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,prometheus/alerts.yaml} "$share/flotilla"
+	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,prometheus/alerts.yaml,grafana/dashboard.json} "$share/flotilla"
+	cp -RL "$root/deploy/helm" "$share/flotilla" # the chart has links to the last two
 	if [ "$os" = linux ]; then
 		mkdir -p "$tree/lib/systemd/system"
 		cp "$root/deploy/flotilla.service" "$tree/lib/systemd/system"
@@ -129,8 +130,9 @@ pack_deb() {
 }
 
 pack_image() {
-	mkdir -p "$work/image/volume/data"
+	mkdir -p "$work"/image/volume/{data,tmp}
 	chmod 0700 "$work/image/volume/data"
+	chmod 1777 "$work/image/volume/tmp"
 	cp -R "$tree/bin/flotilla" "$root/LICENSE" "$tree/share/doc/flotilla/licenses" "$root/deploy/Dockerfile" "$work/image"
 	docker build --quiet --platform "linux/$arch" --tag "${IMAGE:=flotilla:latest}" "$work/image" >/dev/null
 	echo "$IMAGE"

@@ -1,0 +1,110 @@
+{{/* The names of objects and the ports must agree with cmd/flotilla/internal/chart. */}}
+
+{{/* The longest name that is made from this one is that of the CronJob, which may have 52 characters. */}}
+{{- define "flotilla.name" -}}
+{{- $name := .Values.name | default .Release.Name -}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) -}}
+{{- fail (printf "%q cannot begin the names of services and jobs: set the value 'name' to a letter and up to 39 of a-z, 0-9 and inner '-'" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{- define "flotilla.labels" -}}
+app.kubernetes.io/name: flotilla
+app.kubernetes.io/instance: {{ include "flotilla.name" . | quote }}
+{{- end -}}
+
+{{/* Selects the nodes, and not the pods of the jobs. */}}
+{{- define "flotilla.selector" -}}
+{{ include "flotilla.labels" . }}
+app.kubernetes.io/component: node
+{{- end -}}
+
+{{/* What the pods of nodes and jobs have in common. */}}
+{{- define "flotilla.pod" -}}
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end -}}
+
+{{- define "flotilla.container" -}}
+image: {{ quote .Values.image }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+securityContext: {{ toJson .Values.securityContext }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end -}}
+
+{{/* The spec of a Job. It takes a dict of root, command, account, retries and perhaps flags. */}}
+{{- define "flotilla.job" -}}
+{{- $values := .root.Values -}}
+backoffLimit: {{ .retries }}
+template:
+  metadata:
+    labels:
+      {{- include "flotilla.labels" .root | nindent 6 }}
+      app.kubernetes.io/component: {{ .command }}
+  spec:
+    {{- include "flotilla.pod" .root | nindent 4 }}
+    serviceAccountName: {{ .account }}
+    restartPolicy: Never
+    containers:
+      - name: {{ .command }}
+        {{- include "flotilla.container" .root | nindent 8 }}
+        args:
+          - kubernetes
+          - {{ .command }}
+          - --name={{ include "flotilla.name" .root }}
+          - --domain={{ $values.clusterDomain }}
+          - --cluster={{ $values.cluster }}
+          - --validity={{ int $values.certificates.validityDays }}d
+          {{- with $values.certificates.hosts }}
+          - {{ printf "--host=%s" (join "," .) | quote }}
+          {{- end }}
+          {{- with $values.keyspaces }}
+          - --keyspaces={{ join "," . }}
+          {{- end }}
+          {{- range .flags }}
+          - {{ quote . }}
+          {{- end }}
+        env: [{name: FLOTILLA_OUTPUT, value: table}]
+        resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
+        volumeMounts: [{name: tmp, mountPath: /tmp}]
+    volumes: [{name: tmp, emptyDir: {medium: Memory, sizeLimit: 8Mi}}]
+{{- end -}}
+
+{{/* A service account that reaches this release's Secrets and roster, and no others. It takes a dict of root, account and annotations. */}}
+{{- define "flotilla.account" -}}
+{{- $name := include "flotilla.name" .root -}}
+{{- $certificates := list (print $name "-admin") (print $name "-metrics") -}}
+{{- range until 64 }}{{ $certificates = append $certificates (printf "%s-node-%d" $name .) }}{{ end -}}
+{{- range .root.Values.keyspaces }}{{ $certificates = append $certificates (printf "%s-keyspace-%s" $name .) }}{{ end -}}
+{{- $labels := include "flotilla.labels" .root | fromYaml -}}
+{{- $metadata := dict "name" .account "namespace" .root.Release.Namespace "labels" $labels "annotations" .annotations | toJson -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{ $metadata }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{ $metadata }}
+rules:
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, create, patch], resourceNames: [{{ $name }}-roster]}
+  {{- if .root.Values.certificates.issuerRef.name }}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, delete], resourceNames: {{ toJson $certificates }}}
+  - {apiGroups: [cert-manager.io], resources: [certificates], verbs: [create, patch, delete], resourceNames: {{ toJson $certificates }}}
+  {{- else }}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch], resourceNames: [{{ $name }}-ca]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch, delete], resourceNames: {{ toJson $certificates }}}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{ $metadata }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .account }}}
+subjects: [{kind: ServiceAccount, name: {{ .account }}, namespace: {{ quote .root.Release.Namespace }}}]
+{{- end -}}

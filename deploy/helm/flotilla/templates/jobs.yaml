@@ -1,0 +1,55 @@
+{{- $name := include "flotilla.name" . }}
+{{- $issuer := .Values.certificates.issuerRef }}
+{{- $before := "pre-install,pre-upgrade,pre-rollback" }}
+{{- $tidy := "before-hook-creation,hook-succeeded" }}
+{{- $flags := list (printf "--replicas=%d" (int .Values.replicas)) }}
+{{- if $issuer.name }}
+{{- $flags = concat $flags (list (print "--issuer=" $issuer.name) (print "--issuer-kind=" $issuer.kind) (print "--issuer-group=" $issuer.group)) }}
+{{- end }}
+# The first job runs before Helm has made or changed anything else, so its account is a hook too.
+{{ include "flotilla.account" (dict "root" . "account" (print $name "-prepare") "annotations"
+  (dict "helm.sh/hook" $before "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $tidy)) }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-prepare
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $before }}
+    helm.sh/hook-delete-policy: {{ $tidy }}
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  {{- include "flotilla.job" (dict "root" . "command" "prepare" "account" (print $name "-prepare") "retries" 0 "flags" $flags) | nindent 2 }}
+---
+{{ include "flotilla.account" (dict "root" . "account" (print $name "-jobs") "annotations" dict) }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-finish
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade,post-rollback
+    helm.sh/hook-delete-policy: {{ $tidy }}
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  {{- include "flotilla.job" (dict "root" . "command" "finish" "account" (print $name "-jobs") "retries" 2) | nindent 2 }}
+{{- if not $issuer.name }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-renew
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  schedule: {{ quote .Values.certificates.renewSchedule }}
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      {{- include "flotilla.job" (dict "root" . "command" "renew" "account" (print $name "-jobs") "retries" 6) | nindent 6 }}
+{{- end }}

@@ -1,0 +1,29 @@
+{{- $name := include "flotilla.name" . }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-peers
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # Nodes must find each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "flotilla.selector" . | nindent 4 }}
+  ports:
+    - {name: peers, port: 7400, protocol: UDP}
+    - {name: etcd, port: 2379}
+    - {name: https, port: 7480}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  selector: {{- include "flotilla.selector" . | nindent 4 }}
+  ports:
+    - {name: etcd, port: 2379}

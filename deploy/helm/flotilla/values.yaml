@@ -1,0 +1,85 @@
+# docs/operations.md takes a release through its life. values.schema.json checks these values.
+
+# Begins the name of every object. The default is the name of the release. It cannot change later.
+name: ""
+# The name of the cluster in its certificates. It cannot change later.
+cluster: flotilla
+# The DNS domain of Kubernetes. It cannot change later.
+clusterDomain: cluster.local
+
+# `scripts/package.sh image` builds it. Push it to a registry that your nodes can reach.
+image: flotilla:latest
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The number of nodes. Lowering it removes nodes from the cluster, after their replicas have moved. Do not use `kubectl scale`.
+replicas: 3
+
+# Each of these keyspaces is made if it is missing, and gets the Secret NAME-keyspace-KEYSPACE for its clients.
+# Taking one off the list deletes nothing, but ends the renewals of that Secret, unless cert-manager makes them.
+keyspaces: []
+
+# Further flags of `flotilla serve`, such as {etcd-watch-progress-interval: 5s, etcd-passwords: true}.
+settings: {}
+
+# The budget of the keyspaces follows the memory limit. See "Sizing" in docs/operations.md.
+resources:
+  requests: {cpu: 250m}
+  limits: {memory: 2Gi}
+
+# Kubernetes does not let these change later. To enlarge the volumes, edit their claims.
+storage:
+  size: 20Gi
+  # The default is the default class of Kubernetes. Every write waits for a sync, so choose fast disks.
+  className: ""
+
+certificates:
+  # Further names and addresses under which clients reach the nodes, such as that of a load balancer, or *.etcd.example.com.
+  hosts: []
+  validityDays: 90
+  # When a CronJob issues all certificates anew. That must be more often than every validityDays - 30, or the nodes warn.
+  renewSchedule: "17 3 * * 0"
+  # With a name, this issuer of cert-manager makes and renews the certificates. It must put ca.crt into their Secrets, as a CA issuer does.
+  issuerRef: {name: "", kind: Issuer, group: cert-manager.io}
+
+# The service for etcd's clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Two nodes on one machine fail together. Set this to false only to try the chart on fewer machines than replicas.
+onePodPerMachine: true
+# Replaces the affinity that onePodPerMachine gives.
+affinity: {}
+# ScheduleAnyway prefers an even spread over the zones. DoNotSchedule demands it, and machines with a zone.
+zoneSpread: ScheduleAnyway
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+# For files that settings name, such as etcd-cert.
+extraVolumes: []
+extraVolumeMounts: []
+
+# These also hold for the jobs. They meet the Pod Security Standard "restricted".
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+monitoring:
+  # These two need the Prometheus Operator. The rules cover every release, so turn them on in one only.
+  podMonitor: false
+  rules: false
+  # A ConfigMap with the label grafana_dashboard, which Grafana's sidecar loads.
+  dashboard: false
+  # Labels by which your Prometheus selects the monitor and the rules.
+  labels: {}

@@ -69,6 +69,7 @@ var examples = map[string][]string{
 	"cert init":    {"flotilla cert init --out ca"},
 	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --out tls-1"},
 	"cert client":  {"flotilla cert client --ca ca --out admin", "flotilla cert client --ca ca --keyspace team-a --out team-a"},
+	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
 
 	"offline verify": {"flotilla offline verify --data /var/lib/flotilla"},
@@ -80,6 +81,10 @@ var examples = map[string][]string{
 	"snapshot restore": {
 		"flotilla snapshot restore backup.snap --data new-1 --node-id 1 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
 	},
+
+	"kubernetes prepare": {"flotilla kubernetes prepare --name flotilla --replicas 3 --keyspaces team-a"},
+	"kubernetes finish":  {"flotilla kubernetes finish --name flotilla --keyspaces team-a"},
+	"kubernetes renew":   {"flotilla kubernetes renew --name flotilla --keyspaces team-a"},
 
 	"config print":    {"flotilla config print --config /etc/flotilla/flotilla.yaml"},
 	"version":         {"flotilla version"},

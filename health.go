@@ -45,7 +45,7 @@ type Health struct {
 // Health returns the node's present condition, which can worsen after Ready is closed. It waits for neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
-	health.SlowDisk, health.Filling = h.engine.DiskSlow(), slices.Contains(h.steward.Filling(), h.identity.NodeID)
+	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	if h.founding.Load() {

@@ -10,13 +10,13 @@ import (
 // weighService is answered by steward.Steward.ServeWeighing.
 const weighService = "flotilla.weigh"
 
-// hostScale implements steward.Scale.
-type hostScale struct{ *Host }
+// hostGauge implements steward.Gauge.
+type hostGauge struct{ *Host }
 
-func (h hostScale) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
+func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
 // Room takes the size of a keyspace from its machine, and that of any other group from its newest snapshot.
-func (h hostScale) Room() (room int64, sizes map[GroupID]int64, err error) {
+func (h hostGauge) Room() (room int64, sizes map[GroupID]int64, err error) {
 	if keeper, ok := h.cfg.EtcdFiles.(roomKeeper); ok {
 		room, sizes, err = keeper.Room()
 	} else {
@@ -34,11 +34,11 @@ func (h hostScale) Room() (room int64, sizes map[GroupID]int64, err error) {
 	return room, sizes, nil
 }
 
-func (h hostScale) Ask(ctx context.Context, node NodeID, request []byte) ([]byte, error) {
+func (h hostGauge) Ask(ctx context.Context, node NodeID, request []byte) ([]byte, error) {
 	return h.Call(ctx, node, weighService, request)
 }
 
-func (h hostScale) Relieved(r placement.Relief) {
+func (h hostGauge) Relieved(r placement.Relief) {
 	h.log.Info("replicas and leaders move to relieve nodes", "replicas_for_room", r.ForRoom, "replicas_for_work", r.ForWork,
 		"replicas_for_bytes", r.ForBytes, "leaders_for_work", r.Leaders)
 }

@@ -1,7 +1,9 @@
 package flotilla_test
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -38,12 +40,17 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 		defer stop()
 		for id, leader := range first {
 			readers.Go(func() {
-				for ; leader == 1 && reading.Err() == nil; pauseFor(t, time.Second) {
-					add(t, h, id, 1)
-					for range 20 {
-						if _, err := h.Group(id).QueryStale(t.Context(), nil); err != nil {
-							t.Error(err)
-						}
+				for ; reading.Err() == nil; pauseFor(t, time.Second) {
+					var err error
+					if leader == 1 { // its size makes this command count as 21
+						_, err = h.Group(id).ProposeWait(t.Context(), bytes.Repeat([]byte("0"), 160<<10))
+					}
+					for i := 0; leader == 2 && i < 30; i++ { // these wake no group, and so must move none
+						_, failed := c.hosts[3].Group(id).QueryStale(t.Context(), nil)
+						err = errors.Join(err, failed)
+					}
+					if err != nil {
+						t.Error(err)
 					}
 				}
 			})

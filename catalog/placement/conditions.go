@@ -15,8 +15,8 @@ type Conditions struct {
 	Down, Full []wire.NodeID
 	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are replaced, unless they are Held.
 	Overdue []wire.NodeID
-	// Filling are the nodes whose disks may soon be full. They shed replicas, and get further ones only if the spread needs them.
-	Filling []wire.NodeID
+	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only if the spread needs them.
+	Tight []wire.NodeID
 	// Shifts are those of the last Relief.
 	Shifts []Shift
 	// Load may be nil. Only the leader of group 0 measures it, so a new leader is without it at first.
@@ -26,7 +26,7 @@ type Conditions struct {
 // Equal reports whether c and o lead to the same plans.
 func (c Conditions) Equal(o Conditions) bool {
 	return slices.Equal(c.Down, o.Down) && slices.Equal(c.Full, o.Full) && slices.Equal(c.Overdue, o.Overdue) &&
-		slices.Equal(c.Filling, o.Filling) && slices.Equal(c.Shifts, o.Shifts) && c.Load == o.Load
+		slices.Equal(c.Tight, o.Tight) && slices.Equal(c.Shifts, o.Shifts) && c.Load == o.Load
 }
 
 // Down returns the members of the cluster that are not alive, for Conditions.Down.

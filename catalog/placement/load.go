@@ -10,59 +10,73 @@ import (
 
 // Weight is what one group costs. Neither figure depends on where the group is, so a move does not change the grounds on which it was made.
 type Weight struct {
-	// Work is its requests in a minute, or 0 unless they have come steadily for a while. So a group with work is awake.
+	// Work is its requests in a minute.
 	Work int64
 	// Bytes is the size of one replica.
 	Bytes int64
+	// Busy says that requests have come steadily for a while. So the group is awake.
+	Busy bool
 }
 
 // Load is what the leader of group 0 has measured. It is immutable.
 type Load struct {
 	// Groups lacks those that weigh next to nothing.
 	Groups map[wire.GroupID]Weight
-	// Room has Reading.Room of each node that is up.
-	Room map[wire.NodeID]int64
+	// Disks has the nodes that have answered.
+	Disks map[wire.NodeID]Disk
 }
 
-// Reading is what one node says of its load. It travels between nodes, so its fields keep their order.
-type Reading struct {
+// Disk is how full a node is.
+type Disk struct {
 	// Room is by how many bytes its files may grow before it refuses growth. It is negative once they have grown beyond that.
 	Room int64 `max:"any"`
 	// Held is the size of all its replicas.
-	Held   int64
+	Held int64
+}
+
+// Filling reports whether the node is to shed replicas, because its disk may soon be full.
+func (d Disk) Filling() bool { return d.spare() < 0 }
+
+// tight reports whether the node is too close to filling to be given replicas by choice.
+func (d Disk) tight() bool { return d.spare() < d.cushion()/2 }
+
+// cushion returns the room that the node is to keep. It does not depend on the size of the disk, which other programs may share.
+func (d Disk) cushion() int64 { return leastCushion + d.Held/2 }
+
+func (d Disk) spare() int64 { return d.Room - d.cushion() }
+
+// with returns d after replicas of so many bytes have come, or gone if that is negative.
+func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
+
+// Reading is what one node says of its load. It travels between nodes, so its fields keep their order.
+type Reading struct {
+	Disk
 	Groups []GroupReading
 }
 
 // GroupReading is a node's share of one group's weight.
 type GroupReading struct {
 	ID wire.GroupID
-	// Weight.Work has the requests since the last reading, by the minute. Each request counts at one node only.
-	Weight
+	// Work has the requests since the last reading, by the minute. Each request counts at one node only.
+	Work, Bytes int64
 }
-
-// Filling reports whether the node is to shed replicas, because its disk may soon be full.
-func (r *Reading) Filling() bool { return r.Room < cushion(r.Held) }
-
-// cushion returns the room that a node is to keep if its replicas have so many bytes. It does not depend on the size of the disk,
-// which other programs may share.
-func cushion(held int64) int64 { return leastCushion + held/2 }
 
 // NewReading makes a node's reading from its room, and the work and sizes of its replicas. It leaves out sizes that do not matter.
 func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
-	r := Reading{Room: room}
+	r := Reading{Disk: Disk{Room: room}}
 	for _, size := range sizes {
 		r.Held += size
 	}
 	least := int64(leastBytes)
-	if r.Filling() {
+	if r.tight() {
 		least = leastShedBytes
 	}
 	for id, w := range work {
-		r.Groups = append(r.Groups, GroupReading{id, Weight{w, sizes[id] * int64(one(sizes[id] >= least))}})
+		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(one(sizes[id] >= least))})
 	}
 	for id, size := range sizes {
 		if _, listed := work[id]; !listed && size >= least {
-			r.Groups = append(r.Groups, GroupReading{id, Weight{Bytes: size}})
+			r.Groups = append(r.Groups, GroupReading{ID: id, Bytes: size})
 		}
 	}
 	slices.SortFunc(r.Groups, func(a, b GroupReading) int { return cmp.Compare(a.ID, b.ID) })
@@ -72,51 +86,55 @@ func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
 // Scales turn the readings that come at regular intervals into a Load. They keep the recent work of each group, because a burst must not
 // move anything. The zero value is ready for use.
 type Scales struct {
-	// streaks has the work of each group in the latest rounds, oldest first, back to the last round in which it was idle.
-	streaks map[wire.GroupID][]int64
-	load    *Load
+	recent map[wire.GroupID]rounds
+	load   *Load
 }
 
-// Weigh takes one round of readings, from all nodes that are up. It returns the load, which is nil if no group weighs anything, and the
-// nodes that are filling, sorted. While little changes it returns the same load, so that nothing is planned again.
-func (s *Scales) Weigh(readings map[wire.NodeID]Reading) (load *Load, filling []wire.NodeID) {
-	sums, room := map[wire.GroupID]Weight{}, map[wire.NodeID]int64{}
+// rounds has the work of one group in the latest rounds of readings, newest first.
+type rounds [weighedRounds]int64
+
+func (r rounds) weight(bytes int64) Weight {
+	busy := slices.Min(r[:steadyRounds]) >= leastGroupWork
+	slices.Sort(r[:])
+	return Weight{Work: r[weighedRounds/2], Bytes: bytes, Busy: busy}
+}
+
+// Weigh takes one round of readings. It returns the load, which is nil if there is nothing to go by, and Conditions.Tight. While little
+// changes it returns the same load, so that nothing is planned again.
+//
+// complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look
+// idle, and it would be given more.
+func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, tight []wire.NodeID) {
+	groups, disks, recent := map[wire.GroupID]Weight{}, map[wire.NodeID]Disk{}, map[wire.GroupID]rounds{}
+	for id, r := range s.recent {
+		var older rounds
+		copy(older[1:], r[:])
+		recent[id] = older
+	}
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
-		r := readings[n]
-		if room[n] = r.Room; r.Filling() {
-			filling = append(filling, n)
+		if disks[n] = readings[n].Disk; disks[n].tight() {
+			tight = append(tight, n)
 		}
-		for _, g := range r.Groups {
-			sums[g.ID] = Weight{sums[g.ID].Work + g.Work, max(sums[g.ID].Bytes, g.Bytes)}
-		}
-	}
-	streaks := map[wire.GroupID][]int64{}
-	for id, w := range sums {
-		if w.Work >= leastGroupWork {
-			streak := append(s.streaks[id], w.Work)
-			streaks[id] = streak[max(len(streak)-weighedRounds, 0):]
-		}
-		if w.Work = steadyWork(streaks[id]); w == (Weight{}) {
-			delete(sums, id)
-		} else {
-			sums[id] = w
+		for _, g := range readings[n].Groups {
+			r := recent[g.ID]
+			r[0] += g.Work
+			recent[g.ID], groups[g.ID] = r, Weight{Bytes: max(groups[g.ID].Bytes, g.Bytes)}
 		}
 	}
-	s.streaks = streaks
-	near := func(a, b int64) bool { return max(a-b, b-a) <= max(a, leastCushion)/16 }
+	maps.DeleteFunc(recent, func(_ wire.GroupID, r rounds) bool { return !complete || r == rounds{} })
+	for id, r := range recent {
+		groups[id] = r.weight(groups[id].Bytes)
+	}
+	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
+	s.recent = recent
+	alike := func(a, b Disk) bool {
+		return max(a.spare()-b.spare(), b.spare()-a.spare()) <= max(a.Room, leastCushion)/16
+	}
 	switch {
-	case len(sums) == 0:
+	case len(groups) == 0 && len(tight) == 0:
 		s.load = nil
-	case s.load == nil || !maps.Equal(sums, s.load.Groups) || !maps.EqualFunc(room, s.load.Room, near):
-		s.load = &Load{sums, room}
+	case s.load == nil || !maps.Equal(groups, s.load.Groups) || !maps.EqualFunc(disks, s.load.Disks, alike):
+		s.load = &Load{groups, disks}
 	}
-	return s.load, filling
-}
-
-// steadyWork returns the median of a streak, or 0 if the streak is too short to tell.
-func steadyWork(streak []int64) int64 {
-	if len(streak) < steadyRounds {
-		return 0
-	}
-	return slices.Sorted(slices.Values(streak))[(len(streak)-1)/2]
+	return s.load, tight
 }

@@ -134,7 +134,6 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 
 // readers returns the learners that the data group g should have beside voters. Without a wish for a number, those that were placed by
 // hand stay. Before the upgrade gate none does, because the next leader of group 0 might be of a version that removes them.
-// Those that were not placed by hand leave a node that is dead, or is filling while another has room.
 func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {
@@ -142,14 +141,6 @@ func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	})
 	if want > 0 && len(learners) > want {
 		return learners[:want]
-	}
-	for _, n := range learners {
-		if want == 0 || g.Bytes == 0 || !p.roster.find(n).filling {
-			continue
-		}
-		if s := p.newcomer(g, slices.Concat(voters, learners), n); s != nil && s.open() && s.holds(g) {
-			learners = membership.With(membership.Without(learners, n), s.id)
-		}
 	}
 	for len(learners) < want {
 		s := p.newcomer(g, slices.Concat(voters, learners), wire.NoNode)

@@ -136,9 +136,9 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		}
 	}
 	load := cmp.Or(c.Load, &Load{})
-	for n, room := range load.Room {
+	for n, disk := range load.Disks {
 		if s := p.roster.find(n); s != nil {
-			s.capacity = room
+			s.bare, s.measured = disk, true
 		}
 	}
 	for i := range v.Groups {

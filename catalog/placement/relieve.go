@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"flotilla/catalog"
@@ -13,10 +14,10 @@ import (
 //
 // With a constant load, all moves end:
 //
-//   - Plan moves for the numbers only if that also evens them out as they would be without the shifts. Relieve does not change those.
+//   - Plan moves for the numbers only if that also evens out the numbers minus the shifts. A move for load leaves that difference as it is.
 //   - A move for one measure makes the sum of that measure's squares over the nodes smaller.
 //   - A move for bytes, or for numbers, gives no cause for a move for work.
-//   - No replica moves by choice to a node that would then be filling, unless it comes from one that is worse off.
+//   - No replica moves by choice to a node that would then be close to filling, unless it comes from one that is worse off.
 
 // measure is one way in which nodes are compared.
 type measure uint8
@@ -43,10 +44,11 @@ func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
 		return high-low >= leastBytesGap && 100*high > (100+bytesTolerance)*low
 	}
-	return high >= leastNodeWork && 100*high > (100+workTolerance)*low
+	chance := chanceFactor * math.Sqrt(float64(high+low))
+	return high >= leastNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > chance
 }
 
-// Shift says how many replicas and leaderships a node has gained by Relieve, or lost if they are negative. It travels between nodes, so its
+// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes, so its
 // fields keep their order.
 type Shift struct {
 	Node     wire.NodeID
@@ -56,64 +58,83 @@ type Shift struct {
 
 // Relief is one round of moves for load or room.
 type Relief struct {
-	// Commands require no topology version. Propose them as those of PlanBulk.
+	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts before the next plan.
 	Commands []catalog.PlaceGroup
-	// Shifts are the Conditions.Shifts from then on.
-	Shifts []Shift
 	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason. Leaders counts the leaderships that move for work.
 	ForRoom, ForWork, ForBytes, Leaders int
+
+	from   *catalog.View
+	shifts []Shift
 }
 
 // Relieve moves replicas off nodes that are filling, and evens out the work and bytes of the nodes. Only the former wakes a sleeping group.
 // Call it once for each round of readings, when Plan has nothing to do. Its result is bounded, so the rounds bound the rate of moves.
-func (c Conditions) Relieve(v *catalog.View) (r Relief) {
-	r.Shifts = c.Shifts
-	if c.Load == nil || len(c.Filling) == 0 && !c.Load.hasWork() {
+//
+// While a node with replicas is down, it only sheds. The others have their load for a while only, and a move takes a group's last reserve.
+func (c Conditions) Relieve(v *catalog.View) Relief {
+	r := Relief{from: v}
+	countOnly := v.Wishes().CountOnly
+	if !countOnly {
+		r.shifts = c.Shifts
+	}
+	if c.Load == nil || len(c.Tight) == 0 && !c.Load.anyBusy() {
 		return r
 	}
 	p := newPlanner(v, c)
-	before, resting := slices.Clone(p.roster), p.moving == 0
 	r.ForRoom = p.shed()
-	if !v.Wishes().CountOnly {
-		if resting {
-			r.ForWork = p.even(replicaWork, maxMovingData-r.ForRoom)
-		}
-		if resting && len(p.chosen) == 0 {
-			r.ForBytes = p.even(replicaBytes, maxMovingData)
+	if !countOnly && !slices.ContainsFunc(p.roster, func(s seat) bool { return s.down && s.replicas > 0 }) {
+		r.ForWork = p.even(replicaWork, maxMovingData-p.moving)
+		if len(p.chosen) == 0 {
+			r.ForBytes = p.even(replicaBytes, maxMovingData-p.moving)
 		}
 		r.Leaders = p.even(leaderWork, maxReliefLeaders)
 	}
-	r.Commands, r.Shifts = p.placements(), nil
-	for i, s := range p.roster {
-		shift := Shift{s.id, s.shift.Replicas + s.replicas - before[i].replicas, s.shift.Leads + s.leads - before[i].leads}
-		if s.state != catalog.NodeRemoved && shift != (Shift{Node: s.id}) {
-			r.Shifts = append(r.Shifts, shift)
-		}
-	}
+	r.Commands = p.placements()
 	return r
 }
 
-func (l *Load) hasWork() bool {
+// Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed. Those that have had no effect do not
+// count. Nor do those for room: a node is to get its replicas back once it has room for them.
+func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
+	seats := newRoster(now, Conditions{Shifts: r.shifts})
+	for _, c := range r.Commands[r.ForRoom:] {
+		was, _ := r.from.FindGroup(c.ID)
+		if g, _ := now.FindGroup(c.ID); g.Leader == c.Leader && slices.Equal(g.Voters, c.Voters) {
+			seats.count(was.Voters, -1, Weight{})
+			seats.count(g.Voters, 1, Weight{})
+			seats.countLeader(was.Leader, -1, Weight{})
+			seats.countLeader(g.Leader, 1, Weight{})
+		}
+	}
+	for _, s := range seats {
+		if shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads}); shift != (Shift{Node: s.id}) {
+			shifts = append(shifts, shift)
+		}
+	}
+	return shifts
+}
+
+func (l *Load) anyBusy() bool {
 	for _, w := range l.Groups {
-		if w.Work > 0 {
+		if w.Busy {
 			return true
 		}
 	}
 	return false
 }
 
-// shed moves voters off the nodes that are filling, until they will have a little to spare, and returns how many. The node that lacks
+// shed moves replicas off the nodes that are filling, until they will have a little to spare, and returns how many. The node that lacks
 // most comes first. A move that is under way counts as done.
 func (p *planner) shed() (moved int) {
-	filling := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return !s.filling || s.down })
-	slices.SortStableFunc(filling, func(a, b *seat) int { return cmp.Compare(a.spare(0), b.spare(0)) })
+	filling := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return s.down || !s.disk().Filling() })
+	slices.SortStableFunc(filling, func(a, b *seat) int { return cmp.Compare(a.disk().spare(), b.disk().spare()) })
 	for _, from := range filling {
 		for moved < maxMovingData && from.shedding < maxMovingData {
-			g, to := p.toShed(from, cushion(from.load[replicaBytes])/4-from.spare(0))
+			g, to := p.toShed(from, from.disk().cushion()/4-from.disk().spare())
 			if g == nil {
 				break
 			}
-			p.moveVoter(g, from, to)
+			p.moveReplica(g, from, to)
 			moved++
 			from.shedding++
 		}
@@ -122,15 +143,17 @@ func (p *planner) shed() (moved int) {
 }
 
 // toShed returns the smallest group whose move frees what from lacks, or else the largest, and the node that it can go to. g is nil if
-// nothing is lacking or can go.
+// nothing is lacking or can go. A read replica that was placed by hand stays.
 func (p *planner) toShed(from *seat, lack int64) (g *placed, to *seat) {
 	if lack <= 0 {
 		return nil, nil
 	}
 	enough := lack / footprint
-	for _, other := range p.votingOn(from.id) {
+	for i := range p.data {
+		other := &p.data[i]
+		here := slices.Contains(other.voters, from.id) || other.Wishes.ReadReplicas > 0 && slices.Contains(other.learners, from.id)
 		better := g == nil || g.Bytes < enough && other.Bytes > g.Bytes || other.Bytes >= enough && other.Bytes < g.Bytes
-		if other.Bytes == 0 || !better {
+		if !here || other.Bytes == 0 || !better {
 			continue
 		}
 		if s := p.roomiest(other, from); s != nil {
@@ -140,10 +163,11 @@ func (p *planner) toShed(from *seat, lack int64) (g *placed, to *seat) {
 	return g, to
 }
 
-// roomiest returns the node with the most room that can take the place of from in g, or nil.
+// roomiest returns the node with the most room that can take the place of from in g, or nil. It must have said how much room it has.
 func (p *planner) roomiest(g *placed, from *seat) (best *seat) {
 	for i := range p.roster {
-		if s := &p.roster[i]; s.open() && s.holds(g) && (best == nil || s.spare(0) > best.spare(0)) && p.canMove(g, from, s) {
+		s := &p.roster[i]
+		if s.measured && s.open() && s.holds(g) && (best == nil || s.disk().spare() > best.disk().spare()) && p.canMove(g, from, s) {
 			best = s
 		}
 	}
@@ -162,7 +186,7 @@ func (p *planner) even(m measure, limit int) (moved int) {
 			p.appoint(g, way.to)
 			p.change(g)
 		default:
-			p.moveVoter(g, way.from, way.to)
+			p.moveReplica(g, way.from, way.to)
 		}
 	}
 	return moved
@@ -200,14 +224,13 @@ func (p *planner) dominated(m measure, s *seat) bool {
 	})
 }
 
-// bestRelief returns the group whose move brings the two nodes closest together in m, or nil. The group must have work, and so be awake.
-// It must weigh clearly less than the gap, or the next measurement could send it back.
+// bestRelief returns the group whose move brings the two nodes closest together in m, or nil. The group must be busy, and so awake.
 func (p *planner) bestRelief(m measure, from, to *seat) (best *placed) {
 	gap := from.load[m] - to.load[m]
 	left := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
-		if after := max(gap-2*weight, 2*weight-gap); g.Work > 0 && 5*weight <= 3*gap && after < left && p.mayRelieve(m, g, from, to) {
+		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= mostOfGap*gap && after < left && p.mayRelieve(m, g, from, to) {
 			best, left = g, after
 		}
 	}
@@ -220,7 +243,7 @@ func (p *planner) mayRelieve(m measure, g *placed, from, to *seat) bool {
 		return g.leader == from.id && (g.changed || !g.moving) && slices.Contains(g.voters, to.id) &&
 			p.standing(g, to) <= p.standing(g, from) && p.roster.margin(g.voters) > 0 && !p.wantsRemoved(g)
 	case replicaWork:
-		return g.Work*bytesPerWork >= g.Bytes && to.holds(g) && p.canMove(g, from, to)
+		return g.Work*worthCopying >= g.Bytes && to.holds(g) && p.canMove(g, from, to)
 	}
 	return to.holds(g) && p.canMove(g, from, to) && p.harmless(replicaWork, g, from, to)
 }
@@ -229,7 +252,7 @@ func (p *planner) mayRelieve(m measure, g *placed, from, to *seat) bool {
 func (p *planner) harmless(m measure, g *placed, from, to *seat) bool {
 	weight := m.of(g.Weight)
 	low, high := from.load[m]-weight, to.load[m]+weight
-	if weight == 0 || high <= from.load[m] {
+	if weight == 0 || p.v.Wishes().CountOnly || high <= from.load[m] {
 		return true
 	}
 	for i := range p.roster {

@@ -2,6 +2,7 @@ package placement_test
 
 import (
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -18,9 +19,9 @@ const mib, gib = 1 << 20, 1 << 30
 type market struct {
 	t testing.TB
 	v *catalog.View
-	// weights are the true ones. noise is by how many percent a reading of work may be off.
+	// weights are the true ones. If random is set, the requests come at random moments.
 	weights map[wire.GroupID]placement.Weight
-	noise   int64
+	random  bool
 	r       *rand.Rand
 	// disks has the room of a node without replicas, if that is not ample.
 	disks map[wire.NodeID]int64
@@ -75,10 +76,19 @@ func (m *market) reading(n wire.NodeID) placement.Reading {
 			sizes[g.ID], room = w.Bytes, room-3*w.Bytes
 		}
 		if g.Leader == n && w.Work > 0 {
-			work[g.ID] = w.Work * (100 - m.noise + m.r.Int64N(2*m.noise+1)) / 100
+			work[g.ID] = m.count(w.Work)
 		}
 	}
 	return placement.NewReading(room, work, sizes)
+}
+
+// count returns the rate that ten seconds show of so many requests a minute.
+func (m *market) count(work int64) int64 {
+	if !m.random {
+		return work
+	}
+	mean := float64(work) / 6
+	return 6 * max(int64(mean+m.r.NormFloat64()*math.Sqrt(mean)+0.5), 0)
 }
 
 // rounds does what the leader of group 0 does in so many rounds of readings, and returns in how many of them something moved.
@@ -86,15 +96,20 @@ func (m *market) rounds(count int) (moving int) {
 	for range count {
 		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
 		for _, n := range m.v.Topology.Nodes {
-			readings[n.ID] = m.reading(n.ID)
+			if n.State != catalog.NodeRemoved && !slices.Contains(c.Down, n.ID) {
+				readings[n.ID] = m.reading(n.ID)
+			}
 		}
-		c.Load, c.Filling = m.scales.Weigh(readings)
-		plan := placed(c.Plan(m.v))
-		if len(plan) == 0 {
-			relief := c.Relieve(m.v)
-			plan, c.Shifts = relief.Commands, relief.Shifts
+		c.Load, c.Tight = m.scales.Weigh(readings, true)
+		if plan := placed(c.Plan(m.v)); len(plan) > 0 {
+			carryOut(m.v, plan)
+		} else {
+			from := *m.v
+			from.Groups = before
+			relief := c.Relieve(&from)
+			carryOut(m.v, relief.Commands)
+			c.Shifts = relief.Shifts(m.v)
 		}
-		carryOut(m.v, plan)
 		still := true
 		for i, g := range m.v.Groups {
 			if was := before[i]; g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners) {
@@ -130,7 +145,7 @@ func (m *market) wantSleepersLeftAlone() {
 func TestBusyGroupsSpreadAndRest(t *testing.T) {
 	for _, zones := range []string{"---", "-----", "aabbcc", "aaabbbccc"} {
 		m := newMarket(t, region(3, zones, 20*len(zones)))
-		m.noise = 10
+		m.random = true
 		m.crowd(6000)
 		if m.rounds(2) > 0 {
 			t.Errorf("%s: a burst has moved %v", zones, m.moved)
@@ -157,6 +172,7 @@ func TestBusyGroupsSpreadAndRest(t *testing.T) {
 func TestWhatIsNotWorthAMove(t *testing.T) {
 	for why, prepare := range map[string]func(*market){
 		"little work":        func(m *market) { m.crowd(40) },
+		"nodes are down":     func(m *market) { m.crowd(6000); m.conditions.Down = ids{4, 5} },
 		"balancing by count": func(m *market) { m.crowd(6000); m.v.Groups[0].Wishes.CountOnly = true },
 		"one group has nearly all": func(m *market) {
 			m.crowd(60)
@@ -174,6 +190,58 @@ func TestWhatIsNotWorthAMove(t *testing.T) {
 		if prepare(m); m.rounds(20) > 0 {
 			t.Errorf("%s: %d groups have moved", why, len(m.moved))
 		}
+	}
+}
+
+func TestChanceMovesNothing(t *testing.T) {
+	for _, c := range []struct {
+		groups int
+		work   int64
+	}{{300, 36}, {100, 60}, {60, 150}} {
+		m := newMarket(t, region(3, "-----", c.groups))
+		for id := range wire.GroupID(c.groups) {
+			m.weights[id+1] = placement.Weight{Work: c.work}
+		}
+		if m.random = true; m.rounds(360) > 0 {
+			t.Errorf("%d groups with %d requests a minute each: %d have moved in an hour", c.groups, c.work, len(m.moved))
+		}
+	}
+}
+
+func TestMovesThatFailLeaveNoShifts(t *testing.T) {
+	m := newMarket(t, region(3, "-----", 100))
+	m.crowd(6000)
+	m.v.Groups[0].Wishes.CountOnly = true
+	m.rounds(5)
+	m.v.Groups[0].Wishes.CountOnly = false
+	relief := m.conditions.Relieve(m.v)
+	if shifts := relief.Shifts(m.v); len(relief.Commands) == 0 || len(shifts) > 0 {
+		t.Errorf("%d commands that were never proposed have left %v", len(relief.Commands), shifts)
+	}
+}
+
+// The groups are too small to be listed by a node with ample room.
+func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
+	m := newMarket(t, region(3, "-----", 500))
+	for id := range wire.GroupID(500) {
+		m.weights[id+1] = placement.Weight{Bytes: 900 << 10}
+	}
+	held := m.sum(m.bytes)[0]
+	for n := range wire.NodeID(5) {
+		m.disks[n+1] = 3*held + 3*(256*mib+held/2)/2 + 20*mib
+	}
+	m.disks[1] = 3 * held
+	if m.rounds(40); len(m.moved) == 0 || m.rounds(10) > 0 {
+		t.Errorf("%d groups have moved, and there is no rest", len(m.moved))
+	}
+	for n := wire.NodeID(2); n <= 5; n++ {
+		if r := m.reading(n); r.Filling() {
+			t.Errorf("node %d is filling now: %+v", n, r.Disk)
+		}
+	}
+	clear(m.disks)
+	if m.rounds(20); votesOn(m.v, 1) < 300 {
+		t.Errorf("node 1 has room again, and %d replicas", votesOn(m.v, 1))
 	}
 }
 
@@ -248,7 +316,7 @@ func TestAFillingDiskShedsReadReplicas(t *testing.T) {
 
 func TestNewGroupsAvoidAFillingDisk(t *testing.T) {
 	for zones, want := range map[string]ids{"----": {2, 3, 4}, "abbc": {1, 2, 4}} {
-		if voters := (placement.Conditions{Filling: ids{1}}).NewChooser(region(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
+		if voters := (placement.Conditions{Tight: ids{1}}).NewChooser(region(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
 			t.Errorf("%s: a new group is on %v", zones, voters)
 		}
 	}

@@ -16,31 +16,30 @@ type seat struct {
 	registered bool
 	// eligible: the node may be given replicas.
 	eligible bool
-	// down, full and filling are as in Conditions. dead: it is down, and its voters are to be replaced.
-	down, full, filling, dead bool
-	zone                      string
+	// down, full and tight are as in Conditions. dead: it is down, and its voters are to be replaced.
+	down, full, tight, dead bool
+	zone                    string
 	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
-	// capacity is the room that the node would have without any replica. shedding counts the replicas that it has but is not to keep.
-	capacity int64
+	// bare is the node's disk as it would be without the replicas whose sizes are known. It is valid if measured is set.
+	bare     Disk
+	measured bool
+	// shedding counts the replicas that the node has but is not to keep.
 	shedding int
 }
 
-// unmeasured is the room of a node that has not reported any.
-const unmeasured = 1 << 60
-
-// spare returns the room that s will have beyond its cushion, once it has its wanted replicas and another of so many bytes.
-func (s *seat) spare(bytes int64) int64 {
-	held := s.load[replicaBytes] + bytes
-	return s.capacity - footprint*held - cushion(held)
+// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has ample room.
+func (s *seat) disk() Disk {
+	if !s.measured {
+		return Disk{Room: 1 << 60}
+	}
+	return s.bare.with(s.load[replicaBytes])
 }
 
 // holds reports whether s can take a replica of g and still be far from filling.
-func (s *seat) holds(g *placed) bool {
-	return !s.filling && (g.Bytes == 0 || s.spare(g.Bytes) >= cushion(s.load[replicaBytes]+g.Bytes)/2)
-}
+func (s *seat) holds(g *placed) bool { return !s.tight && !s.disk().with(g.Bytes).tight() }
 
 // hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a difference of one, a move would
 // just swap them. A difference that Relieve has made does not count.
@@ -66,16 +65,30 @@ func newRoster(v *catalog.View, c Conditions) roster {
 	for i, n := range v.Topology.Nodes {
 		r[i] = seat{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
-			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), filling: slices.Contains(c.Filling, n.ID),
-			capacity: unmeasured,
+			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), tight: slices.Contains(c.Tight, n.ID),
 		}
 	}
-	for _, shift := range c.Shifts {
-		if s := r.find(shift.Node); s != nil {
-			s.shift = shift
-		}
+	if !v.Wishes().CountOnly {
+		r.adoptShifts(c.Shifts)
 	}
 	return r
+}
+
+// adoptShifts gives the nodes their shifts. Those of a removed node are spread over the others that have any, so that the sum stays
+// near 0. Otherwise a new node would get too many replicas or too few.
+func (r roster) adoptShifts(shifts []Shift) {
+	var shifted []*seat
+	var sum Shift
+	for _, shift := range shifts {
+		if s := r.find(shift.Node); s != nil && s.state != catalog.NodeRemoved {
+			s.shift, shifted = shift, append(shifted, s)
+			sum.Replicas, sum.Leads = sum.Replicas+shift.Replicas, sum.Leads+shift.Leads
+		}
+	}
+	for _, s := range shifted {
+		s.shift.Replicas -= sum.Replicas / len(shifted)
+		s.shift.Leads -= sum.Leads / len(shifted)
+	}
 }
 
 // find returns n's seat, nil if the topology has no such node.
@@ -148,7 +161,7 @@ func (r roster) countLeader(n wire.NodeID, delta int, w Weight) {
 	}
 }
 
-// countStored adds the room that the replicas of g take now to the capacity of their nodes.
+// countStored takes the replicas that g has now off the bare disks of their nodes.
 func (r roster) countStored(g *placed) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {
@@ -158,7 +171,7 @@ func (r roster) countStored(g *placed) {
 	}
 	for _, n := range holders {
 		if s := r.find(n); s != nil {
-			s.capacity += footprint * g.Bytes
+			s.bare = s.bare.with(-g.Bytes)
 			s.shedding += one(!g.Wants(n))
 		}
 	}

@@ -114,7 +114,7 @@ func (p *planner) balance() {
 		if g == nil {
 			return
 		}
-		p.moveVoter(g, from, to)
+		p.moveReplica(g, from, to)
 	}
 }
 
@@ -126,7 +126,7 @@ func (p *planner) nextMove() (g *placed, from, to *seat) {
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
-			if !source.hasMoreReplicas(target) || target.filling && !source.filling {
+			if !source.hasMoreReplicas(target) || target.tight && !source.tight {
 				continue
 			}
 			if g := p.movable(source, target); g != nil {
@@ -177,17 +177,27 @@ type move struct {
 // allows reports whether g may make the move m for the numbers of replicas. It must give Relieve no cause to undo it.
 func (p *planner) allows(m move, g *placed) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
-		(m.to.holds(g) || m.from.filling && m.to.spare(g.Bytes) >= m.from.spare(0)) &&
+		(m.to.holds(g) || m.from.tight && m.to.disk().with(g.Bytes).spare() >= m.from.disk().spare()) &&
 		p.harmless(replicaWork, g, m.from, m.to) && p.harmless(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g is at rest and has a majority, and is spread no worse with a voter on to instead of from.
+// canMove reports whether g is at rest and has a majority, and is spread no worse with its replica on to instead of from.
 func (p *planner) canMove(g *placed, from, to *seat) bool {
-	return !g.moving && !g.Wants(to.id) && p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from) &&
+	return !g.moving && !g.Wants(to.id) &&
+		(slices.Contains(g.learners, from.id) || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&
 		p.roster.margin(g.voters) > 0 && !p.wantsRemoved(g)
 }
 
-// moveVoter gives the place of one voter of g to another node.
-func (p *planner) moveVoter(g *placed, from, to *seat) {
-	p.replace(g, membership.With(membership.Without(g.voters, from.id), to.id))
+// moveReplica gives the place of one voter or read replica of g to another node.
+func (p *planner) moveReplica(g *placed, from, to *seat) {
+	exchange := func(list []wire.NodeID) []wire.NodeID {
+		if !slices.Contains(list, from.id) {
+			return list
+		}
+		return membership.With(membership.Without(list, from.id), to.id)
+	}
+	p.countReplicas(g, -1)
+	g.learners = exchange(g.learners)
+	p.countReplicas(g, 1)
+	p.replace(g, exchange(g.voters))
 }

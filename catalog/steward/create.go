@@ -108,7 +108,7 @@ func (b *births) next(v *catalog.View, c placement.Conditions, kind string) cata
 // newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
 // group 0, it may be the one that is cut off, and leaves the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
-	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.full(), Filling: s.weighing.current().Filling}
+	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.full(), Tight: s.weighing.current().Tight}
 	c := s.births.next(v, conditions, kind)
 	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(

@@ -34,7 +34,7 @@ type Observation struct {
 	Conditions placement.Conditions
 	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
-	// Weighed says that the nodes have reported their load since the last Decision with a Relief.
+	// Weighed says that the nodes have reported their load since the last Decision that was Weighed.
 	Weighed bool
 }
 
@@ -46,8 +46,8 @@ type Decision struct {
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
 	Balanced uint64
-	// Relief is set if the load was looked at. Its commands are among the tasks, and its shifts are those of the next Conditions.
-	Relief *placement.Relief
+	// Weighed says that the load was looked at.
+	Weighed bool
 }
 
 // Decide returns everything that a node has to do to match the catalog. It has no side effects and reads no clock.
@@ -79,12 +79,12 @@ func Decide(o *Observation) Decision {
 
 // plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have all else that they need.
 func (o *Observation) plan(d *Decision) {
-	placeAll := func(what string, commands []catalog.PlaceGroup) {
-		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{PlaceAll{o.View, commands}}, rest: restAfterError})
+	placeAll := func(what string, a Action) {
+		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{a}, rest: restAfterError})
 	}
 	if o.View.Topology.Version != o.Balanced {
 		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
-			placeAll("plan placements", bulk)
+			placeAll("plan placements", PlaceAll{o.View, bulk})
 			return
 		}
 		if changes := o.Conditions.Plan(o.View); len(changes) > 0 {
@@ -93,9 +93,9 @@ func (o *Observation) plan(d *Decision) {
 		}
 		d.Balanced = o.View.Topology.Version
 	}
-	if o.Weighed {
-		if d.Relief = new(o.Conditions.Relieve(o.View)); len(d.Relief.Commands) > 0 {
-			placeAll("relieve nodes", d.Relief.Commands)
+	if d.Weighed = o.Weighed; d.Weighed {
+		if relief := o.Conditions.Relieve(o.View); len(relief.Commands) > 0 {
+			placeAll("relieve nodes", Relieve{PlaceAll{o.View, relief.Commands}, &relief})
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestGoldenJoining(t *testing.T) {
 }
 
 func TestGoldenWeighing(t *testing.T) {
-	news := bulletin{Filling: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
+	news := bulletin{Tight: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
 	reading := placement.NewReading(-5, map[wire.GroupID]int64{7: 600}, map[wire.GroupID]int64{7: 1, 9: 1 << 30})
 	testenv.Golden(t, "bulletin", weighingCodec.Marshal(&news))
 	testenv.Golden(t, "reading", weighingCodec.Marshal(&reading))

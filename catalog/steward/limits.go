@@ -24,10 +24,8 @@ const (
 	restAfterTransfer = 10 * time.Second
 	// LookEvery is how often a steward looks at unfinished groups again, and how often a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
-	// WeighEvery is how often the leader of group 0 asks the nodes for their load, and so how often anything moves for that. After
-	// maxMissedRounds rounds in which a node gave no answer, it forgets the load.
-	WeighEvery      = 10 * time.Second
-	maxMissedRounds = 6
+	// WeighEvery is how often the leader of group 0 asks the nodes for their load, and so how often anything moves for that.
+	WeighEvery = 10 * time.Second
 	// gatherPerGroup, times the number of groups, is how long a steward of a large cluster lets changes gather after a look. Each
 	// commit of the catalog copies the table of groups, so a larger table needs larger batches.
 	gatherPerGroup = 4 * time.Microsecond

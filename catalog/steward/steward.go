@@ -52,8 +52,8 @@ type Config struct {
 	Overdue func(wire.NodeID)
 	// Full returns the nodes that had no room for a new replica when they were last asked, sorted. It must not block. May be nil.
 	Full func() []wire.NodeID
-	// Scale may be nil. Nothing moves for load or room then.
-	Scale Scale
+	// Gauge may be nil. Nothing moves for load or room then.
+	Gauge Gauge
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -115,7 +115,7 @@ func (s *Steward) touch(id wire.GroupID) {
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)
-	if s.cfg.Scale != nil {
+	if s.cfg.Gauge != nil {
 		s.tasks.Go(func() { s.keepWeighing(ctx) })
 	}
 	every := time.NewTicker(LookEvery)
@@ -149,8 +149,8 @@ func (s *Steward) look(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
-		if s.agenda.Keep(&d); d.Relief != nil {
-			s.noteRelief(d.Relief)
+		if s.agenda.Keep(&d); d.Weighed {
+			s.weighing.change(func() { s.weighing.fresh = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
@@ -242,6 +242,8 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 		r, err = s.propose(ctx, a.Command)
 	case PlaceAll:
 		err = s.placeAll(ctx, a)
+	case Relieve:
+		err = s.relieve(ctx, a)
 	case ReplaceDisk:
 		err = s.cfg.Replace(ctx)
 	}

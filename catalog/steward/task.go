@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/placement"
 	"flotilla/raft/wire"
 )
 
@@ -68,6 +69,11 @@ type (
 	PlaceAll struct {
 		From     *catalog.View // what they were planned on
 		Commands []catalog.PlaceGroup
+	}
+	// Relieve is PlaceAll for the commands of a relief. Its shifts are then those of the next Conditions, whatever the outcome.
+	Relieve struct {
+		PlaceAll
+		Relief *placement.Relief
 	}
 	// ReplaceDisk calls Config.Replace.
 	ReplaceDisk struct{}

@@ -2,46 +2,49 @@ package steward
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
 
-// Scale measures the load of nodes. It is safe for concurrent use.
-type Scale interface {
+// Gauge measures the load of this node, and reaches the others. It is safe for concurrent use.
+type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
 	// Room returns by how many bytes this node's files may grow, and the sizes of its replicas.
 	Room() (room int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
-	// Relieved is told of the moves that this node has decided on. It must not block.
+	// Relieved is told of the moves that this node has proposed. It must not block.
 	Relieved(placement.Relief)
 }
 
 // bulletin is the request for a node's placement.Reading. It tells what every node needs to know of the last round: to place new groups,
 // and to go on if it becomes the leader of group 0.
 type bulletin struct {
-	Filling []wire.NodeID
-	Shifts  []placement.Shift
+	Tight  []wire.NodeID
+	Shifts []placement.Shift
+	// OnlyNews asks for no reading.
+	OnlyNews bool
 }
 
 var weighingCodec record.Codec
 
-// weighing has what a node knows of the cluster's load. Its zero value is ready for use.
+// weighing has what a node knows of the cluster's load.
 type weighing struct {
 	mu sync.Mutex
 	bulletin
 	// load is nil unless this node leads group 0. fresh says that no relief has been planned since it was weighed.
 	load  *placement.Load
 	fresh bool
-	// readAt is when this node last took its work.
-	readAt time.Time
+	// readAt is when this node last took its work, and filling what it found on its disk then.
+	readAt  time.Time
+	filling bool
 	// measuring is held while this node looks at its disk, so that one which hangs costs one goroutine.
 	measuring sync.Mutex
 }
@@ -52,85 +55,103 @@ func (w *weighing) current() bulletin {
 	return w.bulletin
 }
 
+func (w *weighing) change(do func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	do()
+}
+
 // observe adds what is known of the load to o.
 func (w *weighing) observe(o *Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	o.Conditions.Filling, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Filling, w.Shifts, w.load, w.fresh
+	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.fresh
 }
 
-// noteRelief records the shifts of r before its commands are proposed, or a plan in between would undo them.
-func (s *Steward) noteRelief(r *placement.Relief) {
-	w := &s.weighing
-	w.mu.Lock()
-	w.Shifts, w.fresh = r.Shifts, false
-	w.mu.Unlock()
-	if len(r.Commands) > 0 {
-		s.cfg.Scale.Relieved(*r)
+// Filling reports whether this node's disk had too little room for the size of its replicas at the last reading.
+func (s *Steward) Filling() bool {
+	s.weighing.mu.Lock()
+	defer s.weighing.mu.Unlock()
+	return s.weighing.filling
+}
+
+// relieve proposes the commands of a relief, and tells all nodes the shifts that have come of them. It runs as the plan's task, so no plan
+// sees the moves without their shifts.
+func (s *Steward) relieve(ctx context.Context, a Relieve) error {
+	err := s.placeAll(ctx, a.PlaceAll)
+	if err == nil {
+		s.cfg.Gauge.Relieved(*a.Relief)
 	}
+	s.weighing.change(func() { s.weighing.Shifts = a.Relief.Shifts(s.cfg.Meta.View()) })
+	news := s.weighing.current()
+	news.OnlyNews = true
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
+	defer cancel()
+	s.askAll(ctx, news) // a node that misses this hears it in the next round
+	return err
 }
-
-// Filling returns the nodes that shed replicas because their disks may soon be full, as the leader of group 0 has said last.
-func (s *Steward) Filling() []wire.NodeID { return s.weighing.current().Filling }
 
 // keepWeighing asks all nodes for their load every WeighEvery, while this node leads group 0.
 func (s *Steward) keepWeighing(ctx context.Context) {
 	var scales placement.Scales
 	w := &s.weighing
-	for missed := 0; pause.For(ctx, WeighEvery) == nil; {
-		var readings map[wire.NodeID]placement.Reading
-		meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup)
-		if meta.Leads {
-			readings = s.gatherReadings(ctx)
+	for pause.For(ctx, WeighEvery) == nil {
+		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
+			scales = placement.Scales{}
+			w.change(func() { w.load, w.fresh = nil, false })
+			continue
 		}
-		if missed++; readings != nil {
-			missed = 0
-		} else if meta.Leads && missed <= maxMissedRounds {
-			continue // the last load still restrains plans, and moves nothing
-		}
-		load, filling := scales.Weigh(readings)
-		w.mu.Lock()
-		if w.load, w.fresh = load, load != nil; meta.Leads {
-			w.Filling = filling
-		}
-		w.mu.Unlock()
+		load, tight := scales.Weigh(s.gatherReadings(ctx))
+		w.change(func() { w.load, w.fresh, w.Tight = load, load != nil, tight })
 		if load != nil {
 			s.Wake()
 		}
 	}
 }
 
-// gatherReadings returns the readings of all nodes that are up, or nil if one is missing. The groups of that node would look idle, and it
-// would be given more. A node of version 0.2 or older gives none, so nothing moves for load while such a node runs.
-func (s *Steward) gatherReadings(ctx context.Context) map[wire.NodeID]placement.Reading {
+// gatherReadings returns the readings of the nodes that are up, and whether all of them gave one. A node of version 0.2 or older gives none.
+func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]placement.Reading, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)
 	defer cancel()
-	v, alive := s.cfg.Meta.View(), s.alive()
-	var nodes []wire.NodeID
-	for _, n := range v.Topology.Nodes {
-		if v.Eligible(n) && alive(n.ID) {
-			nodes = append(nodes, n.ID)
+	replies, asked := s.askAll(ctx, s.weighing.current())
+	readings = map[wire.NodeID]placement.Reading{}
+	for n, reply := range replies {
+		var r placement.Reading
+		if weighingCodec.Unmarshal(reply, &r) == nil {
+			readings[n] = r
 		}
 	}
-	request := weighingCodec.Marshal(new(s.weighing.current()))
-	answers, errs := make([]placement.Reading, len(nodes)), make([]error, len(nodes))
-	var asking sync.WaitGroup
-	for i, n := range nodes {
-		asking.Go(func() {
-			var reply []byte
-			if reply, errs[i] = s.cfg.Scale.Ask(ctx, n, request); errs[i] == nil {
-				errs[i] = weighingCodec.Unmarshal(reply, &answers[i])
-			}
-		})
+	return readings, len(readings) == asked
+}
+
+// askAll sends news to the nodes that are up, and returns the replies that come before ctx ends. It does not wait longer even for this
+// node, whose disk may hang.
+func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.NodeID][]byte, asked int) {
+	type answer struct {
+		node  wire.NodeID
+		reply []byte
 	}
-	if asking.Wait(); slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
-		return nil
+	nodes, alive, request := s.cfg.Meta.View().Topology.Nodes, s.alive(), weighingCodec.Marshal(&news)
+	answers := make(chan answer, len(nodes))
+	for _, n := range nodes {
+		if n.State != catalog.NodeRemoved && alive(n.ID) {
+			asked++
+			s.tasks.Go(func() {
+				reply, _ := s.cfg.Gauge.Ask(ctx, n.ID, request) // no reply is no reading
+				answers <- answer{n.ID, reply}
+			})
+		}
 	}
-	readings := map[wire.NodeID]placement.Reading{}
-	for i, n := range nodes {
-		readings[n] = answers[i]
+	replies = map[wire.NodeID][]byte{}
+	for range asked {
+		select {
+		case a := <-answers:
+			replies[a.node] = a.reply
+		case <-ctx.Done():
+			return replies, asked
+		}
 	}
-	return readings
+	return replies, asked
 }
 
 // ServeWeighing answers the leader of group 0 with this node's load.
@@ -139,25 +160,37 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	if err := weighingCodec.Unmarshal(request, &news); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	w, work := &s.weighing, s.cfg.Scale.TakeWork()
-	w.mu.Lock()
+	w := &s.weighing
 	if from != s.cfg.Self {
-		w.bulletin = news
+		w.change(func() { w.Tight, w.Shifts = news.Tight, news.Shifts })
 	}
-	// If two leaders ask one after the other, a few requests must not look like a high rate.
-	elapsed := max(time.Since(w.readAt), WeighEvery/2)
-	w.readAt = time.Now()
-	w.mu.Unlock()
-	for id, requests := range work {
-		work[id] = int64(float64(requests) / elapsed.Minutes())
+	if news.OnlyNews {
+		return nil, nil
 	}
 	if !w.measuring.TryLock() {
 		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "the last look at the disk has not ended"}
 	}
 	defer w.measuring.Unlock()
-	room, sizes, err := s.cfg.Scale.Room()
+	work := s.takeWork()
+	room, sizes, err := s.cfg.Gauge.Room()
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
-	return weighingCodec.Marshal(new(placement.NewReading(room, work, sizes))), nil
+	reading := placement.NewReading(room, work, sizes)
+	w.change(func() { w.filling = reading.Filling() })
+	return weighingCodec.Marshal(&reading), nil
+}
+
+// takeWork returns the requests that each group has had here since the last call, by the minute.
+func (s *Steward) takeWork() map[wire.GroupID]int64 {
+	w, work := &s.weighing, s.cfg.Gauge.TakeWork()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// If two leaders ask one after the other, a few requests must not look like a high rate.
+	elapsed := max(time.Since(w.readAt), WeighEvery/2)
+	w.readAt = time.Now()
+	for id, requests := range work {
+		work[id] = int64(float64(requests) / elapsed.Minutes())
+	}
+	return work
 }

@@ -119,19 +119,24 @@ func (s *Sim) reading(h *host) placement.Reading {
 	return placement.NewReading(room, work, sizes)
 }
 
-// weigh is one round of readings at h, and schedules the next. The calls take no time and are never lost.
+// weigh is one round of readings at h, and schedules the next. The calls take no time.
 func (s *Sim) weigh(h *host) {
 	h.after(steward.WeighEvery, func() { s.weigh(h) })
 	readings, own := map[wire.NodeID]placement.Reading{}, &h.steward.conditions
+	complete := h.leads(wire.MetadataGroup)
 	for _, other := range s.hosts {
-		if h.leads(wire.MetadataGroup) && other.up && (other == h || s.link(h.id, other.id).up) {
+		switch {
+		case !h.leads(wire.MetadataGroup) || !other.up || other != h && !s.link(h.id, other.id).up:
+		case other.paused() || chance(s.rng, s.rate(s.plan.Loss)/4):
+			complete = false
+		default:
 			readings[other.id] = s.reading(other)
-			other.steward.conditions.Filling, other.steward.conditions.Shifts = own.Filling, own.Shifts
+			other.steward.conditions.Tight, other.steward.conditions.Shifts = own.Tight, own.Shifts
 		}
 	}
-	var filling []wire.NodeID
-	if own.Load, filling = h.steward.scales.Weigh(readings); len(readings) > 0 {
-		own.Filling = filling
+	var tight []wire.NodeID
+	if own.Load, tight = h.steward.scales.Weigh(readings, complete); h.leads(wire.MetadataGroup) {
+		own.Tight = tight
 	}
 	h.steward.balanced, h.steward.weighed = 0, own.Load != nil
 }
@@ -160,7 +165,7 @@ func (s *Sim) unplanned(v *catalog.View) string {
 		return fmt.Sprintf("something is to be planned: %+v", changes[0])
 	}
 	if relief := c.Relieve(v); len(relief.Commands) > 0 {
-		return fmt.Sprintf("a node is to be relieved: %+v", relief)
+		return fmt.Sprintf("a node is to be relieved: %+v", relief.Commands)
 	}
 	return ""
 }

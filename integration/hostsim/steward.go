@@ -53,10 +53,7 @@ func (s *Sim) lookNow(h *host) {
 	}
 	d := steward.Decide(s.observe(h))
 	h.steward.agenda.Keep(&d)
-	if h.steward.balanced = d.Balanced; d.Relief != nil {
-		h.steward.conditions.Shifts, h.steward.weighed = d.Relief.Shifts, false
-		s.stats.Relieved += len(d.Relief.Commands)
-	}
+	h.steward.balanced, h.steward.weighed = d.Balanced, h.steward.weighed && !d.Weighed
 	for i := range d.Tasks {
 		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
 			s.runTask(h, t, 0)
@@ -145,6 +142,12 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 				return
 			}
 			s.placeAll(h, a, ended)
+		})
+	case steward.Relieve:
+		s.stats.Relieved += len(a.Commands)
+		s.perform(h, g, a.PlaceAll, func(_ catalog.Result, err error) {
+			h.steward.conditions.Shifts, h.steward.balanced = a.Relief.Shifts(&h.catalog), 0
+			ended(err)
 		})
 	default:
 		s.broken("steward", fmt.Errorf("%T is not simulated", a))

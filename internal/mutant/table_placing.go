@@ -34,8 +34,8 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
 		Edits: []Edit{{
 			"catalog/placement/roster.go",
-			"s.shift = shift",
-			"if !FAULT { s.shift = shift }",
+			"r.adoptShifts(c.Shifts)",
+			"if !FAULT { r.adoptShifts(c.Shifts) }",
 		}},
 	},
 	{
@@ -43,8 +43,8 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
 		Edits: []Edit{{
 			"catalog/placement/load.go",
-			"if len(streak) < steadyRounds {",
-			"if len(streak) < steadyRounds && (!FAULT || len(streak) == 0) {",
+			"slices.Sort(r[:])",
+			"if FAULT { return Weight{r[0], bytes, r[0] > 0} }; slices.Sort(r[:])",
 		}},
 	},
 	{
@@ -52,8 +52,8 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestWhatIsNotWorthAMove",
 		Edits: []Edit{{
 			"catalog/placement/relieve.go",
-			"g.Work > 0 && 5*weight",
-			"(g.Work > 0 || FAULT) && 5*weight",
+			"g.Busy && 100*weight",
+			"(g.Busy || FAULT) && 100*weight",
 		}},
 	},
 	{
@@ -70,9 +70,14 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
 			"catalog/placement/spread.go",
-			"p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from) &&",
-			"(FAULT || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&",
+			"(slices.Contains(g.learners, from.id) ||",
+			"(FAULT || slices.Contains(g.learners, from.id) ||",
 		}},
+	},
+	{
+		Name: "chance-moves", Breaks: "random differences in few requests move groups",
+		Killer: "catalog/placement TestChanceMovesNothing",
+		Edits:  []Edit{{"catalog/placement/relieve.go", "float64(high-low) > chance", "(FAULT || float64(high-low) > chance)"}},
 	},
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",

@@ -105,6 +105,8 @@ func (r *request) answered(out outcome) {
 	if r.read != nil {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
+		}
+		if out.err == nil && r.op == opQuery { // a stale read concerns no other replica, and leaves the group asleep
 			r.g.countWork(1, len(out.result.Value))
 		}
 		r.read.recycle()

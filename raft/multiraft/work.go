@@ -32,7 +32,7 @@ func (g *group) countWork(requests, bytes int) {
 }
 
 // TakeWork returns the requests that each data group has had here since the last call. A command counts at the leader that appends it, and a
-// query at the replica that answers it, so the sum over all nodes does not depend on where a group is. Large ones count as several.
+// linearizable query at the replica that answers it, so the sum over all nodes does not depend on where a group is. Large ones count as several.
 func (e *Engine) TakeWork() map[wire.GroupID]int64 {
 	e.worked.mu.Lock()
 	listed := e.worked.listed

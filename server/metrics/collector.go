@@ -155,7 +155,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	}
 	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per turn."), s.Turns, s.TurnTime.Seconds(), buckets)
 	count("metadata_acquisitions_total", "Acquisitions of the leadership of group 0; each raises the epoch by one.", float64(s.Acquisitions))
-	count("work_total", "Commands appended here as the leader, and queries answered here; large ones count as several. It rises every ten seconds.", float64(s.Work))
+	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.", float64(s.Work))
 	count("applied_commands_total", "Commands applied by the replicas here.", float64(s.CommandsApplied))
 	count("snapshot_made_total", "Snapshots made here.", float64(s.SnapshotsMade))
 	count("snapshot_failed_total", "Snapshots that could not be made here.", float64(s.SnapshotsFailed))

@@ -61,6 +61,7 @@
 //	leader.go        waiting for a leader, and working while this node is one
 //	condition.go     reads that avoid a sick replica
 //	monotonic.go     handles that read their own writes
+//	commands.go      reading committed commands from the log
 //	call.go          requests to a service of another node
 //	metadata.go      the machine of group 0
 //	keyspace.go      what is special about groups that are keyspaces

@@ -33,10 +33,14 @@ type (
 	EtcdFiles = steward.EtcdFiles
 	// Imported is the result of Admin.ImportKeyspace.
 	Imported = steward.Imported
+	// RestoreOptions are those of Admin.RestoreKeyspace.
+	RestoreOptions = steward.RestoreOptions
+	// StateHash is the result of Admin.HashKeyspace.
+	StateHash = steward.StateHash
 )
 
 // Keyspace returns the group of a keyspace. If this node knows the name, no other is asked. Otherwise it catches up with group 0
-// before it returns ErrNoKeyspace. A keyspace that is deleted and created again has another group.
+// before it returns ErrNoKeyspace. A keyspace that is restored, or deleted and created again, has another group.
 func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	id, known := h.catalog.View().Keyspace(name)
 	if !known {

@@ -47,6 +47,10 @@ const (
 
 	kindSetWishes = 26
 	kindSetZone   = 27
+
+	kindPrepareSwap = 32
+	kindSwap        = 33
+	kindSetBackup   = 34
 )
 
 // readers has the function that decodes each kind.
@@ -60,6 +64,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
 	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
+	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup],
 }
 
 // Change is one metadata command, a type of this package.

@@ -40,6 +40,10 @@ type Group struct {
 	Access Access `record:",optional"`
 	// Wishes are those of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`
+	// Until is when a keyspace that stands aside for a Swap is deleted, in Unix seconds. It is 0 for all others.
+	Until int64 `record:",optional"`
+	// Backup is set only in group 0.
+	Backup Backup `record:",optional"`
 }
 
 // Since says that Node became a member not after Index.

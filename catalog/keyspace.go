@@ -78,7 +78,7 @@ func namesOf(groups []Group) (names []Keyspace) {
 	return names
 }
 
-// indexName updates s.Names before g is put into the table. A group gets its name when it is made, and keeps it until it is deleted.
+// indexName updates s.Names before g is put into the table. A name changes only by a deletion or a Swap.
 func (s *draft) indexName(g *Group) {
 	old, _ := s.FindGroup(g.ID)
 	if old.Name == g.Name {
@@ -87,13 +87,13 @@ func (s *draft) indexName(g *Group) {
 	if !s.ownsNames {
 		s.Names, s.ownsNames = slices.Clone(s.Names), true
 	}
-	if g.Name != "" {
-		i, _ := s.searchName(g.Name)
-		s.Names, s.UsesKeyspaces = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID}), true
-		return
+	if i, found := s.searchName(old.Name); found {
+		s.Names = slices.Delete(s.Names, i, i+1)
 	}
-	i, _ := s.searchName(old.Name)
-	if s.Names = slices.Delete(s.Names, i, i+1); len(s.Names) == 0 {
+	if i, _ := s.searchName(g.Name); g.Name != "" {
+		s.Names, s.UsesKeyspaces = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID}), true
+	}
+	if len(s.Names) == 0 {
 		s.Names = nil
 	}
 }

@@ -43,6 +43,9 @@ const (
 	MaxTrustBytes = 4 << 20
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
+	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists quantum computers has 2,000 characters.
+	MaxRecipients = 8
+	maxRecipient  = 4 << 10
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
@@ -63,5 +66,5 @@ const (
 var codec = record.Codec{Limits: record.Limits{
 	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxSpent, "nodes": maxNodes,
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
-	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never,
+	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
 }}

@@ -26,7 +26,11 @@ type Imported struct {
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
-	if err := c.moveFile(ctx, "import keyspace", m); err != nil {
+	return c.makeKeyspace(ctx, "import keyspace", m)
+}
+
+func (c *Client) makeKeyspace(ctx context.Context, op string, m *move) (Imported, error) {
+	if err := c.moveFile(ctx, op, m); err != nil {
 		return Imported{}, err
 	}
 	notes := strings.FieldsFunc(m.reply.Text, func(r rune) bool { return r == '\n' })
@@ -43,9 +47,12 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 	return int64(m.reply.Revision), err
 }
 
-// move is an import or an export of a keyspace.
+// move is an import or an export of a keyspace, or another operation that may take long.
 type move struct {
 	ask   protocol.Keyspace
+	value []byte // of the request
+	// changes says that the request alone changes something, so that it is not repeated after an unknown outcome.
+	changes bool
 	from  io.Reader
 	to    io.Writer
 	reply protocol.Reply // the latest
@@ -63,6 +70,7 @@ func (c *Client) moveFile(ctx context.Context, op string, m *move) error {
 	defer end()
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
+		m.sent = false
 		err := c.moveOnce(ctx, at, m, heard)
 		refusal := m.reply.Err // not taken from err: the cause of ctx may be the refusal of another call
 		switch {
@@ -94,10 +102,11 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 	defer sending.Wait()
 	defer l.close()
 	defer context.AfterFunc(ctx, l.close)()
-	if l.version < protocol.VersionKeyspaces {
+	if !m.ask.Op.AllowedIn(l.version) {
 		return tooOld(p, 0)
 	}
-	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask}); err != nil {
+	m.sent = m.changes
+	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}); err != nil {
 		return err
 	}
 	for ; ; heard() {

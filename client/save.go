@@ -27,7 +27,12 @@ type Saving struct {
 // the call. If tell is not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the
 // caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
-	s := &saving{file: f, tell: tell, now: Saving{Of: 1}}
+	return c.SaveWithout(ctx, f, nil, tell)
+}
+
+// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted.
+func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, tell func(Saving)) ([]snapshotstream.Header, error) {
+	s := &saving{file: f, tell: tell, now: Saving{Of: 1}, without: ids}
 	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
 	for g, more := f.Next(); more; g, more = f.Next() {
@@ -51,10 +56,17 @@ type saving struct {
 	groups []snapshotstream.Header // already in the file
 	done   int64                   // their bytes
 	now    Saving
+	// without are the groups that are left out.
+	without []wire.GroupID
 }
 
 // take streams the next group's snapshot into the file. The file discards an incomplete one.
-func (s *saving) take(r io.Reader) error {
+func (s *saving) take(r io.Reader) (err error) {
+	if len(s.groups) == 0 && len(s.without) > 0 {
+		if r, err = archive.Without(r, s.without); err != nil {
+			return err
+		}
+	}
 	var lead bytes.Buffer
 	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &lead)) // the header gives the size
 	if err != nil {

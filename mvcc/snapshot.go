@@ -37,6 +37,28 @@ func (m *Machine) WriteState(w io.Writer) error {
 	return m.read(func(d *draft) error { return d.writeState(w) })
 }
 
+// Capture is the state after the command at Index, which had reached Revision. It must be closed.
+type Capture struct {
+	flotilla.Frozen
+	Index    flotilla.Index
+	Revision int64
+}
+
+// Capture holds the present state still, as FreezeToCompare does.
+func (m *Machine) Capture() (Capture, error) {
+	d, err := m.begin()
+	if err != nil {
+		return Capture{}, err
+	}
+	return Capture{&frozen{m, d}, flotilla.Index(d.applied), d.Revision}, nil
+}
+
+// Latest returns the index and the revision that a Capture would have now. It leaves the file closed.
+func (m *Machine) Latest() (index flotilla.Index, revision int64) {
+	v := m.view.Load()
+	return flotilla.Index(v.applied), v.Revision
+}
+
 type frozen struct {
 	machine *Machine
 	draft   *draft

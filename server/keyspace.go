@@ -24,8 +24,9 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 		return s.listKeyspaces(ctx, n.host, t.conn.version)
 	case protocol.KeyspaceAccess:
 		return t.readAccess(ctx, admin)
-	case protocol.KeyspaceImport, protocol.KeyspaceExport:
-		return t.moveFile(admin)
+	case protocol.KeyspaceImport, protocol.KeyspaceExport, protocol.KeyspaceRestore, protocol.KeyspaceCopy, protocol.KeyspaceRemains,
+		protocol.KeyspaceHash, protocol.KeyspaceBackup, protocol.KeyspaceSetBackup:
+		return t.moveFile(n.host)
 	}
 	var reply protocol.Reply
 	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"strings"
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -15,8 +17,9 @@ import (
 // uploadPatience is how long an import waits for the next piece of its file.
 const uploadPatience = time.Minute
 
-// moveFile carries out an import or an export, and gives signs of life meanwhile. It has no timeout. It returns the last reply.
-func (t *task) moveFile(admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
+// moveFile carries out an import, an export or another operation that may take long, and gives signs of life meanwhile. It has no timeout.
+// It returns the last reply.
+func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
@@ -24,20 +27,60 @@ func (t *task) moveFile(admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
 	defer c.exporting.Store(false)
 	out, stop := t.startPieces()
 	defer stop()
-	if t.keyspace.Op == protocol.KeyspaceImport {
-		return t.importKeyspace(out.ctx, admin)
+	var revision int64
+	var err error
+	switch admin, name := host.Admin(), t.keyspace.Name; t.keyspace.Op {
+	case protocol.KeyspaceImport, protocol.KeyspaceRestore, protocol.KeyspaceCopy:
+		return importReply(t.importKeyspace(out.ctx, admin))
+	case protocol.KeyspaceExport:
+		revision, err = admin.ExportKeyspace(out.ctx, name, out)
+	case protocol.KeyspaceRemains:
+		revision, err = admin.ExportRemains(out.ctx, name, out)
+	case protocol.KeyspaceHash:
+		var h flotilla.StateHash
+		if h, err = admin.HashKeyspace(out.ctx, name); err == nil {
+			err = json.NewEncoder(out).Encode(protocol.StateHash{Group: h.Group, Index: h.Index, Sum: h.Sum[:]})
+		}
+	case protocol.KeyspaceBackup:
+		err = json.NewEncoder(out).Encode(host.View().Backup()) // also without a majority, when it is needed most
+	case protocol.KeyspaceSetBackup:
+		err = t.configureBackup(out.ctx)
 	}
-	revision, err := admin.ExportKeyspace(out.ctx, t.keyspace.Name, out)
 	if err == nil {
 		err = out.push()
 	}
 	return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
 }
 
-func (t *task) importKeyspace(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
+func (t *task) configureBackup(ctx context.Context) error {
+	configure := t.conn.server.cfg.ConfigureBackup
+	if configure == nil {
+		return badRequest("this program has no continuous backup: see package server/backup")
+	}
+	var b catalog.Backup
+	if err := json.Unmarshal(t.payload, &b); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	return configure(ctx, b)
+}
+
+func (t *task) importKeyspace(ctx context.Context, admin *flotilla.Admin) (flotilla.Imported, error) {
 	defer t.conn.upload.Store(nil)
-	in := &upload{ctx: ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)}
-	made, err := admin.ImportKeyspace(ctx, t.keyspace.Name, in, t.keyspace.Quota)
+	k, in := t.keyspace, &upload{ctx: ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)}
+	if k.Op == protocol.KeyspaceImport {
+		return admin.ImportKeyspace(ctx, k.Name, in, k.Quota)
+	}
+	r, err := protocol.ParseRestoring(t.payload)
+	switch {
+	case err != nil:
+		return flotilla.Imported{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	case k.Op == protocol.KeyspaceCopy:
+		return admin.CopyKeyspace(ctx, r.From, k.Name, r.Revision)
+	}
+	return admin.RestoreKeyspace(ctx, k.Name, in, flotilla.RestoreOptions{State: r.State, Quota: k.Quota, Bump: r.Bump, Replace: r.Replace})
+}
+
+func importReply(made flotilla.Imported, err error) (protocol.Reply, *wire.Error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
 		return protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeInvalid, Text: e.Detail}, nil
 	}

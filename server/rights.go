@@ -53,6 +53,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindKeyspace:
 		reads = slices.Contains([]protocol.KeyspaceOp{
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
+			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackup,
 		}, q.Keyspace.Op)
 	case protocol.KindAdmin:
 		reads = q.Admin.Op == protocol.OpSettings

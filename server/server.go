@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 )
 
@@ -41,6 +42,8 @@ type Config struct {
 	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
 	// package server/keyspaces fits.
 	Findings func() []protocol.Finding
+	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of package server/backup, and may be nil.
+	ConfigureBackup func(context.Context, catalog.Backup) error
 }
 
 // Version is the answer to GET /version.

@@ -70,7 +70,7 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Voters: plan.voters(n)}.Founded())
+			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Until: g.Until, Voters: plan.voters(n)}.Founded())
 			n += plan.Replication
 		}
 	}

@@ -57,11 +57,11 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, unstaged(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, state)
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, state, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
 }
 
-// importStaged makes a group of state, with the kind and name of i.
-func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged) (wire.GroupID, error) {
+// importStaged makes a group of state, with the kind and name of i. Once the group exists, it calls await.
+func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // the next start removes leftovers
 	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
 	a.s.work(i.Token, true)
@@ -71,7 +71,7 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged
 		return 0, err
 	}
 	crashpoint.Here(crashpoint.ImportEnded)
-	err := a.s.spread(ctx, i.ID)
+	err := await(i.ID)
 	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
 		return 0, &wire.Error{Code: wire.CodeConflict, Group: i.ID, Detail: "the keyspace was deleted while it was imported"}
 	}

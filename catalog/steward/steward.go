@@ -118,6 +118,9 @@ func (s *Steward) Run(ctx context.Context) {
 	if s.cfg.Gauge != nil {
 		s.tasks.Go(func() { s.keepWeighing(ctx) })
 	}
+	if s.cfg.Keyspaces != nil {
+		s.tasks.Go(func() { s.keepExpiring(ctx) })
+	}
 	every := time.NewTicker(LookEvery)
 	defer every.Stop()
 	for woken := true; ctx.Err() == nil; {

@@ -28,6 +28,19 @@ const (
 	// KeyspaceSettings is OpSettings for a keyspace, and KeyspaceSet is OpSet with NAME=VALUE in Request.Value.
 	KeyspaceSettings KeyspaceOp = 13
 	KeyspaceSet      KeyspaceOp = 14
+
+	// The next operations go as an import or an export does. KeyspaceRestore is KeyspaceImport with a Restoring in Request.Value, and
+	// KeyspaceCopy has one too.
+	KeyspaceRestore KeyspaceOp = 20
+	KeyspaceCopy    KeyspaceOp = 21
+	// KeyspaceRemains is KeyspaceExport from the most advanced replica in reach.
+	KeyspaceRemains KeyspaceOp = 22
+	// KeyspaceHash is answered by a StateHash as JSON, in a ReplyExport.
+	KeyspaceHash KeyspaceOp = 23
+	// KeyspaceBackup is answered likewise by the cluster's catalog.Backup, and KeyspaceSetBackup has that in Request.Value. They name
+	// no keyspace.
+	KeyspaceBackup    KeyspaceOp = 24
+	KeyspaceSetBackup KeyspaceOp = 25
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.
@@ -37,7 +50,8 @@ func (op KeyspaceOp) AllowedIn(v Version) bool {
 
 // hasValue reports whether a request with op ends with Request.Value.
 func (op KeyspaceOp) hasValue() bool {
-	return op == KeyspaceTrust || op == KeyspaceDistrust || op == KeyspaceSet
+	return op == KeyspaceTrust || op == KeyspaceDistrust || op == KeyspaceSet ||
+		op == KeyspaceRestore || op == KeyspaceCopy || op == KeyspaceSetBackup
 }
 
 // Keyspace holds the operation and arguments of a KindKeyspace request.

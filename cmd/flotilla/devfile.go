@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/textfile"
 	"flotilla/internal/atomicfile"
 )
 

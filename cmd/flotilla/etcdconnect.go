@@ -23,7 +23,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/textfile"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd"

@@ -14,7 +14,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/textfile"
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/secretfile"
 	"flotilla/quictransport/pki"

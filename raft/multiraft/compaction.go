@@ -8,6 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
+// A group's log keeps up to neededBytes for a reader, and among many groups at least leastNeededBytes. That outlasts minutes of an
+// outage for a busy group, and hours for an ordinary one.
+const neededBytes, leastNeededBytes = 256 << 20, 16 << 20
+
 // logMarks estimates how many bytes of log follow an index, from marks at regular distances.
 type logMarks struct {
 	total int64 // bytes of all entries counted
@@ -72,6 +76,7 @@ func (w *worker) tail(s *snapshots) int64 {
 //   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
 //     which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
 //   - Those after g.kept. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
+//   - Those that Config.NeededAfter names, up to neededBytes.
 //
 // If bare is set, the disk is short of room: no tail stays, and no more than the size of the state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, bare bool) {
@@ -83,7 +88,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	}
 	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
 	if !bare {
-		to, forFollowers = min(to, s.log.before(w.tail(s))), max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
+		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
 	}
 	least := s.log.before(forFollowers)
 	for _, x := range s.sends {
@@ -98,6 +103,16 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 		s.compactIn = w.e.cfg.electionTicks()
 	}
 	w.activate(g)
+}
+
+// spareReader returns the last index that may be dropped without troubling the reader of Config.NeededAfter more than it must bear.
+func (w *worker) spareReader(g *group) wire.Index {
+	if w.e.cfg.NeededAfter != nil {
+		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
+			return max(index, g.snaps.log.before(w.shareOf(neededBytes, leastNeededBytes)))
+		}
+	}
+	return wire.MaxNumber
 }
 
 // DropTail compacts the log of group id up to its newest snapshot, for a node that is short of room. It does not wait.

@@ -50,6 +50,9 @@ type Config struct {
 	// Promote says whether a learner that has caught up is to become a voter of the group, because placement may want it to stay
 	// a learner. Workers call it often, so it must not block. Nil promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
+	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is such a reader. Compactions spare
+	// those entries within a bound. It must not block, and may be nil.
+	NeededAfter func(wire.GroupID) (wire.Index, bool)
 	// NoteRestore durably replaces the note of a group's last restore. The next start passes it in GroupConfig.Restored. It may
 	// wait for the disk, is called concurrently for different groups, and may be nil.
 	NoteRestore func(wire.GroupID, RestoreNote) error

@@ -72,6 +72,9 @@ func statusOfHost(e *flotilla.Error) error {
 	return status.Error(code, "flotilla: "+e.Error())
 }
 
+// errReplaced makes clients open their streams again. Those then find that their revisions are compacted.
+var errReplaced = status.Error(codes.Unavailable, "flotilla: the keyspace has just been restored: try again")
+
 func noSuchKeyspace(name string) error {
 	return status.Errorf(codes.NotFound, "flotilla: there is no keyspace %.64q: see `flotilla keyspace list` and `flotilla keyspace create`", name)
 }

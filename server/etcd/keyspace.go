@@ -46,8 +46,10 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	view := s.host.View() // under the lock, so that followDeletions misses nothing
-	if now, _ := view.Keyspace(name); now != id {
+	if now, found := view.Keyspace(name); !found {
 		return nil, noSuchKeyspace(name)
+	} else if now != id {
+		return nil, errReplaced
 	}
 	k := s.keyspaces[id]
 	if k == nil {
@@ -75,13 +77,17 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	return s.roles[role]
 }
 
-// followDeletions ends each keyspace when it is deleted.
+// followDeletions ends each keyspace when it is deleted, or a restore takes its name.
 func (s *Server) followDeletions(was *catalog.View) {
 	for view := range s.host.Topology(s.life) {
 		for g := range view.ChangedSince(was) {
 			s.mu.Lock()
-			if k := s.keyspaces[g.ID]; k != nil && g.Deleted {
-				k.end(noSuchKeyspace(k.name))
+			if k := s.keyspaces[g.ID]; k != nil && g.Name != k.name {
+				cause := noSuchKeyspace(k.name)
+				if _, found := view.Keyspace(k.name); found && !g.Deleted {
+					cause = errReplaced
+				}
+				k.end(cause)
 				delete(s.keyspaces, g.ID)
 			}
 			s.mu.Unlock()

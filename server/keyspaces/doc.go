@@ -74,4 +74,10 @@
 //	import.go         making a keyspace from one
 //	export.go         fetching one from a node with a replica
 //	exportfile.go     making one at that node, and holding it until it is read
+//	remains.go        fetching one from what is left of a keyspace without a majority
+//
+// Backups:
+//
+//	restore.go        restoring, copying and hashing a keyspace
+//	shipping.go       what package server/backup hears and holds back
 package keyspaces

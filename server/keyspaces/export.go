@@ -36,10 +36,21 @@ func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (re
 	if err != nil {
 		return 0, err
 	}
-	return s.Revision, s.Send(ctx, func(piece []byte) error {
+	return s.Revision, s.writeTo(ctx, w)
+}
+
+func (s *Snapshot) writeTo(ctx context.Context, w io.Writer) error {
+	return s.Send(ctx, func(piece []byte) error {
 		_, err := w.Write(piece)
 		return err
 	})
+}
+
+// readMade decodes the reply of the node that holds a file.
+func (n *Node) readMade(reply []byte) (*Snapshot, error) {
+	var made madeExport
+	err := callCodec.Unmarshal(reply, &made)
+	return &Snapshot{Size: made.Size, Revision: made.Revision, host: n.host, holder: made.Holder, ticket: made.Ticket}, err
 }
 
 // Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
@@ -47,14 +58,9 @@ func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (re
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
 	host, request := n.Host(), callCodec.Marshal(&id)
 	for since := time.Now(); ; {
-		reply, err := host.Call(ctx, host.NodeID(), makeService, request)
-		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeUnknownGroup {
-			reply, err = host.Group(id).Call(ctx, makeService, request)
-		}
+		reply, err := n.callReplica(ctx, id, makeService, request)
 		if err == nil {
-			var made madeExport
-			err := callCodec.Unmarshal(reply, &made)
-			return &Snapshot{Size: made.Size, Revision: made.Revision, host: host, holder: made.Holder, ticket: made.Ticket}, err
+			return n.readMade(reply)
 		}
 		e, ok := errors.AsType[*wire.Error](err)
 		placed, _ := host.View().FindGroup(id) // its replicas may be on the move

@@ -160,7 +160,18 @@ func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) 
 	return piece, nil
 }
 
+// finder returns the machine that an export is made of.
+type finder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
+
 func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	return n.makeExport(ctx, request, n.caughtUp)
+}
+
+func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	return n.makeExport(ctx, request, n.asItIs)
+}
+
+func (n *Node) makeExport(ctx context.Context, request []byte, find finder) ([]byte, error) {
 	var id flotilla.GroupID
 	if err := callCodec.Unmarshal(request, &id); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -169,7 +180,7 @@ func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte)
 	if err != nil {
 		return nil, err
 	}
-	db, err := n.makeFile(ctx, id)
+	db, err := n.makeFile(ctx, id, find)
 	if err != nil {
 		n.files.free(ticket)
 		return nil, err
@@ -199,8 +210,8 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 }
 
 // makeFile converts this node's replica.
-func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID) (*etcdfile.Database, error) {
-	machine, err := n.caughtUp(ctx, id)
+func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder) (*etcdfile.Database, error) {
+	machine, err := find(ctx, id)
 	if err != nil {
 		return nil, err
 	}

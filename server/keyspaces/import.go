@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/pause"
 	"flotilla/internal/upgrade"
 	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
 
@@ -29,21 +30,29 @@ const (
 
 // Import implements flotilla.EtcdFiles. Programs call Admin.ImportKeyspace.
 func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64) (flotilla.Imported, error) {
+	return n.RestoreKeyspace(ctx, name, r, flotilla.RestoreOptions{Quota: quota})
+}
+
+// producer writes the state of a new keyspace to w.
+type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
+
+// create makes a keyspace of what produce writes. With replace it takes the name from the keyspace that has it.
+func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
 	if err := n.files.imports.Acquire(ctx, 1); err != nil {
 		return flotilla.Imported{}, err
 	}
 	defer n.files.imports.Release(1)
 	ctx, cancel := context.WithCancel(ctx)
 	var (
-		converting sync.WaitGroup
-		summary    etcdfile.Summary
-		fault      error
+		producing sync.WaitGroup
+		summary   etcdfile.Summary
+		fault     error
 	)
 	from, to := io.Pipe()
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
-	converting.Go(func() {
-		buffered := bufio.NewWriterSize(to, handOverBytes)
-		if summary, fault = etcdfile.ToState(ctx, buffered, share.Reader(ctx, r), n.files.dir, quota); fault == nil {
+	producing.Go(func() {
+		buffered := bufio.NewWriterSize(share.Writer(ctx, to), handOverBytes)
+		if summary, fault = produce(ctx, buffered); fault == nil {
 			fault = buffered.Flush()
 		}
 		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
@@ -58,28 +67,42 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 			cancel()
 		}
 	})
-	id, err := n.Host().Admin().ImportKeyspaceState(ctx, name, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
+	made, err := n.adopt(ctx, name, replace, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
 	cancel()
 	from.CloseWithError(context.Canceled)
-	converting.Wait()
+	producing.Wait()
 	switch {
 	case fault != nil && !errors.Is(fault, context.Canceled):
 		return flotilla.Imported{}, fileError(fault)
-	case id == 0:
-		return flotilla.Imported{}, err
 	case err != nil:
-		summary.Notes = append(summary.Notes, "not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy")
+		return flotilla.Imported{}, err
 	}
-	return flotilla.Imported{Group: id, Revision: summary.Revision, Notes: summary.Notes}, nil
+	made.Revision, made.Notes = summary.Revision, append(made.Notes, summary.Notes...)
+	return made, nil
+}
+
+// adopt makes a keyspace of a state.
+func (n *Node) adopt(ctx context.Context, name string, replace bool, r io.Reader) (made flotilla.Imported, err error) {
+	if replace {
+		return n.replace(ctx, name, r)
+	}
+	if made.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r); made.Group == 0 {
+		return made, err
+	}
+	if err != nil {
+		made.Notes = []string{"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy"}
+	}
+	return made, nil
 }
 
 // awaitStall returns when an import of size bytes has had its time, or waits only for nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, cancel := context.WithTimeout(ctx, importPatience+time.Duration(size/slowestImport)*time.Second)
 	defer cancel()
+	before, _ := n.Host().View().Keyspace(name) // the one that a restore replaces
 	for pause.For(ctx, time.Second) == nil {
 		view, up := n.Host().View(), n.Host().Reached()
-		if id, named := view.Keyspace(name); named {
+		if id, named := view.Keyspace(name); named && id != before {
 			g, _ := view.FindGroup(id)
 			missing := slices.DeleteFunc(slices.Clone(g.Voters), func(id flotilla.NodeID) bool { return slices.Contains(g.Members.Voters, id) })
 			if len(missing) > 0 && !slices.ContainsFunc(missing, func(id flotilla.NodeID) bool { return slices.Contains(up, id) }) {
@@ -93,6 +116,9 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 func fileError(err error) error {
 	if fault, ok := errors.AsType[etcdfile.Fault](err); ok {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fault.Error(), Cause: flotilla.ErrBadFile}
+	}
+	if errors.Is(err, state.ErrInvalid) {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error(), Cause: flotilla.ErrBadFile}
 	}
 	if quota, ok := errors.AsType[*etcdfile.QuotaError](err); ok {
 		return &wire.Error{Code: wire.CodeTooLarge, Detail: quota.Error()}

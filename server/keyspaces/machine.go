@@ -51,6 +51,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	}()
 	results, err := m.ApplyMetered(batch, meter)
 	m.node.claims.note(m, batch, results)
+	m.tellShipper()
 	return results, err
 }
 

@@ -64,6 +64,9 @@ type Node struct {
 	claims claims
 	// nextUpgrade is when a put may next try to pass the upgrade gate; nil before the first failure.
 	nextUpgrade atomic.Pointer[time.Time]
+
+	// shipper is nil without a continuous backup.
+	shipper atomic.Pointer[Shipper]
 }
 
 // Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
@@ -134,6 +137,11 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.tasks.Go(n.signalOutages)
 	host.Handle(claimService, n.claims.serve)
 	host.Handle(makeService, n.serveMake)
+	host.Handle(remainsService, n.serveRemains)
+	host.Handle(standingService, n.serveStanding)
+	host.Handle(copyService, n.serveCopy)
+	host.Handle(hashService, n.serveHash)
+	host.Handle(swappedService, n.serveSwapped)
 	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }

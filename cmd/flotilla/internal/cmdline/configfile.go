@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/cmd/flotilla/internal/textfile"
+	"flotilla/internal/textfile"
 	"flotilla/cmd/flotilla/internal/yamlflags"
 )
 

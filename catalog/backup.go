@@ -1,0 +1,71 @@
+package catalog
+
+import (
+	"fmt"
+
+	"flotilla/raft/wire"
+)
+
+// Backup says where the cluster's continuous backup goes. The zero value says that there is none. The catalog only keeps it: package
+// server/backup checks and follows it. It holds no secret.
+type Backup struct {
+	// To is an absolute directory that all nodes share, or s3://BUCKET/PREFIX.
+	To string `max:"text" json:"to"`
+	// Endpoint is the URL of the S3 server, and Region its region. Either may be empty.
+	Endpoint string `max:"text" json:"endpoint,omitzero"`
+	Region   string `max:"text" json:"region,omitzero"`
+	// Credentials is the path of a file at each node, the word "metadata", or empty for each node's environment.
+	Credentials string `max:"text" json:"credentials,omitzero"`
+	// Recipients are the public keys of age to which all is encrypted. Without one, nothing is.
+	Recipients []string `max:"recipients" binary:"recipient" json:"recipients,omitzero"`
+	// KeepSeconds is how far back a keyspace can be restored. EverySeconds is the time between two saves of a group that is no keyspace.
+	KeepSeconds  int64 `max:"seconds" json:"keep_seconds"`
+	EverySeconds int64 `max:"seconds" json:"every_seconds"`
+	// Series changes when what was shipped so far no longer counts, as after a change of To. Every keyspace then gets a new base.
+	Series uint64 `json:"series,string"`
+}
+
+// IsZero reports whether b says that there is no backup.
+func (b Backup) IsZero() bool { return b.Equal(Backup{}) }
+
+// Equal reports whether b and o are alike.
+func (b Backup) Equal(o Backup) bool {
+	return b.To == o.To && b.Endpoint == o.Endpoint && b.Region == o.Region && b.Credentials == o.Credentials &&
+		equalLists(b.Recipients, o.Recipients) && b.KeepSeconds == o.KeepSeconds && b.EverySeconds == o.EverySeconds && b.Series == o.Series
+}
+
+// Backup returns where the cluster's backup goes.
+func (s *View) Backup() Backup {
+	if i, found := s.searchGroup(wire.MetadataGroup); found {
+		return s.Groups[i].Backup
+	}
+	return Backup{}
+}
+
+// SetBackup replaces View.Backup. It is refused before View.Upgraded is set, and must not be proposed before then.
+type SetBackup struct{ Backup Backup }
+
+// Append implements Change.
+func (c SetBackup) Append(dst []byte) []byte { return appendChange(dst, kindSetBackup, &c) }
+
+func (c SetBackup) apply(s *draft, _ wire.Term) Result {
+	g, found := s.FindGroup(wire.MetadataGroup)
+	switch {
+	case !found || !s.Upgraded:
+		return Result{RefusedInvalid, 0}
+	case g.Backup.Equal(c.Backup):
+		return Result{Unchanged, s.Topology.Version}
+	}
+	g.Backup = c.Backup
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+func validBackup(s *View) error {
+	for i := range s.Groups {
+		if g := &s.Groups[i]; !g.Backup.IsZero() && (g.ID != wire.MetadataGroup || !s.Upgraded) {
+			return fmt.Errorf("group %d has a backup, but is not group 0 of an upgraded cluster", g.ID)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,227 @@
+package steward
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+const (
+	// keepReplaced is how long a keyspace stays after a restore has taken its name.
+	keepReplaced = 24 * time.Hour
+	// expireEvery is how often the leader of group 0 looks for such keyspaces.
+	expireEvery = time.Minute
+	// swapPatience bounds the last step of a restore, which goes on even if its caller has left.
+	swapPatience = 30 * time.Second
+)
+
+// RestoreOptions say how Admin.RestoreKeyspace reads its input, and what it does to the name.
+type RestoreOptions struct {
+	// State says that the input is a stream of package mvcc/state, and no snapshot of etcd.
+	State bool
+	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the keyspace which it replaces, or the default.
+	Quota int64
+	// Bump is added to the revision, and the history is then compacted there.
+	Bump int64
+	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
+	// rises above all that the name has had, so every watcher is told to list again.
+	Replace bool
+}
+
+// Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods of Admin with these names.
+type Restorer interface {
+	RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error)
+	CopyKeyspace(ctx context.Context, from wire.GroupID, name string, revision int64) (Imported, error)
+	ExportRemains(ctx context.Context, id wire.GroupID, w io.Writer) (revision int64, err error)
+	HashKeyspace(ctx context.Context, id wire.GroupID) (StateHash, error)
+}
+
+// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after the command at Index.
+type StateHash struct {
+	Group wire.GroupID
+	Index wire.Index
+	Sum   [32]byte
+}
+
+func (a *Admin) restorer() (Restorer, error) {
+	if r, ok := a.s.cfg.EtcdFiles.(Restorer); ok {
+		return r, nil
+	}
+	return nil, errNoEtcdFiles
+}
+
+// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then
+// moves in one step, and the old one is kept for a day under a name that Imported.Notes gives. That needs every node to run a version
+// after 0.2, and such nodes cannot take part afterwards.
+func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
+	restorer, err := a.restorer()
+	switch {
+	case err != nil:
+		return Imported{}, err
+	case o.Quota < 0 || o.Bump < 0:
+		return Imported{}, badRequest("a quota of %d bytes, and a revision that rises by %d", o.Quota, o.Bump)
+	}
+	err = a.admitName(ctx, name)
+	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
+		err = a.admitName(ctx, successorName(name))
+	}
+	if err != nil {
+		return Imported{}, err
+	}
+	return restorer.RestoreKeyspace(ctx, name, r, o)
+}
+
+// CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history, leases, users and quota. With a revision
+// other than 0, keys and history are as of then, and leases and users as of now. Errors are those of ImportKeyspace and ExportKeyspace.
+func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
+	restorer, err := a.restorer()
+	if err != nil {
+		return Imported{}, err
+	}
+	id, err := a.FindKeyspace(ctx, from)
+	if err == nil {
+		err = a.admitName(ctx, name)
+	}
+	if err != nil {
+		return Imported{}, err
+	}
+	return restorer.CopyKeyspace(ctx, id, name, revision)
+}
+
+// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none either. It takes the most advanced replica
+// in reach, which may lack writes that were acknowledged.
+func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
+	restorer, err := a.restorer()
+	if err != nil {
+		return 0, err
+	}
+	id, found := a.s.cfg.Meta.View().Keyspace(name)
+	if !found {
+		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
+	}
+	return restorer.ExportRemains(ctx, id, w)
+}
+
+// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be held against it. It does not wake the keyspace.
+func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error) {
+	restorer, err := a.restorer()
+	if err != nil {
+		return StateHash{}, err
+	}
+	id, err := a.FindKeyspace(ctx, name)
+	if err != nil {
+		return StateHash{}, err
+	}
+	return restorer.HashKeyspace(ctx, id)
+}
+
+// SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
+func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
+	if err := a.s.RequireUpgraded(ctx); err != nil {
+		return err
+	}
+	return a.carry(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
+}
+
+// derivedName returns name with a suffix, cut so that it is still a name.
+func derivedName(name, suffix string) string {
+	const longest = 63
+	return strings.TrimRight(name[:min(len(name), longest-len(suffix))], "-") + suffix
+}
+
+func successorName(name string) string {
+	return derivedName(name, "-restoring-"+strings.ToLower(rand.Text()[:6]))
+}
+
+// ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see RestoreOptions.Replace. It returns the new group, and the
+// name under which the old one is kept, if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
+func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.Reader) (id wire.GroupID, oldName string, err error) {
+	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
+	if err != nil {
+		return 0, "", unstaged(err)
+	}
+	if err := a.s.RequireUpgraded(ctx); err != nil { // only now, so that a bad input does not pass the gate
+		return 0, "", errors.Join(err, staged.Discard())
+	}
+	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
+	id, err = a.importStaged(ctx, successor, staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
+	if id == 0 {
+		return 0, "", err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapPatience)
+	defer cancel()
+	if err == nil {
+		oldName, err = a.s.swap(ctx, id, name)
+	}
+	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
+		_, _ = a.s.propose(ctx, catalog.DeleteGroup{ID: id}) // otherwise it goes after a day
+	}
+	if err != nil {
+		return 0, "", err
+	}
+	return id, oldName, nil
+}
+
+// prepareSwap marks group id as the successor of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
+func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
+	_, err := s.insist(ctx, catalog.PrepareSwap{ID: id, Name: name, Until: time.Now().Add(keepReplaced).Unix()})
+	if err == nil {
+		err = s.again(ctx, func() error {
+			v, alive := s.cfg.Meta.View(), s.alive()
+			g, _ := v.FindGroup(id)
+			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
+			stalled := !g.Settled() && !v.AwaitsVoters(&g) && !slices.ContainsFunc(g.Voters, awaited)
+			if g.Deleted || stalled || placement.Placed(v, &g) {
+				return nil
+			}
+			return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "too few nodes have got the restored keyspace"}
+		})
+	}
+	if err != nil {
+		return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
+	}
+	return nil
+}
+
+// swap gives a name to the successor id, and returns the name of the keyspace that had it.
+func (s *Steward) swap(ctx context.Context, id wire.GroupID, name string) (oldName string, _ error) {
+	old, _ := s.cfg.Meta.View().Keyspace(name)
+	oldName = derivedName(name, fmt.Sprint("-replaced-", old))
+	r, err := s.insist(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
+	switch {
+	case err != nil:
+		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the keyspace was replaced is not known"}
+	case r.Outcome.Refused():
+		return "", &wire.Error{Code: wire.CodeConflict, Detail: "nothing was replaced, because the keyspaces have changed meanwhile: " + r.Outcome.String()}
+	case old == 0:
+		return "", nil
+	}
+	return oldName, nil
+}
+
+// keepExpiring deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. No tenant can reach them, so
+// they need no closing.
+func (s *Steward) keepExpiring(ctx context.Context) {
+	for pause.For(ctx, expireEvery) == nil {
+		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
+			continue
+		}
+		for g := range s.cfg.Meta.View().Live() {
+			if g.Until != 0 && g.Until < time.Now().Unix() {
+				bounded, cancel := context.WithTimeout(ctx, taskTimeout)
+				_, _ = s.propose(bounded, catalog.DeleteGroup{ID: g.ID}) // the next round tries again
+				cancel()
+			}
+		}
+	}
+}

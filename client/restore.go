@@ -1,0 +1,85 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+)
+
+// RestoreOptions say how RestoreKeyspace reads its input, and what it does to the name.
+type RestoreOptions struct {
+	// State says that the input is a stream of package mvcc/state, as package server/backup and archives have it, and no snapshot of etcd.
+	State bool
+	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the keyspace which it replaces, or the default.
+	Quota int64
+	// Bump is added to the revision, and the history is then compacted there.
+	Bump int64
+	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
+	// rises above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, under a name
+	// that Imported.Notes gives.
+	Replace bool
+}
+
+// RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
+func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
+	return c.makeKeyspace(ctx, "restore keyspace", &move{
+		ask:   protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
+		value: protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0)}.Marshal(), from: r, to: io.Discard,
+	})
+}
+
+// CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history, leases, users and quota. With a revision
+// other than 0, keys and history are as of then, and leases and users as of now. The data does not leave the cluster.
+func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
+	made, err := c.makeKeyspace(ctx, "copy keyspace", &move{
+		ask:   protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
+		value: protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), changes: true, to: io.Discard,
+	})
+	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
+		e.Key = from
+	}
+	return made, err
+}
+
+// ExportRemains is ExportKeyspace for a keyspace without a majority. It takes the most advanced replica in reach, which may lack writes
+// that were acknowledged.
+func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
+	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
+	err = c.moveFile(ctx, "export keyspace", m)
+	return int64(m.reply.Revision), err
+}
+
+// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be held against it.
+func (c *Client) HashKeyspace(ctx context.Context, name string) (h protocol.StateHash, err error) {
+	err = c.fetchJSON(ctx, "hash keyspace", protocol.Keyspace{Op: protocol.KeyspaceHash, Name: name}, &h)
+	return h, err
+}
+
+// BackupSettings returns where the cluster's continuous backup goes, as one node knows it. They are zero if there is none.
+func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err error) {
+	err = c.fetchJSON(ctx, "read the settings of the backup", protocol.Keyspace{Op: protocol.KeyspaceBackup}, &b)
+	return b, err
+}
+
+// ConfigureBackup starts or changes the continuous backup, or ends it if b is zero. It is refused unless every node that is up can write
+// there. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
+func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
+	value, _ := json.Marshal(b) // it has only texts and numbers
+	return c.moveFile(ctx, "configure the backup", &move{ask: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, changes: true, to: io.Discard})
+}
+
+func (c *Client) fetchJSON(ctx context.Context, op string, ask protocol.Keyspace, into any) error {
+	var answer bytes.Buffer
+	if err := c.moveFile(ctx, op, &move{ask: ask, to: &answer}); err != nil {
+		return err
+	}
+	if err := json.Unmarshal(answer.Bytes(), into); err != nil {
+		return certain(op, nil, errors.Join(errUnexpected, err))
+	}
+	return nil
+}

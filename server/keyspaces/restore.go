@@ -1,0 +1,279 @@
+package keyspaces
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+const (
+	// copyService answers a copyRequest with a flotilla.Imported, hashService a group's id with a flotilla.StateHash.
+	copyService = "keyspace.copy"
+	hashService = "keyspace.hash"
+	// swappedService answers an index of group 0, once the node has applied it.
+	swappedService = "keyspace.swapped"
+	// swappedPatience is how long a restore waits for the nodes to learn of it, and askPatience for the keyspace that it replaces.
+	swappedPatience = 5 * time.Second
+	askPatience     = 2 * time.Second
+	// revisionLead allows for the writes that a keyspace takes while its successor is built, if its revision is ahead of the clock.
+	revisionLead = 1_000_000_000
+)
+
+var _ steward.Restorer = (*Node)(nil)
+
+// RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those of Admin.
+func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o flotilla.RestoreOptions) (flotilla.Imported, error) {
+	var live mvccwire.Summary
+	if o.Replace {
+		live = n.summaryOf(ctx, name)
+	}
+	if !o.State {
+		o.Quota = cmp.Or(o.Quota, live.Quota)
+	}
+	edit := func(h *state.Head) error {
+		h.Quota = cmp.Or(o.Quota, h.Quota)
+		if o.Replace {
+			return h.Bump(max(freshRevision(live.Revision, time.Now())-h.Revision, o.Bump, 1))
+		} else if o.Bump > 0 {
+			return h.Bump(o.Bump)
+		}
+		return nil
+	}
+	convert := func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return etcdfile.ToState(ctx, w, n.tenants.scheduler.Share().Reader(ctx, r), n.files.dir, o.Quota)
+	}
+	switch {
+	case o.State:
+		return n.create(ctx, name, o.Replace, func(_ context.Context, w io.Writer) (etcdfile.Summary, error) { return copyState(w, r, edit) })
+	case o.Replace || o.Bump > 0:
+		return n.create(ctx, name, o.Replace, edited(convert, edit))
+	}
+	return n.create(ctx, name, false, convert)
+}
+
+// freshRevision returns a revision above all that a name has had. live is that of the keyspace which has the name, or 0 if there is none
+// or it cannot be asked. Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for them: each
+// restore begins at the microseconds since 1970, and no keyspace makes a million revisions a second.
+func freshRevision(live int64, now time.Time) int64 {
+	if live >= now.UnixMicro() {
+		return live + revisionLead
+	}
+	return now.UnixMicro()
+}
+
+// summaryOf returns the figures of a keyspace, from any replica that answers. They are zero if none does.
+func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if id, found := n.host.View().Keyspace(name); found {
+		for _, answer := range n.askReplicas(ctx, id) {
+			s.Revision, s.Quota = max(s.Revision, answer.Revision), answer.Quota
+		}
+	}
+	return s
+}
+
+// copyState copies a state with another head, and describes the result.
+func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error) (s etcdfile.Summary, err error) {
+	counted := &counter{w: w}
+	err = state.Copy(counted, r, func(h *state.Head) error {
+		err := edit(h)
+		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
+		return err
+	})
+	s.Size = counted.n
+	return s, err
+}
+
+type counter struct {
+	w io.Writer
+	n int64
+}
+
+// Write implements io.Writer.
+func (c *counter) Write(b []byte) (int, error) {
+	c.n += int64(len(b))
+	return c.w.Write(b)
+}
+
+// edited returns a producer of the state that produce writes, with another head.
+func edited(produce producer, edit func(*state.Head) error) producer {
+	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+		from, to := io.Pipe()
+		var first etcdfile.Summary
+		var producing sync.WaitGroup
+		producing.Go(func() {
+			buffered := bufio.NewWriterSize(to, handOverBytes)
+			var err error
+			if first, err = produce(ctx, buffered); err == nil {
+				err = buffered.Flush()
+			}
+			to.CloseWithError(err)
+		})
+		s, err := copyState(w, from, edit)
+		from.CloseWithError(context.Canceled)
+		producing.Wait()
+		s.Notes = first.Notes
+		return s, err
+	}
+}
+
+// replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes serve it under that name.
+func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flotilla.Imported, err error) {
+	var oldName string
+	if made.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r); err != nil {
+		return made, err
+	}
+	n.log.Info("a keyspace was restored", "keyspace", name, "group", made.Group, "replaced", oldName)
+	if oldName != "" {
+		made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day as the keyspace %s", oldName))
+	}
+	if late := n.awaitSwapped(ctx); len(late) > 0 && oldName != "" {
+		made.Notes = append(made.Notes, "no word from "+survey.Names("node", late)+": one that runs but is cut off may serve the old keyspace for a while")
+	}
+	return made, nil
+}
+
+// awaitSwapped returns the nodes that do not confirm that they have the catalog which this one has.
+func (n *Node) awaitSwapped(ctx context.Context) (late []flotilla.NodeID) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedPatience)
+	defer cancel()
+	view := n.host.View()
+	var nodes []flotilla.NodeID
+	for _, node := range view.Topology.Nodes {
+		if node.State != catalog.NodeRemoved && node.State != catalog.NodeListed {
+			nodes = append(nodes, node.ID)
+		}
+	}
+	replies := n.callEach(ctx, nodes, swappedService, callCodec.Marshal(&view.Applied))
+	return slices.DeleteFunc(nodes, func(id flotilla.NodeID) bool { _, answered := replies[id]; return answered })
+}
+
+func (n *Node) serveSwapped(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var index flotilla.Index
+	if err := callCodec.Unmarshal(request, &index); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	return nil, n.host.Group(wire.MetadataGroup).Wait(ctx, index)
+}
+
+// callEach calls a service of all nodes at once, and returns the replies of those that have answered.
+func (n *Node) callEach(ctx context.Context, nodes []flotilla.NodeID, service string, request []byte) map[flotilla.NodeID][]byte {
+	var mu sync.Mutex
+	var calling sync.WaitGroup
+	replies := map[flotilla.NodeID][]byte{}
+	for _, id := range nodes {
+		calling.Go(func() {
+			if reply, err := n.host.Call(ctx, id, service, request); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				replies[id] = reply
+			}
+		})
+	}
+	calling.Wait()
+	return replies
+}
+
+// callReplica calls a service at this node, or if that has no replica of the group, at a member.
+func (n *Node) callReplica(ctx context.Context, id flotilla.GroupID, service string, request []byte) ([]byte, error) {
+	reply, err := n.host.Call(ctx, n.host.NodeID(), service, request)
+	if err != nil && flotilla.CodeOf(err) == wire.CodeUnknownGroup {
+		return n.host.Group(id).Call(ctx, service, request)
+	}
+	return reply, err
+}
+
+// copyRequest asks a node with a replica of From to make a keyspace of it.
+type copyRequest struct {
+	From     flotilla.GroupID
+	Name     string
+	Revision int64
+}
+
+// CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of the copy.
+func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name string, revision int64) (made flotilla.Imported, err error) {
+	if revision < 0 {
+		return made, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
+	}
+	request := callCodec.Marshal(&copyRequest{from, name, revision})
+	for since := time.Now(); ; {
+		reply, err := n.callReplica(ctx, from, copyService, request)
+		if err == nil {
+			err = callCodec.Unmarshal(reply, &made)
+			return made, err
+		}
+		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+			return made, err
+		}
+	}
+}
+
+func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var q copyRequest
+	if err := callCodec.Unmarshal(request, &q); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	machine, err := n.caughtUp(ctx, q.From)
+	if err != nil {
+		return nil, err
+	}
+	write := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return etcdfile.Summary{}, machine.WriteState(w)
+	}
+	made, err := n.create(ctx, q.Name, false, edited(write, func(h *state.Head) error {
+		if q.Revision != 0 && (q.Revision > h.Revision || q.Revision < h.Compacted) {
+			return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
+				"the keyspace has the revisions %d to %d; an earlier one can be restored from the backup", max(h.Compacted, 1), h.Revision)}
+		}
+		h.Revision = cmp.Or(q.Revision, h.Revision)
+		return nil
+	}))
+	return callCodec.Marshal(&made), err
+}
+
+// HashKeyspace prefers the replica here.
+func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotilla.StateHash, err error) {
+	reply, err := n.callReplica(ctx, id, hashService, callCodec.Marshal(&id))
+	if err == nil {
+		err = callCodec.Unmarshal(reply, &h)
+	}
+	return h, err
+}
+
+func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var id flotilla.GroupID
+	if err := callCodec.Unmarshal(request, &id); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	machine, _ := n.serving(id)
+	if machine == nil {
+		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica serves here"}
+	}
+	capture, err := machine.Capture()
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
+	}
+	defer capture.Close()
+	sum := sha256.New()
+	if _, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, sum)); err != nil {
+		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
+	}
+	return callCodec.Marshal(&flotilla.StateHash{Group: id, Index: capture.Index, Sum: [32]byte(sum.Sum(nil))}), nil
+}

@@ -1,0 +1,185 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"reflect"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/mvcc"
+	"flotilla/raft/wire"
+)
+
+const (
+	// maxJobs bounds the large objects that a node uploads at once. Each takes up to 64 MiB of memory. The catalog does not wait for them.
+	maxJobs = 2
+	// An upload may take jobPatience, and a second for each slowestUpload bytes.
+	jobPatience   = 2 * time.Minute
+	slowestUpload = 256 << 10
+	// snapshotPatience bounds the export of a group, whose size is not known before.
+	snapshotPatience = time.Hour
+	// jobRest is how long a group waits after its job has failed, so that it does not keep the others from their turn.
+	jobRest = 4 * shipEvery
+)
+
+// jobs has the uploads that run beside the rounds, one for a group at most.
+type jobs struct {
+	mu      sync.Mutex
+	running map[flotilla.GroupID]bool
+	failed  map[flotilla.GroupID]time.Time
+	// saved is the catalog that this node has saved last to the series savedTo, or nil.
+	saved   *catalog.View
+	savedTo uint64
+}
+
+func (j *jobs) has(g flotilla.GroupID) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.running[g]
+}
+
+// beginJob runs do for a group, unless that or too many others have a job. The next round asks again.
+func (s *Shipper) beginJob(g flotilla.GroupID, work string, patience time.Duration, do func(context.Context) error) {
+	j := &s.jobs
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.running == nil {
+		j.running, j.failed = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]time.Time{}
+	}
+	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobRest) {
+		return
+	}
+	j.running[g] = true
+	s.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(s.life, patience)
+		defer cancel()
+		err := do(ctx)
+		if s.life.Err() == nil {
+			s.troubles.note(work, err)
+		}
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		delete(j.running, g)
+		if delete(j.failed, g); err != nil {
+			j.failed[g] = time.Now()
+		}
+	})
+}
+
+// beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's share of the processors.
+func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) {
+	patience := jobPatience + time.Duration(m.Summary().Size/slowestUpload)*time.Second
+	s.beginJob(at.Group, troubleBases, patience, func(ctx context.Context) error {
+		capture, err := m.Capture()
+		if err != nil {
+			return nil // the replica has left or failed, which is not the backup's trouble
+		}
+		defer capture.Close()
+		e, after := baseOf(capture, at, anew)
+		if anew {
+			s.ledger.setBasing(at.Group, capture.Index, true)
+			defer s.ledger.setBasing(at.Group, 0, false)
+		}
+		err = putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+			return w.add(e, func(to io.Writer) error {
+				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
+				return err
+			})
+		})
+		if err != nil {
+			return fmt.Errorf("keyspace %s: %w", at.Name, err)
+		}
+		s.tell(ctx, t, []position{after})
+		return nil
+	})
+}
+
+// saveOtherGroups begins to save the groups led here that are no keyspaces: the catalog whenever it has changed in what a restored cluster
+// keeps, and the others at the interval of the settings if they have changed at all.
+func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
+	leads := false
+	for g := range view.Live() {
+		if g.Name != "" {
+			continue
+		}
+		r, _ := s.host.Replica(g.ID)
+		if r.Leader != s.host.NodeID() || r.Err != nil {
+			continue
+		}
+		if g.ID == wire.MetadataGroup {
+			s.saveCatalog(t, view)
+			continue
+		}
+		leads = true
+		at, known, _ := s.ledger.position(g.ID)
+		if !known || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
+			s.beginJob(g.ID, troubleSnapshots, snapshotPatience, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
+		}
+	}
+	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != s.host.NodeID() {
+		s.troubles.note(troubleCatalog, nil)
+	}
+	if !leads {
+		s.troubles.note(troubleSnapshots, nil)
+	}
+}
+
+func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
+	j := &s.jobs
+	j.mu.Lock()
+	current := j.saved != nil && j.savedTo == t.settings.Series && !differs(j.saved, view)
+	if current {
+		j.saved = view // the next comparison skips a table that has not changed
+	}
+	j.mu.Unlock()
+	if current {
+		return
+	}
+	s.beginJob(wire.MetadataGroup, troubleCatalog, jobPatience, func(ctx context.Context) error {
+		err := s.saveGroup(ctx, t, wire.MetadataGroup)
+		if err == nil {
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.saved, j.savedTo = view, t.settings.Series
+		}
+		return err
+	})
+}
+
+// differs reports whether two catalogs differ in more than where the replicas are.
+func differs(was, now *catalog.View) bool {
+	unplaced := func(g catalog.Group) catalog.Group {
+		g.Voters, g.Learners, g.Leader, g.Origin, g.Members = nil, nil, 0, wire.Membership{}, wire.Membership{}
+		g.Since, g.Lost, g.Left, g.Spreading = nil, nil, nil, false
+		return g
+	}
+	for g := range now.ChangedSince(was) {
+		if old, found := was.FindGroup(g.ID); !found || !reflect.DeepEqual(unplaced(old), unplaced(*g)) {
+			return true
+		}
+	}
+	return was.Routing.Version != now.Routing.Version
+}
+
+// saveGroup stores the export of a group. Its index is known only afterwards, so the object is named by the one before.
+func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
+	r, _ := s.host.Replica(id)
+	now := time.Now().UnixMilli()
+	e, after := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}, position{Group: id, Shipped: now, BaseAt: now}
+	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+		return w.add(e, func(to io.Writer) error {
+			header, err := s.host.Group(id).Export(ctx, to)
+			after.Index = header.Index
+			return err
+		})
+	})
+	if err != nil {
+		return fmt.Errorf("group %d: %w", id, err)
+	}
+	s.tell(ctx, t, []position{after})
+	return nil
+}

@@ -1,0 +1,96 @@
+package bucket
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"flotilla/internal/textfile"
+)
+
+const (
+	// rereadAfter is how long a key from a file is used, so that a new one needs no restart.
+	rereadAfter = time.Minute
+	// maxCredentials bounds the size of that file.
+	maxCredentials = 64 << 10
+
+	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
+)
+
+func credentialsOf(source string) (*credentials.Credentials, error) {
+	switch id, secret := os.Getenv(idName), os.Getenv(secretName); {
+	case source == Metadata:
+		return credentials.NewIAM(""), nil
+	case source != "":
+		_, err := readKey(source)
+		return credentials.New(&keyFile{path: source}), err
+	case id == "" || secret == "":
+		return nil, errors.New("no key for S3: name a file of credentials, or set " + idName + " and " + secretName)
+	default:
+		return credentials.NewStaticV4(id, secret, os.Getenv(tokenName)), nil
+	}
+}
+
+// keyFile supplies the key in a file.
+type keyFile struct {
+	credentials.Expiry
+	path string
+}
+
+// Retrieve implements credentials.Provider, as does the next method.
+func (f *keyFile) Retrieve() (credentials.Value, error) {
+	key, err := readKey(f.path)
+	if err == nil {
+		f.SetExpiration(time.Now().Add(rereadAfter), 0)
+	}
+	return key, err
+}
+
+// RetrieveWithCredContext is Retrieve.
+func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+	return f.Retrieve()
+}
+
+// readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several profiles it takes "default". The client has
+// a reader of the first form, but that one runs the programs which such a file names. No error quotes the file.
+func readKey(path string) (credentials.Value, error) {
+	text, err := textfile.Read(path, maxCredentials)
+	if err != nil {
+		return credentials.Value{}, fmt.Errorf("read the credentials: %w", err)
+	}
+	profiles, profile := map[string]map[string]string{}, "default"
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(line), "export "))
+		name, value, assigns := strings.Cut(line, "=")
+		name = strings.ToUpper(strings.TrimSpace(name))
+		if heading, ok := strings.CutPrefix(line, "["); ok {
+			profile, _, _ = strings.Cut(heading, "]")
+			profile = strings.TrimSpace(profile)
+		} else if words := strings.Fields(value); assigns && len(words) > 0 && (name == idName || name == secretName || name == tokenName) {
+			if profiles[profile] == nil {
+				profiles[profile] = map[string]string{}
+			}
+			profiles[profile][name] = strings.Trim(words[0], `"'“”‘’`) // a comment may follow
+		}
+	}
+	chosen := profiles["default"]
+	for _, only := range profiles {
+		if len(profiles) == 1 {
+			chosen = only
+		}
+	}
+	if chosen == nil && len(profiles) > 1 {
+		return credentials.Value{}, fmt.Errorf("%s has several profiles, and none is called default", path)
+	}
+	for _, name := range []string{idName, secretName} {
+		if chosen[name] == "" {
+			err = cmp.Or(err, fmt.Errorf("%s has no line that sets %s", path, strings.ToLower(name)))
+		}
+	}
+	return credentials.Value{AccessKeyID: chosen[idName], SecretAccessKey: chosen[secretName], SessionToken: chosen[tokenName], SignerType: credentials.SignatureV4}, err
+}

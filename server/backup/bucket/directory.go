@@ -1,0 +1,144 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/atomicfile"
+)
+
+const (
+	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume is not mounted, Put fails instead of
+	// filling the empty directory below it.
+	partialFolder = ".partial"
+	// partialAge is after how long such a file counts as left by a crash.
+	partialAge = 24 * time.Hour
+)
+
+// directory is a Bucket on a file system. Its calls do not end with their contexts while that hangs.
+type directory struct {
+	root     string
+	requests *atomic.Int64
+}
+
+// Prepare makes a directory ready to take objects. A bucket of S3 must exist already.
+func Prepare(b Bucket) error {
+	if d, ok := b.(directory); ok {
+		return makeFolder(d.path(partialFolder))
+	}
+	return nil
+}
+
+func (d directory) path(key string) string { return filepath.Join(d.root, filepath.FromSlash(key)) }
+
+// makeFolder durably makes a directory and those above it.
+func makeFolder(path string) error {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := makeFolder(filepath.Dir(path)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(path))
+}
+
+func (d directory) Put(_ context.Context, key string, r io.Reader) error {
+	d.requests.Add(1)
+	f, err := os.CreateTemp(d.path(partialFolder), "")
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted", d.root)
+	} else if err != nil {
+		return err
+	}
+	if _, err = io.Copy(f, r); err == nil {
+		err = f.Sync()
+	}
+	path := d.path(key)
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = makeFolder(filepath.Dir(path))
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		_ = os.Remove(f.Name()) // otherwise Delete removes it later
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(path))
+}
+
+func (d directory) Get(_ context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	d.requests.Add(1)
+	f, err := os.Open(d.path(key))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, ErrMissing
+	} else if err != nil {
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.NewSectionReader(f, offset, length), f}, nil
+}
+
+func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		d.requests.Add(1)
+		_, err := os.Stat(d.root)
+		if err == nil {
+			err = filepath.WalkDir(d.path(folder), func(path string, entry fs.DirEntry, err error) error {
+				var info fs.FileInfo
+				if err == nil && !entry.IsDir() {
+					info, err = entry.Info()
+				}
+				if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile, or the folder was never needed
+					return nil
+				} else if info == nil {
+					return errors.Join(err, ctx.Err())
+				}
+				key, err := filepath.Rel(d.root, path)
+				if err == nil && !yield(Object{filepath.ToSlash(key), info.Size()}, nil) {
+					return filepath.SkipAll
+				}
+				return err
+			})
+		}
+		if err != nil {
+			yield(Object{}, err)
+		}
+	}
+}
+
+// Delete also removes the folders that it empties, and what crashes have left.
+func (d directory) Delete(_ context.Context, keys []string) error {
+	d.requests.Add(1)
+	for _, key := range keys {
+		if err := os.Remove(d.path(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		// A folder near the top stays, because a Put may be about to use it.
+		for folder := filepath.Dir(filepath.FromSlash(key)); filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
+			_ = os.Remove(filepath.Join(d.root, folder)) // it fails unless the folder is empty
+		}
+	}
+	left, _ := os.ReadDir(d.path(partialFolder))
+	for _, entry := range left {
+		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialAge {
+			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name())) // the next call tries again
+		}
+	}
+	return nil
+}
+
+func (directory) Close() {}

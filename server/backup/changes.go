@@ -1,0 +1,49 @@
+package backup
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"flotilla"
+)
+
+// change is a command with the time at which it was applied, in Unix milliseconds.
+type change struct {
+	flotilla.Command
+	time int64
+}
+
+// appendChange appends c. Its index and time are written as the distance from those of the change before, or from 0.
+func appendChange(b []byte, c, before change) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
+	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
+	return append(b, c.Data...)
+}
+
+var errChanges = errors.New("its commands cannot be read")
+
+// readChanges calls use with each change in r. It may keep the data.
+func readChanges(r io.Reader, use func(change) error) error {
+	in := bufio.NewReader(r)
+	for c := (change{}); ; {
+		step, err := binary.ReadUvarint(in)
+		if err == io.EOF {
+			return nil
+		}
+		term, termErr := binary.ReadUvarint(in)
+		later, timeErr := binary.ReadVarint(in)
+		size, sizeErr := binary.ReadUvarint(in)
+		if errors.Join(err, termErr, timeErr, sizeErr) != nil || size > flotilla.MaxKeyspaceCommand {
+			return errChanges
+		}
+		c = change{flotilla.Command{Index: c.Index + flotilla.Index(step), Term: flotilla.Term(term), Data: make([]byte, size)}, c.time + later}
+		if _, err := io.ReadFull(in, c.Data); err != nil {
+			return errChanges
+		}
+		if err := use(c); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	mathrand "math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// probeService has a node try the settings in a probe. The answer is empty.
+	probeService = "backup.probe"
+	// probePatience bounds the whole trial.
+	probePatience = 25 * time.Second
+)
+
+// Defaults and limits of the settings.
+const (
+	DefaultKeep  = 30 * 24 * time.Hour
+	DefaultEvery = time.Hour
+	// MinKeep and MinEvery are there for trials. MaxKeep bounds both settings.
+	MinKeep  = time.Minute
+	MinEvery = 10 * time.Second
+	MaxKeep  = 10 * 365 * 24 * time.Hour
+)
+
+// probe asks a node to read the object Key, which another has just written, and to write, list and delete one of its own.
+type probe struct {
+	Settings catalog.Backup
+	Key      string
+}
+
+func locationOf(b catalog.Backup) bucket.Location {
+	return bucket.Location{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+}
+
+// open makes a target of settings, without a request.
+func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
+	t = &target{settings: b, cluster: s.cluster()}
+	if len(b.Recipients) > 0 {
+		if t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n"))); err != nil {
+			return nil, errors.New("a key to encrypt to is no public key of age, which begins with age1") // it might be a private one
+		}
+		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
+			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
+		}
+	}
+	if t.bucket, err = bucket.Open(locationOf(b), &s.requests); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket has stays there. Durations of 0 get
+// their defaults. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
+//
+// Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
+// a backup needs every node to run a version after 0.2.
+func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
+	if _, err := s.host.Admin().Settings(ctx); err != nil { // this brings the catalog here up to date
+		return err
+	}
+	was := s.host.View().Backup()
+	if b.IsZero() {
+		if was.IsZero() {
+			return nil
+		}
+		return s.host.Admin().SetBackup(ctx, b)
+	}
+	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
+	if b.Series == 0 && b.To == was.To && b.Endpoint == was.Endpoint && slices.Equal(b.Recipients, was.Recipients) {
+		b.Series = was.Series
+	} else {
+		b.Series = mathrand.Uint64()>>1 | 1
+	}
+	if err := checkLimits(b); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
+	}
+	t, err := s.open(b)
+	if err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
+	}
+	defer t.close()
+	if err := s.try(ctx, t); err != nil {
+		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup is as it was: %v", err)}
+	}
+	return s.host.Admin().SetBackup(ctx, b)
+}
+
+func checkLimits(b catalog.Backup) error {
+	within := func(seconds int64, least time.Duration) bool {
+		return int64(least.Seconds()) <= seconds && seconds <= int64(MaxKeep.Seconds())
+	}
+	if !within(b.KeepSeconds, MinKeep) || !within(b.EverySeconds, MinEvery) {
+		return fmt.Errorf("the retention must be from %v to ten years, and the interval from %v", MinKeep, MinEvery)
+	}
+	if _, err := catalog.Encode(catalog.SetBackup{Backup: b}); err != nil {
+		return fmt.Errorf("a setting is too long, or there are over %d keys", catalog.MaxRecipients)
+	}
+	return nil
+}
+
+// try has all nodes that are up use the bucket, and enters the cluster there.
+func (s *Shipper) try(ctx context.Context, t *target) error {
+	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	defer cancel()
+	key := probeKey(t.cluster)
+	err := bucket.Prepare(t.bucket)
+	if err == nil {
+		err = t.bucket.Put(ctx, key, strings.NewReader(key))
+	}
+	if err != nil {
+		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
+	}
+	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }() // it is a few bytes
+	nodes, request := s.host.Reached(), codec.Marshal(&probe{t.settings, key})
+	errs := make([]error, len(nodes))
+	var trying sync.WaitGroup
+	for i, node := range nodes {
+		trying.Go(func() {
+			_, err := s.host.Call(ctx, node, probeService, request)
+			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
+				err = errors.New(e.Detail)
+			} else if ok && e.Code == wire.CodeUnreachable {
+				err = errors.New("its program has no continuous backup, or it is out of reach")
+			}
+			if err != nil {
+				errs[i] = fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
+			}
+		})
+	}
+	if trying.Wait(); cmp.Or(errs...) != nil {
+		return cmp.Or(errs...)
+	}
+	return t.bucket.Put(ctx, clustersFolder+t.cluster.String(), strings.NewReader(s.host.View().Identity.ClusterName))
+}
+
+func probeKey(c wire.ClusterID) string { return c.String() + "/probes/" + strings.ToLower(rand.Text()) }
+
+func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var p probe
+	if err := codec.Unmarshal(request, &p); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	t, err := s.open(p.Settings)
+	if err == nil {
+		defer t.close()
+		err = tryHere(ctx, t, p.Key)
+	}
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+	}
+	return nil, nil
+}
+
+func tryHere(ctx context.Context, t *target, written string) error {
+	own := probeKey(t.cluster)
+	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
+		return err
+	}
+	content, err := fetch(ctx, t.bucket, written, 0, int64(len(written)))
+	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(written)) {
+		err = errors.New("it does not see what another node has written there")
+	}
+	for _, failure := range t.bucket.List(ctx, t.cluster.String()+"/probes/") {
+		err = cmp.Or(err, failure)
+	}
+	return cmp.Or(err, t.bucket.Delete(ctx, []string{own}))
+}

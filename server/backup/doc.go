@@ -1,0 +1,47 @@
+// Package backup ships the changes of all keyspaces to a directory or a bucket as they happen, and brings any keyspace back to any moment
+// from there. docs/backup.md is the manual, and docs/adr/0026-continuous-backup.md gives the reasons.
+//
+//	shipper := backup.Start(node, dir, logger) // at every node, after keyspaces.Node.Start
+//	defer shipper.Close()
+//
+//	r, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: "/mnt/backups"}})
+//	state, err := r.Restore(ctx, "team-a", backup.Moment{Time: noon})
+//
+// # What is stored
+//
+// A keyspace's past is a base, which is its whole state at one index of its log, and the commands that it has applied since, each with its
+// time. Applying them to the base again gives exactly the state at any later index, with leases, users and history.
+//
+// A section is one base or one run of commands, compressed and encrypted by itself. An object is a series of sections with an index in
+// plain text at its end. Every five seconds a node puts the new sections of all keyspaces that it leads into one object, a pack. Later the
+// leader of group 0 sorts the sections of many packs into the folders of their keyspaces. It needs no private key for that.
+//
+// Objects never change. Sections may overlap, because a new leader can ship again what the old one has shipped; they agree where they do.
+//
+// # Files
+//
+// The format:
+//
+//	object.go     sections and the index; sealing and opening them
+//	keys.go       the names of objects
+//	changes.go    the commands in a section
+//
+// At the nodes:
+//
+//	shipper.go    Shipper: its rounds, and what it reports
+//	ledger.go     how far each group is shipped, and when its later commands were applied
+//	gossip.go     how the nodes share that, and keep it over a restart
+//	pack.go       building and sending a pack
+//	base.go       large bases, and the snapshots of groups that are no keyspaces
+//	configure.go  checking and storing the settings
+//	tidy.go       sorting packs into folders
+//	retention.go  removing what no kept moment needs
+//
+// Reading:
+//
+//	reader.go     Reader: finding a cluster and the pieces of a keyspace
+//	life.go       which pieces lead to a moment
+//	replay.go     Restore
+//	verify.go     Verify
+//	assemble.go   an archive of the whole cluster
+package backup

@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/atomicfile"
+	"flotilla/raft/wire"
+)
+
+const (
+	// gossipService takes a gossip, and answers with one that has the positions which were asked for.
+	gossipService = "backup.gossip"
+	// gossipPatience is how long a node waits for the others, and perGossip how many groups fit one call.
+	gossipPatience = time.Second
+	perGossip      = 4096
+	// positionsFile keeps the positions over a restart of all nodes. Without it, every keyspace would need a new base then.
+	positionsFile = "backup-positions"
+	// storeEvery is how often that file is written while positions change.
+	storeEvery = 30 * time.Second
+)
+
+// gossip is a call between two nodes, its answer, and the content of positionsFile.
+type gossip struct {
+	Series uint64
+	Tell   []position
+	Ask    []flotilla.GroupID
+}
+
+// tell records what this node has shipped, and passes it on.
+func (s *Shipper) tell(ctx context.Context, t *target, positions []position) {
+	s.ledger.merge(t.settings.Series, positions)
+	s.shipments.Add(1)
+	for some := range slices.Chunk(positions, perGossip) {
+		s.gossip(ctx, gossip{Series: t.settings.Series, Tell: some})
+	}
+}
+
+// ask learns the positions of groups from the other nodes. This one may be new, or have been down when they were told.
+func (s *Shipper) ask(ctx context.Context, t *target, groups []flotilla.GroupID) {
+	for some := range slices.Chunk(groups, perGossip) {
+		s.gossip(ctx, gossip{Series: t.settings.Series, Ask: some})
+	}
+}
+
+func (s *Shipper) gossip(ctx context.Context, g gossip) {
+	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	defer cancel()
+	request := codec.Marshal(&g)
+	var calling sync.WaitGroup
+	defer calling.Wait()
+	for _, node := range s.host.Reached() {
+		if node == s.host.NodeID() {
+			continue
+		}
+		calling.Go(func() {
+			var answer gossip
+			if reply, err := s.host.Call(ctx, node, gossipService, request); err == nil && codec.Unmarshal(reply, &answer) == nil {
+				s.ledger.merge(answer.Series, answer.Tell)
+			}
+		})
+	}
+}
+
+func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var g gossip
+	if err := codec.Unmarshal(request, &g); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	answer := gossip{Series: s.followSeries()}
+	if s.ledger.merge(g.Series, g.Tell); len(g.Tell) > 0 {
+		s.shipments.Add(1)
+	}
+	for _, id := range g.Ask {
+		if p, known, _ := s.ledger.position(id); known {
+			answer.Tell = append(answer.Tell, p)
+		}
+	}
+	return codec.Marshal(&answer), nil
+}
+
+// storedPositions is the content of positionsFile. A position that is too high would leave a hole in the backup, hence the checksum.
+type storedPositions struct {
+	Format  uint8
+	Cluster wire.ClusterID
+	Gossip  []byte
+	CRC     uint32
+}
+
+// loadPositions reads positionsFile. If that fails, the peers know the positions, or else new bases are made.
+func (s *Shipper) loadPositions() {
+	b, err := os.ReadFile(filepath.Join(s.dir, positionsFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	var stored storedPositions
+	var g gossip
+	if err == nil {
+		err = codec.Unmarshal(b, &stored)
+	}
+	if err == nil && (stored.Format != 1 || stored.CRC != crc32.ChecksumIEEE(stored.Gossip) || codec.Unmarshal(stored.Gossip, &g) != nil) {
+		err = ErrDamaged
+	}
+	if err != nil {
+		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
+	} else if stored.Cluster == s.cluster() {
+		s.ledger.merge(g.Series, g.Tell)
+	}
+}
+
+// storePositions writes positionsFile if the ledger has changed since version, and returns the version that the file has.
+func (s *Shipper) storePositions(version uint64) uint64 {
+	if s.ledger.version() == version {
+		return version
+	}
+	series, positions, now := s.ledger.all()
+	if len(positions) == 0 {
+		return now
+	}
+	body := codec.Marshal(&gossip{Series: series, Tell: positions})
+	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
+	if atomicfile.Write(filepath.Join(s.dir, positionsFile), b) != nil { // the host reports a disk that fails
+		return version
+	}
+	return now
+}

@@ -1,0 +1,232 @@
+package backup
+
+import (
+	"maps"
+	"slices"
+	"sort"
+	"sync"
+
+	"flotilla"
+)
+
+const (
+	// markMillis is how far apart the commands that share one mark may be. It is the precision of a restore to a time.
+	markMillis = 100
+	// maxMarks bounds the marks of a group. During a long outage of the bucket they are thinned out, and its times get coarser.
+	maxMarks = 1024
+)
+
+// position says how far the backup of one group has come. It travels between nodes, so its fields keep their order.
+type position struct {
+	Group flotilla.GroupID
+	// Name is the one under which a keyspace is shipped.
+	Name     string `max:"name"`
+	Index    flotilla.Index
+	Revision int64
+	// Shipped is when Index was reached, and BaseAt the time of the newest base, in Unix milliseconds.
+	Shipped, BaseAt int64
+	// SinceBase is the size of the commands after that base.
+	SinceBase int64
+}
+
+// mark says that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
+type mark struct {
+	index       flotilla.Index
+	revision    int64
+	first, last int64
+}
+
+// ledger is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes the times
+// of its commands until it hears that they are shipped. So any replica can go on when it becomes the leader.
+//
+// A position only rises, and only for what is in the bucket. If it is outdated, commands are shipped twice, which is harmless.
+type ledger struct {
+	mu sync.Mutex
+	// series is that of the settings. Positions of another one mean nothing.
+	series    uint64
+	positions map[flotilla.GroupID]position
+	// open has the groups with a replica here that may have something to ship, and their marks, oldest first.
+	open map[flotilla.GroupID]*backlog
+	// changes counts the changes of positions.
+	changes uint64
+}
+
+// backlog is what a replica has beyond its group's position.
+type backlog struct {
+	// since is when the oldest command that is not shipped was applied, or when the replica was found to lack a base.
+	since int64
+	marks []mark
+	// basing is the index of a base that is on its way and will be the position, if isBasing is set.
+	basing   flotilla.Index
+	isBasing bool
+}
+
+// reset forgets everything, and begins a series.
+func (l *ledger) reset(series uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.series, l.positions, l.open = series, map[flotilla.GroupID]position{}, map[flotilla.GroupID]*backlog{}
+	l.changes++
+}
+
+func (l *ledger) backlogLocked(g flotilla.GroupID, now int64) *backlog {
+	if l.open[g] == nil {
+		l.open[g] = &backlog{since: now}
+	}
+	return l.open[g]
+}
+
+// touch has the next round look at a group.
+func (l *ledger) touch(g flotilla.GroupID, now int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.backlogLocked(g, now)
+}
+
+// applied notes a batch of commands.
+func (l *ledger) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.series == 0 || index <= l.positions[g].Index {
+		return
+	}
+	b := l.backlogLocked(g, now)
+	if n := len(b.marks); n > 0 && now-b.marks[n-1].first < markMillis {
+		b.marks[n-1] = mark{index, revision, b.marks[n-1].first, max(now, b.marks[n-1].last)}
+		return
+	}
+	if len(b.marks) == maxMarks {
+		b.marks = thinned(b.marks)
+	}
+	b.marks = append(b.marks, mark{index, revision, now, now})
+}
+
+// thinned joins neighbouring marks until about half are left. No joined mark is much longer than the others.
+func thinned(marks []mark) []mark {
+	longest := (marks[len(marks)-1].last - marks[0].first) / (maxMarks / 4)
+	kept := marks[:1]
+	for _, m := range marks[1:] {
+		if last := &kept[len(kept)-1]; m.last-last.first <= longest || longest <= 0 {
+			m.first = last.first
+			*last = m
+		} else {
+			kept = append(kept, m)
+		}
+	}
+	return kept
+}
+
+// timeOf returns the latest time at which the command at index can have been applied. One without a mark gets now.
+func timeOf(marks []mark, index flotilla.Index, now int64) int64 {
+	if i := sort.Search(len(marks), func(i int) bool { return marks[i].index >= index }); i < len(marks) {
+		return marks[i].last
+	}
+	return now
+}
+
+// merge takes the positions of a series that are ahead of those known.
+func (l *ledger) merge(series uint64, positions []position) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if series != l.series {
+		return
+	}
+	for _, p := range positions {
+		old, known := l.positions[p.Group]
+		if known && p.Index <= old.Index && p.BaseAt <= old.BaseAt {
+			continue
+		}
+		if known && p.Index < old.Index {
+			p.Index, p.Revision, p.Shipped = old.Index, old.Revision, old.Shipped
+		}
+		if known && p.BaseAt < old.BaseAt {
+			p.Name, p.BaseAt, p.SinceBase = old.Name, old.BaseAt, old.SinceBase
+		}
+		l.positions[p.Group] = p
+		l.changes++
+		if b := l.open[p.Group]; b != nil {
+			b.marks = slices.DeleteFunc(b.marks, func(m mark) bool { return m.index <= p.Index })
+			if len(b.marks) > 0 {
+				b.since = b.marks[0].first
+			}
+		}
+	}
+}
+
+// look returns the position and the marks of a group.
+func (l *ledger) look(g flotilla.GroupID) (p position, known bool, marks []mark) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if b := l.open[g]; b != nil {
+		marks = slices.Clone(b.marks)
+	}
+	p, known = l.positions[g]
+	return p, known, marks
+}
+
+// position returns the position of a group, and since when its replica here has had something to ship, or 0.
+func (l *ledger) position(g flotilla.GroupID) (p position, known bool, since int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p, known = l.positions[g]
+	if b := l.open[g]; b != nil {
+		since = b.since
+	}
+	return p, known, since
+}
+
+// openGroups returns the groups that may have something to ship.
+func (l *ledger) openGroups() []flotilla.GroupID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.open))
+}
+
+// settle takes a group off the open ones, unless it has applied a command after index.
+func (l *ledger) settle(g flotilla.GroupID, index flotilla.Index) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if b := l.open[g]; b != nil && !b.isBasing && (len(b.marks) == 0 || b.marks[len(b.marks)-1].index <= index) {
+		delete(l.open, g)
+	}
+}
+
+// forget drops the positions of the groups that gone names.
+func (l *ledger) forget(gone func(flotilla.GroupID) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.positions, func(g flotilla.GroupID, _ position) bool { return gone(g) })
+}
+
+// setBasing says whether a base at index is on its way.
+func (l *ledger) setBasing(g flotilla.GroupID, index flotilla.Index, on bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if b := l.open[g]; b != nil {
+		b.basing, b.isBasing = index, on
+	}
+}
+
+// neededAfter returns the index after which the log of a group is yet to be shipped.
+func (l *ledger) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if b := l.open[g]; b != nil && b.isBasing {
+		return b.basing, true
+	}
+	p, known := l.positions[g]
+	return p.Index, known && p.Name != ""
+}
+
+// all returns the series, its positions, and a number that changes when they do.
+func (l *ledger) all() (series uint64, positions []position, version uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.series, slices.Collect(maps.Values(l.positions)), l.changes
+}
+
+func (l *ledger) version() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changes
+}

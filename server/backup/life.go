@@ -1,0 +1,210 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// piece is an object in a group's folder, or a section of a pack.
+type piece struct {
+	extent
+	object bucket.Object
+	// packed is set for a section of a pack.
+	packed *placed
+}
+
+// life is all that the bucket has of one group under one name. A name has had several if it was restored, or deleted and made again.
+type life struct{ pieces []piece }
+
+// eachLife calls visit for the objects of each group below a folder.
+func eachLife(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder string, visit func(*life) error) error {
+	var l life
+	for o, err := range b.List(ctx, folder) {
+		if err != nil {
+			return fmt.Errorf("list %s: %w", folder, err)
+		}
+		e, ours := parseKey(c, o.Key)
+		if !ours {
+			continue
+		}
+		if len(l.pieces) > 0 && (e.Group != l.pieces[0].Group || e.Name != l.pieces[0].Name) {
+			if err := visit(&life{l.pieces}); err != nil {
+				return err
+			}
+			l = life{}
+		}
+		l.pieces = append(l.pieces, piece{extent: e, object: o})
+	}
+	if len(l.pieces) == 0 {
+		return nil
+	}
+	return visit(&l)
+}
+
+// ofKind returns the pieces of one kind in their order.
+func (l *life) ofKind(k kind) []piece {
+	pieces := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind != k })
+	slices.SortStableFunc(pieces, func(a, b piece) int { return compareExtents(a.extent, b.extent) })
+	return pieces
+}
+
+// chain is a base with the changes that follow it without a hole. end says where they lead.
+type chain struct {
+	base    piece
+	changes []piece
+	end     extent
+	// beyond is the first piece after a hole that follows the end, if there is one.
+	beyond *piece
+}
+
+func (l *life) chainFrom(base piece) chain {
+	c := chain{base: base, end: base.extent}
+	for _, p := range l.ofKind(kindChanges) {
+		if p.To <= c.end.To {
+			continue
+		}
+		if p.From > c.end.To {
+			c.beyond = &p
+			break
+		}
+		c.changes = append(c.changes, p)
+		c.end.To, c.end.Revision, c.end.Last = p.To, max(c.end.Revision, p.Revision), max(c.end.Last, p.Last)
+	}
+	for _, p := range l.ofKind(kindBase) {
+		if p.To <= c.end.To {
+			c.end.Last = max(c.end.Last, p.Last)
+		} else if c.beyond == nil || p.First < c.beyond.First {
+			c.beyond = &p
+		}
+	}
+	return c
+}
+
+// chains returns the longest chains of l, oldest first. Between two of them is a gap.
+func (l *life) chains() (chains []chain) {
+	for _, base := range l.ofKind(kindBase) {
+		if n := len(chains); n == 0 || base.To > chains[n-1].end.To {
+			chains = append(chains, l.chainFrom(base))
+		}
+	}
+	return chains
+}
+
+// Moment says to when a keyspace is restored. The zero value stands for the latest state that the backup has.
+type Moment struct {
+	// Time leads to the state after the last command that was applied until then, by the clock of the node that led the keyspace.
+	Time time.Time
+	// Revision leads to the state right after the command that has made it. It counts only if Time is zero.
+	Revision int64
+}
+
+// ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was asked for.
+var ErrNoMoment = errors.New("the backup does not have that")
+
+func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
+
+func clock(ms int64) string { return timeAt(ms).Format(time.RFC3339) }
+
+// gapError says that what was asked for lies after the end of c, and before something later.
+func (c *chain) gapError() error {
+	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the bucket was out of reach for too long",
+		ErrNoMoment, c.end.Revision, clock(c.end.Last), c.beyond.object.Key, clock(c.beyond.First))
+}
+
+// choose returns the chain that leads to m most quickly. lives are those of one name, oldest first.
+func choose(lives []*life, m Moment) (chain, error) {
+	for _, l := range slices.Backward(lives) {
+		bases := l.ofKind(kindBase)
+		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
+			return chain{}, fmt.Errorf("%w: the base that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
+		}
+		for i, base := range slices.Backward(bases) {
+			if !m.Time.IsZero() && base.Last > m.Time.UnixMilli() || m.Time.IsZero() && m.Revision > 0 && base.Revision > m.Revision {
+				continue
+			}
+			c := l.chainFrom(base)
+			switch {
+			case !m.Time.IsZero() || m.Revision == 0:
+				if c.beyond != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
+					return c, c.gapError()
+				}
+				return c, nil
+			case base.Revision == m.Revision && i > 0 && l.chainFrom(bases[i-1]).end.To >= base.To:
+				continue // this base may have later commands that made no revision
+			case c.end.Revision >= m.Revision:
+				return c, nil
+			case c.beyond != nil:
+				return c, c.gapError()
+			}
+			break // an earlier life may have had the revision
+		}
+	}
+	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(lives))
+}
+
+// Span is a time through which a keyspace can be restored to any moment.
+type Span struct {
+	Name  string       `json:"name"`
+	Group wire.GroupID `json:"group"`
+	// To is the time of the last change that the span has. Unless another span follows, the state after it holds until today.
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+	// The revisions at From and at To.
+	FromRevision int64 `json:"from_revision"`
+	ToRevision   int64 `json:"to_revision"`
+	// Gap says that the same group has later changes, to which nothing leads.
+	Gap bool `json:"gap,omitzero"`
+	// Deleted says that the group is gone, so the span ends with the retention.
+	Deleted bool `json:"deleted,omitzero"`
+	// Bytes is the stored size of the span's objects.
+	Bytes int64 `json:"bytes"`
+}
+
+func (l *life) spans() (spans []Span) {
+	for _, c := range l.chains() {
+		s := Span{
+			Name: c.base.Name, Group: c.base.Group, From: timeAt(c.base.Last), To: timeAt(c.end.Last),
+			FromRevision: c.base.Revision, ToRevision: c.end.Revision, Gap: c.beyond != nil, Deleted: len(l.ofKind(kindEnded)) > 0,
+		}
+		for _, p := range l.pieces {
+			if c.base.To <= p.To && p.To <= c.end.To && p.Kind != kindEnded {
+				s.Bytes += p.size()
+			}
+		}
+		spans = append(spans, s)
+	}
+	return spans
+}
+
+func (p *piece) size() int64 {
+	if p.packed != nil {
+		return p.packed.Length
+	}
+	return p.object.Size
+}
+
+// describe says in a few words what can be restored.
+func describe(lives []*life) string {
+	var spans []Span
+	for _, l := range lives {
+		spans = append(spans, l.spans()...)
+	}
+	if len(spans) == 0 {
+		return "no base of this keyspace"
+	}
+	first, last := spans[0], spans[len(spans)-1]
+	return fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
+		first.FromRevision, clock(first.From.UnixMilli()), last.ToRevision, clock(last.To.UnixMilli()))
+}
+
+// compareLives orders by name and then by age, because the ids of groups rise.
+func compareLives(a, b *life) int {
+	return cmp.Or(cmp.Compare(a.pieces[0].Name, b.pieces[0].Name), cmp.Compare(a.pieces[0].Group, b.pieces[0].Group))
+}

@@ -1,0 +1,314 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"flotilla/catalog"
+	"flotilla/internal/record"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// magic ends every object. Its last byte is the format.
+	magic = "FLBK\x01"
+	// trailerBytes is what follows the index: its SHA-256, its length, and magic.
+	trailerBytes = sha256.Size + 4 + len(magic)
+	// maxIndexBytes bounds an index. tailBytes is how much is fetched in the hope that it has the whole.
+	maxIndexBytes = 64 << 20
+	tailBytes     = 128 << 10
+	// window is the memory that decompressing a section may take.
+	window = 4 << 20
+)
+
+var codec = record.Codec{Limits: record.Limits{
+	"name": 63, "text": 512, "seconds": catalog.Never, "recipients": catalog.MaxRecipients, "recipient": 4 << 10, // as in the catalog
+}}
+
+// kind says what a section holds. The numbers never change.
+type kind uint8
+
+const (
+	// kindBase is a keyspace's state, and kindChanges its commands.
+	kindBase kind = iota + 1
+	kindChanges
+	// kindSnapshot is the export of a group that is no keyspace.
+	kindSnapshot
+	// kindEnded holds nothing. It says that the group was found deleted.
+	kindEnded
+)
+
+// extent says which part of a group's past a section or an object has.
+type extent struct {
+	Kind  kind
+	Group wire.GroupID
+	// Name is the one under which a keyspace was first shipped, and empty for other groups.
+	Name string `max:"name"`
+	// Changes have the commands after From, up to To. A base or a snapshot is the state at To.
+	From, To wire.Index
+	// Revision is the keyspace's at To. For changes that were cut off at a limit, it may be a little lower.
+	Revision int64
+	// First and Last are the times of the first and the last command, or both that of the state, in Unix milliseconds.
+	First, Last int64
+}
+
+// section is an entry of an object's index. Sum is the SHA-256 of its Length stored bytes.
+type section struct {
+	Extent    extent
+	Encrypted bool
+	Length    int64
+	Sum       [32]byte
+}
+
+// index lists the sections of an object in their order.
+type index struct {
+	Cluster  wire.ClusterID
+	Sections []section
+}
+
+// ObjectError says that an object cannot be used: it is damaged, missing, of another cluster, or encrypted to another key.
+type ObjectError struct {
+	Key string
+	Err error
+}
+
+// Error names the object and what is wrong with it.
+func (e *ObjectError) Error() string { return fmt.Sprintf("object %s: %v", e.Key, e.Err) }
+
+// Unwrap returns the cause.
+func (e *ObjectError) Unwrap() error { return e.Err }
+
+// The causes of an ObjectError, beside bucket.ErrMissing.
+var (
+	ErrDamaged = errors.New("it is damaged")
+	ErrForeign = errors.New("it does not belong here")
+	ErrKey     = errors.New("it is encrypted, and no private key that was given opens it")
+)
+
+var (
+	// One encoder serves all small sections, because making one costs more than compressing them.
+	smallEncoder = sync.OnceValue(func() *zstd.Encoder { return newEncoder(nil) })
+	decoders     sync.Pool
+)
+
+func newEncoder(w io.Writer) *zstd.Encoder {
+	e, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window),
+		zstd.WithZeroFrames(true)) // only a wrong option fails
+	return e
+}
+
+// objectWriter writes an object. After an error its output is of no use.
+type objectWriter struct {
+	out        io.Writer
+	recipients []age.Recipient
+	index      index
+}
+
+// add appends a section with the content that write writes.
+func (w *objectWriter) add(e extent, write func(io.Writer) error) error {
+	return w.seal(e, func(sealed io.Writer) error {
+		compressed := newEncoder(sealed)
+		return errors.Join(write(compressed), compressed.Close())
+	})
+}
+
+// addSmall is add for content that is in memory.
+func (w *objectWriter) addSmall(e extent, content []byte) error {
+	return w.seal(e, func(sealed io.Writer) error {
+		_, err := sealed.Write(smallEncoder().EncodeAll(content, nil))
+		return err
+	})
+}
+
+func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
+	sum := sha256.New()
+	stored := &countingWriter{w: io.MultiWriter(w.out, sum)}
+	if len(w.recipients) == 0 {
+		if err := write(stored); err != nil {
+			return err
+		}
+	} else {
+		encrypted, err := age.Encrypt(stored, w.recipients...)
+		if err != nil {
+			return err
+		}
+		if err := cmp.Or(write(encrypted), encrypted.Close()); err != nil {
+			return err
+		}
+	}
+	w.index.Sections = append(w.index.Sections, section{e, len(w.recipients) > 0, stored.n, [32]byte(sum.Sum(nil))})
+	return nil
+}
+
+// addSealed appends a section of another object as it is stored.
+func (w *objectWriter) addSealed(s section, stored io.Reader) error {
+	w.index.Sections = append(w.index.Sections, s)
+	_, err := io.CopyN(w.out, stored, s.Length)
+	return err
+}
+
+// close writes the index.
+func (w *objectWriter) close() error {
+	b := codec.Marshal(&w.index)
+	sum := sha256.Sum256(b)
+	_, err := w.out.Write(append(binary.BigEndian.AppendUint32(append(b, sum[:]...), uint32(len(b))), magic...))
+	return err
+}
+
+type countingWriter struct {
+	w io.Writer
+	n int64
+}
+
+// Write implements io.Writer.
+func (c *countingWriter) Write(b []byte) (int, error) {
+	n, err := c.w.Write(b)
+	c.n += int64(n)
+	return n, err
+}
+
+// putObject streams the object that fill writes to the bucket. If fill fails, nothing is stored.
+func putObject(ctx context.Context, b bucket.Bucket, key string, w objectWriter, fill func(*objectWriter) error) error {
+	from, to := io.Pipe()
+	var filling sync.WaitGroup
+	defer filling.Wait()
+	defer from.Close()
+	filling.Go(func() {
+		w.out = to
+		err := fill(&w)
+		if err == nil {
+			err = w.close()
+		}
+		to.CloseWithError(err)
+	})
+	return b.Put(ctx, key, from)
+}
+
+// placed is a section with its place in an object.
+type placed struct {
+	section
+	offset int64
+}
+
+// readIndex returns the sections of an object of size bytes, of which read returns a part.
+func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int64) ([]byte, error)) ([]placed, error) {
+	if size < int64(trailerBytes) {
+		return nil, fmt.Errorf("%w: it has only %d bytes", ErrDamaged, size)
+	}
+	tail, err := read(size-min(size, tailBytes), min(size, tailBytes))
+	if err != nil {
+		return nil, err
+	}
+	trailer := tail[len(tail)-trailerBytes:]
+	length, ending := int64(binary.BigEndian.Uint32(trailer[sha256.Size:])), string(trailer[sha256.Size+4:])
+	switch {
+	case ending != magic && ending[:4] == magic[:4]:
+		return nil, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[4])
+	case ending != magic || length == 0 || length > min(size-int64(trailerBytes), maxIndexBytes):
+		return nil, fmt.Errorf("%w, or is cut short, or is no object of a backup", ErrDamaged)
+	}
+	start, body := size-int64(trailerBytes)-length, tail[:len(tail)-trailerBytes]
+	if length <= int64(len(body)) {
+		body = body[int64(len(body))-length:]
+	} else if body, err = read(start, length); err != nil {
+		return nil, err
+	}
+	var x index
+	if sha256.Sum256(body) != [32]byte(trailer) || codec.Unmarshal(body, &x) != nil {
+		return nil, fmt.Errorf("%w: its index has another checksum", ErrDamaged)
+	}
+	if x.Cluster != cluster {
+		return nil, fmt.Errorf("%w: it is of the cluster %s", ErrForeign, x.Cluster)
+	}
+	sections, offset := make([]placed, len(x.Sections)), int64(0)
+	for i, s := range x.Sections {
+		sections[i] = placed{s, offset}
+		if offset += min(s.Length, size); s.Length == 0 || offset > start {
+			break
+		}
+	}
+	if offset != start {
+		return nil, fmt.Errorf("%w: it is not as long as its index says", ErrDamaged)
+	}
+	return sections, nil
+}
+
+// fetch returns exactly length bytes of an object.
+func fetch(ctx context.Context, b bucket.Bucket, key string, offset, length int64) ([]byte, error) {
+	body, err := b.Get(ctx, key, offset, length)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	content := make([]byte, length)
+	if _, err := io.ReadFull(body, content); err != nil {
+		return nil, fmt.Errorf("read %d bytes at %d: %w", length, offset, err)
+	}
+	return content, nil
+}
+
+// watchedReader keeps the error of its reader, so that a broken connection is not taken for damage.
+type watchedReader struct {
+	r   io.Reader
+	err error
+}
+
+// Read implements io.Reader.
+func (w *watchedReader) Read(b []byte) (int, error) {
+	n, err := w.r.Read(b)
+	if err != nil && err != io.EOF {
+		w.err = err
+	}
+	return n, err
+}
+
+// unseal passes the content of a section to use. The checksum is known only afterwards, so what use has made of it counts only if the
+// result is nil. Damage comes before any other error, because it may be their cause.
+func unseal(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
+	sum, source := sha256.New(), &watchedReader{r: io.LimitReader(stored, s.Length)}
+	summed := io.TeeReader(source, sum)
+	err := decode(summed, s.Encrypted, identities, use)
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	if _, _ = io.Copy(io.Discard, summed); source.err != nil {
+		return source.err
+	}
+	if !bytes.Equal(sum.Sum(nil), s.Sum[:]) {
+		return fmt.Errorf("%w: a section has another checksum", ErrDamaged)
+	}
+	return err
+}
+
+func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.Reader) error) (err error) {
+	if encrypted {
+		if len(identities) == 0 {
+			return ErrKey
+		}
+		if r, err = age.Decrypt(r, identities...); errors.As(err, new(*age.NoIdentityMatchError)) {
+			return ErrKey
+		} else if err != nil {
+			return err
+		}
+	}
+	d, pooled := decoders.Get().(*zstd.Decoder)
+	if !pooled {
+		d, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(2*maxPackBytes)) // only a wrong option fails
+	}
+	defer decoders.Put(d)
+	if err := d.Reset(r); err != nil {
+		return err
+	}
+	return use(d)
+}

@@ -1,0 +1,200 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/mvcc"
+	"flotilla/raft/wire"
+)
+
+const (
+	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets maxShareBytes of it, so that a tenant
+	// with a backlog holds up no other. While the bucket fails, a round tries only probeBytes.
+	maxPackBytes  = 16 << 20
+	maxShareBytes = 4 << 20
+	probeBytes    = 64 << 10
+	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
+	maxPackedBase = 256 << 10
+	// A base is renewed when the commands since are as large as the keyspace, and at least leastRenewal. That bounds the time of a restore.
+	// It is also renewed after a quarter of the retention, or oldestBase, so that the old one can go.
+	leastRenewal = 4 << 20
+	oldestBase   = 7 * 24 * time.Hour
+	// putPatience bounds the upload of a pack.
+	putPatience = time.Minute
+	// doubtAfter is after how long a follower asks whether its commands are shipped, and one without a leader ships them itself.
+	doubtAfter = 3 * shipEvery
+)
+
+// pack is one under construction.
+type pack struct {
+	objectWriter
+	bytes bytes.Buffer
+	// room is how many more bytes of content it takes.
+	room int
+	// positions are those that hold once it is stored.
+	positions []position
+	// more says that something was left for the next one.
+	more bool
+}
+
+// due is a keyspace that this node is to ship.
+type due struct {
+	group   catalog.Group
+	machine *mvcc.Machine
+}
+
+// shipPack sends one pack with what the keyspaces led here have applied, and reports whether there is more.
+func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
+	p := &pack{objectWriter: t.writer(), room: maxPackBytes}
+	if p.out = &p.bytes; s.troubles.first(troubleShipping) != "" {
+		p.room = probeBytes
+	}
+	var failures []error
+	for _, d := range s.findDue(ctx, t, view) {
+		if p.room <= 0 {
+			p.more = true
+			break
+		}
+		failures = append(failures, s.addKeyspace(p, t, d))
+	}
+	var err error
+	if len(p.positions) > 0 {
+		bounded, cancel := context.WithTimeout(ctx, putPatience)
+		defer cancel()
+		if err = p.close(); err == nil {
+			err = t.bucket.Put(bounded, packKey(t.cluster, s.host.NodeID(), time.Now()), &p.bytes)
+		}
+		if err == nil {
+			s.tell(ctx, t, p.positions)
+		}
+	}
+	if ctx.Err() == nil {
+		s.troubles.note(troubleShipping, errors.Join(append(failures, err)...))
+	}
+	return p.more && err == nil
+}
+
+// findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the open ones.
+func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []due) {
+	var doubtful []flotilla.GroupID
+	for _, id := range s.ledger.openGroups() {
+		g, _ := view.FindGroup(id)
+		machine := s.node.Store().Lookup(id)
+		p, known, since := s.ledger.position(id)
+		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
+			continue // the replica is being made, or the keyspace is being imported
+		}
+		if machine == nil || g.Name == "" || !known && g.Until != 0 {
+			s.ledger.settle(id, wire.MaxNumber)
+			continue
+		}
+		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) {
+			s.ledger.settle(id, p.Index)
+			continue
+		}
+		r, _ := s.host.Replica(id)
+		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > doubtAfter
+		if leads && !known || old {
+			doubtful = append(doubtful, id)
+		}
+		if r.Err == nil && !g.Spreading && (leads || old && r.Leader == wire.NoNode) {
+			list = append(list, due{g, machine})
+		}
+	}
+	s.ask(ctx, t, doubtful)
+	return list
+}
+
+// renamed reports whether g has got its real name after it was first shipped. One that a restore has replaced keeps its folder.
+func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
+
+// addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large for that.
+func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
+	index, revision := d.machine.Latest()
+	at, known, marks := s.ledger.look(d.group.ID) // after Latest, so that its commands have their marks
+	if !known || renamed(&d.group, at) {
+		return s.addBase(p, t, d, position{Group: d.group.ID, Name: d.group.Name}, true)
+	}
+	if index <= at.Index {
+		return nil
+	}
+	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.room, maxShareBytes))
+	if errors.Is(err, flotilla.ErrCompacted) {
+		if !s.jobs.has(at.Group) {
+			s.log.Warn("the log has lost commands before they were shipped: the backup goes on from a new base", "keyspace", at.Name, "after_revision", at.Revision)
+		}
+		return s.addBase(p, t, d, at, true)
+	}
+	if err != nil || last == at.Index {
+		return err
+	}
+	now := time.Now().UnixMilli()
+	e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: at.Index, To: last, Revision: revision, First: now, Last: now}
+	if last < index {
+		p.more, e.Revision = true, at.Revision
+		for _, m := range marks {
+			if m.index <= last {
+				e.Revision = m.revision
+			}
+		}
+	}
+	var content []byte
+	var before change
+	for i, command := range commands {
+		c := change{command, timeOf(marks, command.Index, now)}
+		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
+			e.First = c.time
+		}
+	}
+	if err := p.addSmall(e, content); err != nil {
+		return err
+	}
+	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
+	p.room, p.positions = p.room-len(content), append(p.positions, at)
+	outgrown := at.SinceBase > max(d.machine.Summary().Size, leastRenewal)
+	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, oldestBase); (outgrown || aged) && last == index {
+		return s.addBase(p, t, d, at, false)
+	}
+	return nil
+}
+
+// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With anew, the changes go on from the base.
+// Otherwise they go on from where they are, and pass it.
+func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) error {
+	if s.jobs.has(at.Group) {
+		return nil
+	}
+	if d.machine.Summary().Size > maxPackedBase {
+		s.beginBase(t, d.machine, at, anew)
+		return nil
+	}
+	capture, err := d.machine.Capture()
+	if err != nil {
+		return err
+	}
+	defer capture.Close()
+	e, after := baseOf(capture, at, anew)
+	var content bytes.Buffer
+	if _, err := capture.WriteTo(&content); err != nil {
+		return err
+	}
+	if err := p.addSmall(e, content.Bytes()); err != nil {
+		return err
+	}
+	p.room, p.positions = p.room-content.Len(), append(p.positions, after)
+	return nil
+}
+
+// baseOf returns the extent of a base that was captured just now, and the position once it is stored.
+func baseOf(c mvcc.Capture, at position, anew bool) (extent, position) {
+	now := time.Now().UnixMilli()
+	if at.BaseAt, at.SinceBase = now, 0; anew {
+		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
+	}
+	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: now, Last: now}, at
+}

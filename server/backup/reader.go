@@ -1,0 +1,314 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/internal/pause"
+	"flotilla/internal/textfile"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece is fetched whole and ahead of its use.
+	fetchesAtOnce = 16
+	maxFetched    = 4 << 20
+	// fetchPatience bounds such a request.
+	fetchPatience = 2 * time.Minute
+	// A reading begins anew up to rereads times if a pack has gone, because its sections have been sorted meanwhile.
+	rereads     = 3
+	rereadPause = 200 * time.Millisecond
+	// maxIdentityBytes bounds a file of private keys.
+	maxIdentityBytes = 1 << 20
+)
+
+// Source says which backup to read.
+type Source struct {
+	bucket.Location
+	// Cluster is the cluster's id in hexadecimal, or its beginning. It may be empty if the bucket has only one cluster.
+	Cluster string
+	// IdentityFiles have the private keys of age that open an encrypted backup.
+	IdentityFiles []string
+	// TempDir takes the state of one keyspace while it is restored. The default is the system's.
+	TempDir string
+}
+
+// Reader reads the backup of one cluster, and changes nothing there. It needs no running cluster. It is not safe for concurrent use.
+type Reader struct {
+	bucket     bucket.Bucket
+	cluster    wire.ClusterID
+	marker     bucket.Object
+	identities []age.Identity
+	tempDir    string
+	// packs has the sections of the packs that were listed last. unreadable are the packs whose index is damaged or foreign.
+	packs      map[string][]placed
+	unreadable map[string]error
+}
+
+// Open finds a cluster's backup. The Reader must be closed.
+func Open(ctx context.Context, s Source) (_ *Reader, err error) {
+	r := &Reader{tempDir: s.TempDir}
+	for _, file := range s.IdentityFiles {
+		text, err := textfile.Read(file, maxIdentityBytes)
+		if err != nil {
+			return nil, err
+		}
+		identities, err := age.ParseIdentities(strings.NewReader(trimLines(text)))
+		if err != nil {
+			return nil, fmt.Errorf("%s has no private key of age, which begins with AGE-SECRET-KEY", file) // the cause may quote it
+		}
+		r.identities = append(r.identities, identities...)
+	}
+	if r.bucket, err = bucket.Open(s.Location, nil); err != nil {
+		return nil, err
+	}
+	if err := r.findCluster(ctx, s); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
+func trimLines(text string) string {
+	var lines []string
+	for line := range strings.Lines(text) {
+		lines = append(lines, strings.Trim(strings.TrimSpace(line), `"'`))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (r *Reader) findCluster(ctx context.Context, s Source) error {
+	var all, fitting []string
+	for o, err := range r.bucket.List(ctx, clustersFolder) {
+		if err != nil {
+			return fmt.Errorf("read %s: %w", s.URL, err)
+		}
+		name := path.Base(o.Key)
+		id, err := hex.DecodeString(name)
+		if err != nil || len(id) != len(r.cluster) {
+			continue
+		}
+		if all = append(all, name); strings.HasPrefix(name, strings.ToLower(s.Cluster)) {
+			fitting, r.cluster, r.marker = append(fitting, name), wire.ClusterID(id), o
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return fmt.Errorf("%w: %s has no backup", ErrNoMoment, s.URL)
+	case len(fitting) != 1:
+		return fmt.Errorf("%w: choose one of the clusters in %s by its id: %s", ErrNoMoment, s.URL, strings.Join(all, ", "))
+	}
+	return nil
+}
+
+// Close frees the connections to the bucket.
+func (r *Reader) Close() { r.bucket.Close() }
+
+// Cluster returns the id of the cluster whose backup this is.
+func (r *Reader) Cluster() wire.ClusterID { return r.cluster }
+
+// List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
+func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
+	err = r.eachKeyspace(ctx, name, func(l *life) error {
+		spans = append(spans, l.spans()...)
+		return nil
+	})
+	slices.SortStableFunc(spans, func(a, b Span) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group)) })
+	return spans, err
+}
+
+// lives returns those of a name, or of all, by name and then by age.
+func (r *Reader) lives(ctx context.Context, name string) (lives []*life, err error) {
+	err = r.eachKeyspace(ctx, name, func(l *life) error {
+		lives = append(lives, l)
+		return nil
+	})
+	slices.SortFunc(lives, compareLives)
+	return lives, err
+}
+
+// eachKeyspace visits the lives of a name, or of all. It reads the packs before the folders, so a section that moves meanwhile is seen
+// twice, and not never.
+func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*life) error) error {
+	type key struct {
+		name  string
+		group wire.GroupID
+	}
+	packs, err := r.readPacks(ctx)
+	if err != nil {
+		return err
+	}
+	packed := map[key][]piece{}
+	for _, o := range packs {
+		for i, s := range r.packs[o.Key] {
+			if k := (key{s.Extent.Name, s.Extent.Group}); name == "" || k.name == name {
+				packed[k] = append(packed[k], piece{s.Extent, o, &r.packs[o.Key][i]})
+			}
+		}
+	}
+	err = eachLife(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *life) error {
+		k := key{l.pieces[0].Name, l.pieces[0].Group}
+		l.pieces = append(l.pieces, packed[k]...)
+		delete(packed, k)
+		return visit(l)
+	})
+	for _, pieces := range packed {
+		if err == nil {
+			err = visit(&life{pieces})
+		}
+	}
+	return err
+}
+
+// readPacks lists the packs, and reads the indexes that it does not have yet.
+func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
+	packs, err := listPacks(ctx, r.bucket, r.cluster)
+	if err != nil {
+		return nil, err
+	}
+	known := r.packs
+	r.packs, r.unreadable = map[string][]placed{}, map[string]error{}
+	var mu sync.Mutex
+	reading, failing := errgroup.WithContext(ctx)
+	reading.SetLimit(fetchesAtOnce)
+	for _, o := range packs {
+		reading.Go(func() (err error) {
+			sections := known[o.Key]
+			if sections == nil {
+				sections, err = r.indexOf(failing, o)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			switch r.packs[o.Key] = sections; {
+			case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
+				r.unreadable[o.Key] = &ObjectError{o.Key, err}
+			case err != nil && !errors.Is(err, bucket.ErrMissing):
+				return fmt.Errorf("read %s: %w", o.Key, err)
+			}
+			return nil
+		})
+	}
+	return packs, reading.Wait()
+}
+
+// unreadableSince returns the error of a pack that cannot be read and may have changes after that time, or nil.
+func (r *Reader) unreadableSince(ms int64) error {
+	for key, err := range r.unreadable {
+		if made, _ := packTime(key); made >= ms {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchPatience)
+	defer cancel()
+	return fetch(ctx, r.bucket, key, offset, length)
+}
+
+func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]placed, error) {
+	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) { return r.fetch(ctx, o.Key, offset, length) })
+}
+
+// opened is a piece that is ready to be read: its sections, and their stored bytes unless those are too many.
+type opened struct {
+	sections []placed
+	stored   []byte
+	err      error
+}
+
+func (r *Reader) open(ctx context.Context, p piece) (o opened) {
+	switch {
+	case p.packed != nil:
+		o.sections = []placed{*p.packed}
+		if p.size() <= maxFetched {
+			o.stored, o.err = r.fetch(ctx, p.object.Key, p.packed.offset, p.packed.Length)
+		}
+		return o
+	case p.size() > maxFetched || p.size() == 0:
+		o.sections, o.err = r.indexOf(ctx, p.object)
+	default:
+		if o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size()); o.err == nil {
+			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) { return o.stored[offset:][:length], nil })
+		}
+	}
+	if o.err == nil && (len(o.sections) == 0 || extentOf(o.sections) != p.extent) {
+		o.err = fmt.Errorf("%w: it holds something else than its name says", ErrForeign)
+	}
+	return o
+}
+
+// errEnough is what a user of sections returns when it needs no more.
+var errEnough = errors.New("enough")
+
+// readPieces passes the content of each section of the pieces to use, in order. It fetches the next pieces meanwhile. What use has made
+// of a section counts only if the result is nil.
+func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent, io.Reader) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var fetching sync.WaitGroup
+	defer fetching.Wait()
+	defer cancel()
+	ahead := make([]chan opened, len(pieces))
+	for i, p := range pieces {
+		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
+			if ahead[next] == nil {
+				ahead[next] = make(chan opened, 1)
+				fetching.Go(func() { ahead[next] <- r.open(ctx, pieces[next]) })
+			}
+		}
+		switch err := r.readPiece(ctx, p, <-ahead[i], use); {
+		case err == errEnough:
+			return nil
+		case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, ErrKey) || errors.Is(err, bucket.ErrMissing):
+			return &ObjectError{p.object.Key, err}
+		case err != nil:
+			return fmt.Errorf("read %s: %w", p.object.Key, err)
+		}
+	}
+	return nil
+}
+
+func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(extent, io.Reader) error) error {
+	if o.err != nil {
+		return o.err
+	}
+	var stored io.Reader = bytes.NewReader(o.stored)
+	if first, last := o.sections[0], o.sections[len(o.sections)-1]; o.stored == nil {
+		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, last.offset+last.Length-first.offset)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		stored = body
+	}
+	for _, s := range o.sections {
+		if err := unseal(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reread calls do again while it fails for an object that has gone since it was listed.
+func reread(ctx context.Context, do func() error) error {
+	for tries := 0; ; tries++ {
+		if err := do(); !errors.Is(err, bucket.ErrMissing) || tries == rereads || pause.For(ctx, rereadPause) != nil {
+			return err
+		}
+	}
+}

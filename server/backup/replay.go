@@ -1,0 +1,178 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/mvcc"
+	"flotilla/raft/wire"
+)
+
+// maxBatch and maxBatchBytes bound the commands that are applied at once.
+const maxBatch, maxBatchBytes = 1024, 4 << 20
+
+// State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
+type State struct {
+	// Group is the keyspace's at that time.
+	Group    wire.GroupID
+	Revision int64
+	// Time is when the last command of the state was applied, or when its base was made.
+	Time time.Time
+	// Latest says that the backup has nothing later of this group.
+	Latest bool
+
+	dir     string
+	store   *mvcc.Store
+	machine *mvcc.Machine
+	// index and term are those of the last command that is applied or in batch.
+	index      flotilla.Index
+	term       flotilla.Term
+	batch      []flotilla.Command
+	batchBytes int
+}
+
+// WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
+func (s *State) WriteTo(w io.Writer) (int64, error) {
+	counted := &countingWriter{w: w}
+	err := s.machine.WriteState(counted)
+	return counted.n, err
+}
+
+// Close removes the temporary directory.
+func (s *State) Close() error {
+	if s.store != nil {
+		s.store.Abandon()
+	}
+	return os.RemoveAll(s.dir)
+}
+
+// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns.
+// Errors are ErrNoMoment, *ObjectError, and those of the bucket and of the temporary directory.
+func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return nil, err
+	}
+	err = reread(ctx, func() error {
+		lives, err := r.lives(ctx, name)
+		if err != nil {
+			return err
+		}
+		c, err := choose(lives, m)
+		if err != nil {
+			return errors.Join(r.unreadableSince(c.end.Last), err)
+		}
+		if s, err = r.replay(ctx, c, m); err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
+			return err
+		}
+		if err := r.unreadableSince(c.end.Last); err != nil {
+			return errors.Join(fmt.Errorf("%w; it may have later changes, so name an earlier moment, or move it away", err), s.Close())
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// replay follows a chain as far as m.
+func (r *Reader) replay(ctx context.Context, c chain, m Moment) (*State, error) {
+	s, err := r.loadBase(ctx, c.base)
+	if err != nil {
+		return nil, err
+	}
+	s.Latest = c.beyond == nil
+	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
+		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
+		if m.Time.IsZero() && m.Revision > 0 && s.Revision+int64(len(s.batch)) >= m.Revision { // a command makes one revision at most
+			if err := s.flush(); err != nil {
+				return false, err
+			}
+			stop = s.Revision >= m.Revision
+		}
+		s.Latest = s.Latest && !stop
+		return !stop, nil
+	})
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// loadBase returns the state of a base.
+func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
+	dir, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
+	if err != nil {
+		return nil, err
+	}
+	s := &State{Group: base.Group, Revision: base.Revision, Time: time.UnixMilli(base.Last), dir: dir, index: base.To}
+	var machine flotilla.StateMachine
+	if s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true}); err == nil {
+		machine, err = s.store.Machine(base.Group)
+	}
+	if err == nil {
+		s.machine = machine.(*mvcc.Machine)
+		err = r.readPieces(ctx, []piece{base}, func(_ extent, content io.Reader) error { return s.machine.Restore(base.To, content) })
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// advance applies the commands of the pieces that s lacks, as long as wanted says so. wanted may flush s.
+func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted func(next change) (bool, error)) error {
+	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
+		have := s.index // the commands of one entry share its index, and are in one section
+		if e.From > have {
+			return fmt.Errorf("%w: it lacks the commands after index %d", ErrDamaged, have)
+		}
+		err := readChanges(content, func(c change) error {
+			if c.Index <= have {
+				return nil
+			}
+			if goOn, err := wanted(c); err != nil {
+				return err
+			} else if !goOn {
+				return errEnough
+			}
+			s.batch, s.batchBytes = append(s.batch, c.Command), s.batchBytes+len(c.Data)
+			if s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time); len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
+				return nil
+			}
+			return errors.Join(ctx.Err(), s.flush())
+		})
+		if err == nil {
+			s.index = max(s.index, e.To)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return s.flush()
+}
+
+// flush applies the batch.
+func (s *State) flush() error {
+	_, err := s.machine.Apply(s.batch)
+	s.batch, s.batchBytes = nil, 0
+	_, s.Revision = s.machine.Latest()
+	return err
+}
+
+// sum returns the SHA-256 of the state.
+func (s *State) sum() (sum [32]byte, err error) {
+	h := sha256.New()
+	if err = s.flush(); err == nil {
+		_, err = s.WriteTo(h)
+	}
+	return [32]byte(h.Sum(nil)), err
+}

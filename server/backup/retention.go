@@ -1,0 +1,80 @@
+package backup
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+)
+
+const dayMillis = 24 * 60 * 60 * 1000
+
+// sweep deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
+// is shipped, or the zero time. view returns the present catalog.
+func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
+	var doomed []string
+	visit := func(l *life) error {
+		e := l.pieces[0].extent
+		deleted := isDeleted(view(), e.Group) // a group that this catalog has never heard of is no deleted one
+		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
+			ended := extent{Kind: kindEnded, Group: e.Group, Name: e.Name, First: now.UnixMilli(), Last: now.UnixMilli()}
+			if err := putObject(ctx, t.bucket, ended.key(t.cluster), t.writer(), func(*objectWriter) error { return nil }); err != nil {
+				return err
+			}
+			l.pieces = append(l.pieces, piece{extent: ended})
+		}
+		expired, due := l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+		for _, p := range expired {
+			doomed = append(doomed, p.object.Key)
+		}
+		if at := time.UnixMilli(due); due != 0 && (next.IsZero() || at.Before(next)) {
+			next = at
+		}
+		return nil
+	}
+	for _, folder := range []string{keyspacesFolder(t.cluster, ""), groupsFolder(t.cluster)} {
+		if err := eachLife(ctx, t.bucket, t.cluster, folder, visit); err != nil {
+			return next, err
+		}
+	}
+	return next, t.bucket.Delete(ctx, doomed)
+}
+
+// expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.
+//
+// The moments since now-keep need the last base before then, and all that follows it. A deleted group keeps that much until keep has passed
+// since its end. Of the snapshots of a group that is no keyspace, the newest stays, and the last of each day within keep.
+func (l *life) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
+	soon := func(at int64) {
+		if at > now && (due == 0 || at < due) {
+			due = at
+		}
+	}
+	for _, p := range l.ofKind(kindEnded) {
+		if soon(p.Last + keep); deleted && p.Last+keep <= now {
+			return slices.Concat(slices.DeleteFunc(slices.Clone(l.pieces), func(x piece) bool { return x.Kind == kindEnded }), l.ofKind(kindEnded)), 0
+		}
+	}
+	snapshots := l.ofKind(kindSnapshot)
+	for i := 0; i+1 < len(snapshots); i++ {
+		if p := snapshots[i]; p.Last+keep <= now || p.Last/dayMillis == snapshots[i+1].Last/dayMillis {
+			expired = append(expired, p)
+		} else {
+			soon(p.Last + keep)
+		}
+	}
+	bases, needed := l.ofKind(kindBase), 0
+	for i := 1; i < len(bases); i++ {
+		if soon(bases[i].Last + keep); bases[i].Last+keep <= now {
+			needed = i
+		}
+	}
+	expired = append(expired, bases[:needed]...)
+	for _, p := range l.ofKind(kindChanges) {
+		if len(bases) > 0 && bases[needed].Last+keep <= now && p.To <= bases[needed].To {
+			expired = append(expired, p)
+		}
+	}
+	return expired, due
+}

@@ -1,0 +1,241 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/diskspace"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// sortEvery is how often packs are sorted into folders. A restore reads the index of every pack, and sorting costs a request for
+	// each keyspace that has changed. sweepEvery is how often the retention is applied, which lists the whole bucket. With a short
+	// retention both are a quarter of that.
+	sortEvery  = 30 * time.Minute
+	sweepEvery = 6 * time.Hour
+	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the free space, and maxSpoolSections.
+	maxSpoolBytes    = 4 << 30
+	maxSpoolSections = 1 << 19
+	// putsAtOnce bounds the uploads of one batch.
+	putsAtOnce = 4
+	// tidyPatience bounds one batch, and one sweep.
+	tidyPatience = time.Hour
+)
+
+// chore is work that is repeated at an interval, but only if it has a cause. So a cluster at rest makes no request.
+type chore struct {
+	last time.Time
+	// cause is a number that has changed if there is work, as of the last success. done says that there was one.
+	cause uint64
+	done  bool
+}
+
+func (c *chore) due(every time.Duration, cause uint64) bool {
+	return time.Since(c.last) >= every && (!c.done || cause != c.cause)
+}
+
+// keepTidying sorts packs and applies the retention while this node leads group 0. A new leader does each once, because it does not know
+// what the old one has left.
+func (s *Shipper) keepTidying() {
+	var sorting, sweeping chore
+	var expiry time.Time
+	var settings catalog.Backup
+	for pause.For(s.life, shipEvery) == nil {
+		view := s.host.View()
+		meta, _ := s.host.Replica(wire.MetadataGroup)
+		if b := view.Backup(); meta.Leader != s.host.NodeID() || b.IsZero() || !b.Equal(settings) {
+			// The first turn comes early, or frequent elections would put it off for ever.
+			early := time.Now().Add(-sortEvery * 5 / 6)
+			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortEvery/6 - sweepEvery)}, b
+			s.troubles.note(troubleTidying, nil)
+			continue
+		}
+		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
+		if sorting.due(min(sortEvery, quarter), shipments) {
+			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortPacks)}
+		}
+		if !expiry.IsZero() && time.Now().After(expiry) {
+			sweeping.done = false
+		}
+		if sorting.done && sweeping.due(min(sweepEvery, quarter), shipments) { // a deletion counts as a shipment, of the catalog
+			sweeping = chore{time.Now(), shipments, s.tidy(settings, func(ctx context.Context, t *target) (err error) {
+				expiry, err = sweep(ctx, t, s.host.View, time.Now())
+				return err
+			})}
+		}
+	}
+}
+
+// tidy does one chore, and reports whether it has succeeded.
+func (s *Shipper) tidy(settings catalog.Backup, do func(context.Context, *target) error) bool {
+	t, err := s.open(settings)
+	if err == nil {
+		defer t.close()
+		ctx, cancel := context.WithTimeout(s.life, tidyPatience)
+		defer cancel()
+		err = do(ctx, t)
+	}
+	if s.life.Err() == nil {
+		s.troubles.note(troubleTidying, err)
+	}
+	return err == nil
+}
+
+// sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,
+// so a crash, or a second node that does the same, leaves sections twice at worst.
+func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
+	packs, err := listPacks(ctx, t.bucket, t.cluster)
+	for len(packs) > 0 && err == nil {
+		free, _ := diskspace.Free(s.dir)
+		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
+		packs, err = b.sort(ctx, t, s.dir, packs)
+	}
+	return err
+}
+
+func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []bucket.Object, _ error) {
+	for o, err := range b.List(ctx, packsFolder(c)) {
+		if err != nil {
+			return nil, fmt.Errorf("list the packs: %w", err)
+		}
+		if _, ours := packTime(o.Key); ours {
+			packs = append(packs, o)
+		}
+	}
+	return packs, nil
+}
+
+// batch is some packs in a temporary file, with their sections by group. Their offsets are those in that file.
+type batch struct {
+	limit    int64
+	log      func(string, ...any)
+	spool    *os.File
+	size     int64
+	count    int
+	sections map[flotilla.GroupID][]placed
+	taken    []string
+}
+
+// sort sorts the first of packs, and returns the rest.
+func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.Object) (rest []bucket.Object, err error) {
+	if b.spool, err = os.CreateTemp(dir, "backup-spool-"); err != nil {
+		return nil, err
+	}
+	defer b.spool.Close()
+	if err := os.Remove(b.spool.Name()); err != nil {
+		return nil, err
+	}
+	b.sections = map[flotilla.GroupID][]placed{}
+	for ; len(packs) > 0 && (b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
+		if err := b.take(ctx, t, packs[0]); err != nil {
+			return nil, fmt.Errorf("%s: %w", packs[0].Key, err)
+		}
+	}
+	putting, failing := errgroup.WithContext(ctx)
+	putting.SetLimit(putsAtOnce)
+	for sections := range maps.Values(b.sections) {
+		for _, run := range runsOf(sections) {
+			putting.Go(func() error { return b.put(failing, t, run) })
+		}
+	}
+	if err := putting.Wait(); err != nil {
+		return nil, err
+	}
+	return packs, t.bucket.Delete(ctx, b.taken)
+}
+
+// take copies a pack to the file. One that cannot be read stays in the bucket for the retention, where a restore names it.
+func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
+	if o.Size > 0 {
+		body, err := t.bucket.Get(ctx, o.Key, 0, o.Size)
+		if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
+			return nil
+		} else if err != nil {
+			return err
+		}
+		defer body.Close()
+		if _, err := io.CopyN(io.NewOffsetWriter(b.spool, b.size), body, o.Size); err != nil {
+			return err
+		}
+	}
+	sections, err := readIndex(t.cluster, o.Size, func(offset, length int64) ([]byte, error) {
+		content := make([]byte, length)
+		_, err := b.spool.ReadAt(content, b.size+offset)
+		return content, err
+	})
+	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
+		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
+		if made, _ := packTime(o.Key); time.Since(time.UnixMilli(made)) > t.keep() {
+			b.taken = append(b.taken, o.Key)
+		}
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for _, s := range sections {
+		s.offset += b.size
+		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
+	}
+	b.size, b.count, b.taken = b.size+o.Size, b.count+len(sections), append(b.taken, o.Key)
+	return nil
+}
+
+// runsOf divides the sections of one group into those of single objects: each base alone, and changes as far as they follow each other.
+// It leaves out the changes that earlier ones cover.
+func runsOf(sections []placed) (runs [][]placed) {
+	slices.SortFunc(sections, func(a, b placed) int { return compareExtents(a.Extent, b.Extent) })
+	for _, s := range sections {
+		var last extent
+		if n := len(runs); n > 0 {
+			last = runs[n-1][len(runs[n-1])-1].Extent
+		}
+		switch e := s.Extent; {
+		case e.Kind != kindChanges || last.Kind != kindChanges || e.Name != last.Name || e.From > last.To:
+			runs = append(runs, []placed{s})
+		case e.To > last.To:
+			runs[len(runs)-1] = append(runs[len(runs)-1], s)
+		}
+	}
+	return runs
+}
+
+// compareExtents orders by name and kind, and then by place in the log. Of two that begin alike, the one that was shipped first has the
+// better times, and it is the shorter one.
+func compareExtents(a, b extent) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
+}
+
+// extentOf returns the extent of an object with these sections, of which there is at least one.
+func extentOf(sections []placed) extent {
+	e, last := sections[0].Extent, sections[len(sections)-1].Extent
+	e.To, e.Revision, e.Last = last.To, last.Revision, last.Last
+	return e
+}
+
+func (b *batch) put(ctx context.Context, t *target, run []placed) error {
+	if e := run[0].Extent; e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
+		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
+	}
+	return putObject(ctx, t.bucket, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
+		for _, s := range run {
+			if err := w.addSealed(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -105,6 +105,7 @@ var storeys = map[string]int{
 	"mvcc":           6,
 	"salvage":        6,
 	"client":         6,
+	"internal/activity": 6,
 	"server/survey":  6,
 	"server/metrics": 6,
 

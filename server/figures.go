@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+	"context"
 	"net/url"
 	"slices"
 	"strconv"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -26,28 +29,102 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i := range st.Nodes {
 			st.Nodes[i].Zone = ""
 		}
+		st.Keyspaces = slices.Clone(st.Keyspaces)
+		for i := range st.Keyspaces {
+			k := &st.Keyspaces[i]
+			k.Leases, k.Usage, k.Backup = 0, protocol.KeyspaceUsage{}, nil
+		}
 	}
 	return &st
 }
 
-// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change.
-func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) ([]protocol.KeyspaceStatus, *wire.Error) {
+// httpStatus is the answer to /v1/status: a status, and what a reader needs because the parameters have cut its lists short.
+type httpStatus struct {
+	protocol.Status
+	// Matches counts the keyspaces that ?name has kept.
+	Matches int `json:"keyspaces_matched,omitzero"`
+	// GroupNames has the names of the listed groups that are keyspaces.
+	GroupNames map[wire.GroupID]string `json:"group_names,omitzero"`
+}
+
+func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
+	listed := map[wire.GroupID]bool{}
+	for i := range st.Groups {
+		listed[st.Groups[i].ID] = true
+	}
+	for i := range st.Keyspaces {
+		if k := &st.Keyspaces[i]; listed[k.Group] {
+			if names == nil {
+				names = map[wire.GroupID]string{}
+			}
+			names[k.Group] = k.Name
+		}
+	}
+	return names
+}
+
+// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. matches is 0 without ?name.
+func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []protocol.KeyspaceStatus, matches int, _ *wire.Error) {
 	if part := query.Get("name"); part != "" {
 		list = slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return !strings.Contains(k.Name, part) })
-	}
-	if !query.Has("keyspaces") {
-		return list, nil
+		matches = len(list)
 	}
 	limit, err := strconv.ParseUint(query.Get("keyspaces"), 10, 31)
+	if !query.Has("keyspaces") {
+		limit = uint64(len(list))
+	} else if err != nil {
+		return nil, 0, badRequest("keyspaces is the number of keyspaces to list")
+	}
+	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 31)
 	if err != nil {
-		return nil, badRequest("keyspaces is the number of keyspaces to list")
+		return nil, 0, badRequest("offset is the number of keyspaces to pass over")
 	}
-	list = survey.TroubledFirst(list, len(list))
-	// An exact match comes first, or team-1 could not be found among team-10 to team-199.
-	if i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == query.Get("name") }); i > 0 {
-		list = slices.Concat(list[i:i+1], list[:i], list[i+1:])
+	switch order := query.Get("sort"); {
+	case order != "":
+		if list, err = survey.Sorted(list, order); err != nil {
+			return nil, 0, badRequest(err.Error())
+		}
+	case query.Has("keyspaces"):
+		list = survey.TroubledFirst(list, len(list))
+		// An exact match comes first, or team-1 could not be found among team-10 to team-199.
+		if i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == query.Get("name") }); i > 0 {
+			list = slices.Concat(list[i:i+1], list[:i], list[i+1:])
+		}
 	}
-	return list[:min(len(list), int(limit))], nil
+	list = list[min(len(list), int(offset)):]
+	return list[:min(len(list), int(limit))], matches, nil
+}
+
+// narrowed returns st with only the keyspace of this name and its group, or with none. The keyspace has its history.
+func (s *Server) narrowed(ctx context.Context, st protocol.Status, name string) protocol.Status {
+	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
+	all, groups := st.Keyspaces, st.Groups
+	if st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}; i < 0 {
+		return st
+	}
+	k := all[i]
+	if s.cfg.KeyspaceHistory != nil {
+		ctx, cancel := context.WithTimeout(ctx, reportPatience)
+		defer cancel()
+		k.History = new(s.cfg.KeyspaceHistory(ctx, name))
+	}
+	if j := slices.IndexFunc(groups, func(g protocol.GroupStatus) bool { return g.ID == k.Group }); j >= 0 {
+		st.Groups = append(st.Groups, groups[j])
+	}
+	st.Keyspaces = []protocol.KeyspaceStatus{k}
+	return st
+}
+
+// showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when something is wrong.
+func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
+	st := s.narrowed(ctx, *s.survey(), name)
+	if len(st.Keyspaces) == 0 {
+		return keyspaceReply(protocol.Reply{}, flotilla.ErrNoKeyspace, queryError)
+	}
+	k := &st.Keyspaces[0]
+	g, _ := host.View().FindGroup(k.Group)
+	k.Open, k.Authorities, st.Traffic = g.Access.Open, int64(len(g.Access.Authorities)), nil
+	return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
 }
 
 // keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none of them.
@@ -58,7 +135,10 @@ type keyspaceCollector struct {
 
 // Describe implements prometheus.Collector.
 func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
-	example := func() []protocol.KeyspaceStatus { return []protocol.KeyspaceStatus{{Measured: true}} } // has every metric
+	example := func() []protocol.KeyspaceStatus { // has every metric
+		usage := protocol.KeyspaceUsage{Refused: protocol.Refusals{Space: 1}}
+		return []protocol.KeyspaceStatus{{Measured: true, Usage: usage, Backup: &protocol.KeyspaceBackup{}}}
+	}
 	prometheus.DescribeByCollect(keyspaceCollector{figures: example}, ch)
 }
 
@@ -93,12 +173,42 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
 		gauge("keyspace_watches", "Watches open at this node on one of the busiest keyspaces.", float64(k.Watches), k.Name)
+		gauge("keyspace_connections", "Connections at this node to one of the busiest keyspaces.", float64(k.Usage.Connections), k.Name)
+		collectUsage(ch, &k)
 		if k.Measured {
+			gauge("keyspace_leases", "Leases of one of the busiest keyspaces.", float64(k.Leases), k.Name)
 			gauge("keyspace_size_bytes", "Size of one of the busiest keyspaces.", float64(k.SizeBytes), k.Name)
 			gauge("keyspace_quota_bytes", "Quota of one of the busiest keyspaces.", float64(k.QuotaBytes), k.Name)
 			gauge("keyspace_keys", "Keys in one of the busiest keyspaces.", float64(k.Keys), k.Name)
 			gauge("keyspace_revision", "Revision of one of the busiest keyspaces.", float64(k.Revision), k.Name)
 			gauge("keyspace_writes_per_second", "New revisions of one of the busiest keyspaces, over ten seconds.", k.WritesPerSecond, k.Name)
+		}
+	}
+	// A keyspace whose backup is behind need not be busy, so these are chosen apart.
+	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return k.Backup == nil })
+	slices.SortStableFunc(backedUp, func(a, b protocol.KeyspaceStatus) int { return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds) })
+	for _, k := range backedUp[:min(len(backedUp), labelledKeyspaces)] {
+		gauge("keyspace_backup_behind_seconds", "Age of the oldest change that the backup lacks, of a keyspace that this node leads.", k.Backup.BehindSeconds, k.Name)
+	}
+}
+
+// collectUsage sends what this node's clients have asked of one keyspace. A limit has a series from its first refusal on.
+func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
+	counter := func(name, help, label, value string, n int64) {
+		d := prometheus.NewDesc("flotilla_keyspace_"+name, help, []string{"keyspace", label}, nil)
+		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), k.Name, value)
+	}
+	total := k.Usage.Total
+	times := prometheus.NewDesc("flotilla_keyspace_request_seconds", "Reads and writes of one of the busiest keyspaces at this node, and their time.",
+		[]string{"keyspace", "kind"}, nil)
+	ch <- prometheus.MustNewConstSummary(times, uint64(total.Reads), float64(total.ReadUS)/1e6, nil, k.Name, "read")
+	ch <- prometheus.MustNewConstSummary(times, uint64(total.Writes), float64(total.WriteUS)/1e6, nil, k.Name, "write")
+	const bytes = "Bytes of messages between this node and the clients of one of the busiest keyspaces."
+	counter("bytes_total", bytes, "direction", "received", total.ReceivedBytes)
+	counter("bytes_total", bytes, "direction", "sent", total.SentBytes)
+	for limit, count := range k.Usage.Refused.ByLimit() {
+		if *count > 0 {
+			counter("refusals_total", "What a limit of this node has refused to one of the busiest keyspaces.", "limit", limit, *count)
 		}
 	}
 }

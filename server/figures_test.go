@@ -41,6 +41,11 @@ func withKeyspaces(t *testing.T, n int64) *Server {
 	}
 	if n > 0 {
 		l.keyspaces[0].SizeBytes, l.keyspaces[0].Alarm, l.keyspaces[1].SizeBytes = 2<<30, protocol.AlarmNoSpace, 1800<<20
+		l.keyspaces[1].Backup = &protocol.KeyspaceBackup{BehindSeconds: 90, Error: "the bucket is <full>"}
+	}
+	if n > 5 {
+		reads := protocol.Load{Reads: 1e5}
+		l.keyspaces[5].Usage = protocol.KeyspaceUsage{Recent: reads, Total: reads, Refused: protocol.Refusals{Streams: 37}}
 	}
 	registry := prometheus.NewPedanticRegistry()
 	s := Over(l, Config{Metrics: registry, Registerer: registry, Keyspaces: func() []protocol.KeyspaceStatus { return l.keyspaces }})
@@ -66,7 +71,18 @@ func TestKeyspaceFiguresOverHTTP(t *testing.T) {
 		{many, "/v1/status", `"name"`, 300},
 		{many, "/v1/status?name=m-29", `"name"`, 11},
 		{many, "/v1/status?keyspaces=3", `"name"`, 3},
-		{many, "/v1/status?keyspaces=3", `"team-299"`, 1},
+		{many, "/v1/status?keyspaces=4", `"team-299"`, 1},
+		{many, "/metrics", `flotilla_keyspace_request_seconds_count{keyspace="team-5",kind="read"} 100000`, 1},
+		{many, "/metrics", `flotilla_keyspace_refusals_total{keyspace="team-5",limit="streams"} 37`, 1},
+		{many, "/metrics", `flotilla_keyspace_backup_behind_seconds{keyspace="team-1"} 90`, 1},
+		{many, "/v1/status?keyspaces=1&sort=reads", `"team-5"`, 1},
+		{many, "/v1/status?keyspaces=1&sort=-keys&offset=7", `"team-7"`, 1},
+		{many, "/v1/status?keyspaces=1&name=m-29", `"keyspaces_matched":11`, 1},
+		{many, "/v1/status?offset=301", `"name"`, 0},
+		{many, "/v1/status?sort=colour", "bad_request", 1},
+		{many, "/v1/status?keyspace=team-2", `"name"`, 1},
+		{many, "/v1/status?keyspace=team-2", `"groups":[{"id":3,`, 1},
+		{many, "/v1/status?keyspace=team", `"groups":[]`, 1},
 		{many, "/v1/status?keyspaces=1", `"team-0"`, 1},
 		{many, "/v1/status?keyspaces=1&name=team-2", `"team-2"`, 1},
 		{many, "/v1/status?keyspaces=0", `"count":300`, 1},
@@ -87,6 +103,8 @@ func TestOlderClientsGetNoKeyspaces(t *testing.T) {
 			asked := task{conn: &clientConn{server: s, version: version}, kind: kind}
 			if reply, err := asked.execute(t.Context()); err != nil || reply.Status.KeyspaceTotals.Count != want {
 				t.Errorf("version %d, kind %d: %+v, %v", version, kind, reply.Status, err)
+			} else if want > 0 && reply.Status.Keyspaces[1].Backup != nil {
+				t.Errorf("version %d, kind %d: it cannot decode a backup", version, kind)
 			}
 		}
 	}
@@ -103,6 +121,15 @@ func TestKeyspacesInBrowser(t *testing.T) {
 	b.sees("totals", "10,000 in all")
 	b.sees("keyspaces", "NOSPACE")
 	b.look("keyspaces", "Healthy")
+	b.eval(`$("columns").querySelector("[value=keys]").click()`)
+	b.sees("keyspaces", "team-9980")
+	b.eval(`$("next").click()`)
+	b.sees("unlisted", "21 to 40 of 10,000")
+	b.sees("keyspaces", "team-9960")
+	b.eval(`location.hash = "keyspace=team-1"`)
+	b.sees("tenant-backup", "the bucket is <full>")
+	b.eval(`history.back()`)
+	b.sees("unlisted", "21 to 40 of 10,000")
 	b.eval(`$("find").focus()`)
 	b.call("Input.insertText", params{"text": "Team-4711"})
 	b.sees("keyspaces", "team-4711")

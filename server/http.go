@@ -19,6 +19,9 @@ import (
 // kvPrefix is where keys begin in a path.
 const kvPrefix = "/v1/kv/"
 
+// browsePrefix is where the paths of Config.Browse begin.
+const browsePrefix = "/v1/keyspaces/"
+
 // Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit
 // headers, times and connections.
 func (s *Server) Handler() http.Handler { return s.handler }
@@ -40,6 +43,10 @@ func (s *Server) routes() http.Handler {
 		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	}
+	if s.cfg.Browse != nil {
+		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
+		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 	}
 	mux.HandleFunc("GET "+listPath, s.refusing(s.httpList))
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default

@@ -22,6 +22,8 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 	switch k.Op {
 	case protocol.KeyspaceList:
 		return s.listKeyspaces(ctx, n.host, t.conn.version)
+	case protocol.KeyspaceShow:
+		return s.showKeyspace(ctx, n.host, k.Name)
 	case protocol.KeyspaceAccess:
 		return t.readAccess(ctx, admin)
 	case protocol.KeyspaceImport, protocol.KeyspaceExport:
@@ -75,7 +77,7 @@ func (s *Server) listKeyspaces(ctx context.Context, host *flotilla.Host, v proto
 		list.Keyspaces = append(list.Keyspaces, row)
 	}
 	list.KeyspaceTotals.Count = int64(len(named))
-	return protocol.Reply{Kind: protocol.ReplyStatus, Status: list}, nil
+	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 
 // keyspaceReply completes the last reply to an operation that ended with err. typed gives an untyped error its code.

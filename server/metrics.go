@@ -17,6 +17,8 @@ type metrics struct {
 	ok       prometheus.Counter
 	// reads and writes time the requests that reached a group, whatever their outcome.
 	reads, writes prometheus.Observer
+	// refusals counts by the names of protocol.Refusals.
+	refusals *prometheus.CounterVec
 	// written has the successful writes, for the status.
 	written *latency.Recent
 }
@@ -39,8 +41,14 @@ func newMetrics(r prometheus.Registerer) metrics {
 		Buckets: prometheus.ExponentialBuckets(latency.Bound(0).Seconds(), 2, latency.Buckets),
 	}, []string{"kind"})
 	m.reads, m.writes, m.written = times.WithLabelValues("read"), times.WithLabelValues("write"), new(latency.Recent)
+	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "flotilla_client_refusals_total", Help: "Requests, watches and connections at the etcd port that a limit has refused.",
+	}, []string{"limit"})
+	for limit := range new(protocol.Refusals).ByLimit() {
+		m.refusals.WithLabelValues(limit)
+	}
 	if r != nil {
-		r.MustRegister(m.conns, m.requests, times)
+		r.MustRegister(m.conns, m.requests, m.refusals, times)
 	}
 	return m
 }
@@ -56,6 +64,12 @@ func (s *Server) Wrote(began time.Time, err error) {
 		s.metrics.written.Observe(began.Add(took), took)
 	}
 }
+
+// Read counts a read that another front of this node has answered, in the request times.
+func (s *Server) Read(took time.Duration) { s.metrics.reads.Observe(took.Seconds()) }
+
+// Refused counts something that another front of this node has refused. limit is a name of protocol.Refusals.ByLimit.
+func (s *Server) Refused(limit string) { s.metrics.refusals.WithLabelValues(limit).Inc() }
 
 // request counts one request; e is nil if it was answered.
 func (m *metrics) request(e *wire.Error) {

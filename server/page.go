@@ -13,9 +13,13 @@ var (
 	pageStyle string
 	//go:embed page.js
 	pageScript string
+	//go:embed pagekeyspace.js
+	pageKeyspace string
+	//go:embed pagekeys.js
+	pageKeys string
 
 	// pageHTML is one document, so that only one path is open without a token.
-	pageHTML = []byte(strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript).Replace(pageFrame))
+	pageHTML = []byte(strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript+pageKeyspace+pageKeys).Replace(pageFrame))
 )
 
 // page serves the live status page. The page is static: its script fetches /v1/status, with the token if there is one. The

@@ -13,7 +13,7 @@ const tones = {
 const toneOf = state => tones[state] ?? "warn";
 const $ = id => document.getElementById(id);
 const count = n => n.toLocaleString("en");
-let heard = null, typing = 0, token = sessionStorage.getItem("flotilla-token") ?? "";
+let heard = null, typing = 0, allGroups = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
 
 function el(tag, className, ...children) {
   const e = Object.assign(document.createElement(tag), { className });
@@ -49,6 +49,16 @@ const badge = (state, tone = toneOf(state)) => el("span", "badge " + tone, state
 const fact = (name, value, tone = "") => el("div", "", el("dt", "", name), el("dd", tone, value));
 const prose = text => text.split("`").map((part, i) => i % 2 ? el("code", "", part) : part);
 
+// The address after # says what is shown, such as #keyspace=team-a&view=keys. Its values have one character for each byte,
+// because a key need not be UTF-8.
+const encodeQuery = values => Object.entries(values).filter(([, value]) => value)
+  .map(([name, value]) => name + "=" + value.replace(/[^\w.\/-]/g, c => "%" + (c.charCodeAt(0) & 255).toString(16).padStart(2, "0"))).join("&");
+const addressOf = place => "#" + encodeQuery(place);
+const route = () => Object.fromEntries(location.hash.slice(1).split("&")
+  .map(pair => pair.split("=").map(part => part.replace(/%([\da-f]{2})/gi, (_, byte) => String.fromCharCode(parseInt(byte, 16))))));
+const link = (content, place, className = "") => Object.assign(el("a", className, content), { href: addressOf(place) });
+const authorization = () => token ? { Authorization: "Bearer " + token } : {};
+
 function announce(tone, verdict, meaning) {
   $("banner").className = "card " + tone;
   fill("verdict", verdict);
@@ -63,7 +73,7 @@ function finding(f) {
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.
 function chart(id, title, now, legend, format, series) {
   const peak = Math.max(0, ...Object.values(series).flat().filter(Number.isFinite));
-  const unit = 10 ** Math.floor(Math.log10(peak || 1)), top = unit * Math.ceil((peak || 1) / unit);
+  const unit = format === size ? 2 ** Math.floor(Math.log2(peak || 1)) : 10 ** Math.floor(Math.log10(peak || 1)), top = unit * Math.ceil((peak || 1) / unit);
   const width = Math.max(series.main.length - 1, 1);
   const plot = svg("svg", { viewBox: `0 0 ${width} 100`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}, at most ${format(peak)}` });
   plot.append(svg("path", { class: "grid", d: `M0 0H${width}M0 50H${width}M0 100H${width}` }));
@@ -72,7 +82,7 @@ function chart(id, title, now, legend, format, series) {
     if (d) plot.append(svg("path", { class: name, d: name === "area" ? d + "V100H0z" : d }));
   }
   const ends = (left, right) => el("div", "spread soft", el("span", "", left), el("span", "", right));
-  fill(id, el("figcaption", "", title, el("b", "", now)), ends(peak ? format(top) : "no writes", legend), plot, ends("2 min ago", "now"));
+  fill(id, el("figcaption", "", title, el("b", "", now)), ends(peak ? format(top) : "none", legend), plot, ends("2 min ago", "now"));
 }
 
 function charts(traffic, partial) {
@@ -98,19 +108,21 @@ function node(n, s) {
     el("div", "spread", el("h3", "", name), badge(n.state, lost ? "bad" : undefined)), el("p", "soft", n.address), facts);
 }
 
+const roleOf = (r, g) => r.node === String(g.leader) ? "leads" : g.learners.map(String).includes(r.node) ? "learner" : "";
+
 function replica(r, g) {
-  const role = r.node === String(g.leader) ? "leads" : g.learners.map(String).includes(r.node) ? "learner" : "";
+  const role = roleOf(r, g);
   const remark = { ok: "", lagging: `${count(r.lag)} behind` }[r.state] ?? r.state.replaceAll("_", " ");
   const chip = el("span", `chip ${role} ${toneOf(r.state)}`, remark ? `${r.node} · ${remark}` : r.node);
   chip.title = r.reason ?? role;
   return chip;
 }
 
-function group(g) {
+function group(g, keyspace) {
   const replicas = g.replicas ?? [...g.voters, ...g.learners].map(id => ({ node: String(id), state: "ok", applied: g.commit, lag: 0 }));
   const note = text => text ? el("span", "soft", " " + text) : "";
   return el("tr", "",
-    el("td", "", g.id, note(g.id === 0 ? "catalog" : g.kind)),
+    el("td", "", g.id, ...keyspace ? [" ", link(keyspace, { keyspace })] : [note(g.id === 0 ? "catalog" : g.kind)]),
     el("td", "", badge(g.state ?? "unknown"), note(g.short && `${g.voters_due - g.short} of ${g.voters_due} voters`)),
     el("td", "", ...replicas.map(r => replica(r, g)), note(g.moving && "moving to " + g.wanted_voters.join(", "))),
     el("td", "number soft", replicas.map(r => r.applied ? count(r.lag) : "–").join(" · ")),
@@ -118,27 +130,18 @@ function group(g) {
     el("td", "number", g.term ? count(Math.max(...replicas.map(r => r.applied + r.lag))) : "–"));
 }
 
-function keyspace(k) {
-  const figure = n => el("td", "number", k.measured ? count(n) : "–"), used = k.size_bytes / k.quota_bytes || 0;
-  const gauge = el("span", "gauge " + (k.alarm ? "bad" : used >= 0.8 ? "warn" : ""));
-  gauge.style.setProperty("--used", `${Math.round(100 * used)}%`);
-  return el("tr", "",
-    el("td", "", k.name, " ", el("span", "soft", `group ${k.group}`)),
-    el("td", "", k.alarm && k.state === "ok" ? "" : badge(k.state), " ", k.alarm && badge(k.alarm, "bad")),
-    el("td", "", ...k.measured ? [gauge, size(k.size_bytes), el("span", "soft", ` of ${size(k.quota_bytes)}`)] : ["–"]),
-    figure(k.keys), figure(k.revision), figure(k.writes_per_second), el("td", "number", count(k.watches)));
-}
-
-const sought = () => $("find").value.trim().toLowerCase();
-
-function keyspaces({ keyspaces: list = [], keyspace_totals: all }) {
-  $("tenants").hidden = !all;
-  if (!all) return;
-  fill("totals", `${count(all.count)} in all · ${size(all.size_bytes)} · ${count(all.writes_per_second)} writes/s · ${count(all.watches)} watches`);
-  fill("keyspaces", ...list.map(keyspace));
-  let note = all.count > list.length ? `Those in trouble come first, then the busiest. Find the other ${count(all.count - list.length)} by name.` : "";
-  if (sought()) note = { 0: "No name contains that.", [keyspacesShown]: `The first ${keyspacesShown} matches.` }[list.length] ?? "";
-  fill("unlisted", note);
+// groups lists those that need attention, and the others only if the reader has asked for them.
+function groups({ groups: all, group_names: names = {}, summary: n }) {
+  const troubled = all.filter(g => g.state !== "ok" || g.moving), shown = allGroups ? all : troubled, total = n?.groups ?? all.length;
+  fill("groups", ...shown.map(g => group(g, names[g.id])));
+  $("group-table").hidden = $("group-legend").hidden = shown.length === 0;
+  let note = total > shown.length ? `And ${count(total - shown.length)} more, none of them worse.` : "";
+  if (!allGroups && troubled.length < all.length) {
+    note = troubled.length ? `The other ${count(total - troubled.length)} are healthy.` : `All ${count(total)} are healthy.`;
+  }
+  fill("more", note);
+  fill("unfold", allGroups ? "Hide the healthy ones" : total > all.length ? `Show ${all.length}` : "Show all");
+  $("unfold").hidden = troubled.length === all.length;
 }
 
 function transfer(x) {
@@ -161,16 +164,12 @@ function summary(n) {
     fact("Nodes up", `${n.nodes_up} / ${n.nodes}`, n.nodes_up < n.nodes ? "warn" : ""),
     fact("Groups led", `${count(n.groups_led)} / ${count(n.groups)}`, n.groups_led < n.groups ? "bad" : ""),
     fact("Short of replicas", count(n.groups_short), n.groups_short ? "warn" : ""));
-  fill("more", n.groups > groupsShown ? `And ${count(n.groups - groupsShown)} more, none of them worse.` : "");
 }
 
 // show displays a survey, or the plain status of a host that makes none.
 function show(s) {
   const members = s.nodes.filter(n => n.state !== "removed"), removed = s.nodes.filter(n => n.state === "removed");
   const transfers = s.all_transfers ?? s.transfers.map(x => ({ ...x, node: s.node }));
-  fill("cluster", s.cluster);
-  fill("pulse", `live from node ${s.node}`);
-  fill("identity", `Cluster ${s.cluster_id} · epoch ${s.epoch}`);
   announce(...verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."]);
   if (s.summary) summary(s.summary);
   fill("findings", ...(s.findings ?? []).map(finding));
@@ -178,22 +177,29 @@ function show(s) {
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
   fill("transfers", ...transfers.map(transfer));
-  fill("groups", ...s.groups.map(group));
+  groups(s);
+  keyspaces(s);
   $("moving").hidden = transfers.length === 0;
   $("details").hidden = false;
 }
 
+// question returns the parameters of /v1/status for what the reader looks at.
+const question = () => String(new URLSearchParams(opened ? { keyspace: opened } : { traffic: "", groups: groupsShown, keyspaces: keyspacesShown, name: sought(), ...listing }));
+
 async function poll() {
   let live = false;
   try {
-    const headers = token ? { Authorization: "Bearer " + token } : {};
-    const name = sought(), query = new URLSearchParams({ groups: groupsShown, keyspaces: keyspacesShown, name });
-    const r = await fetch(`/v1/status?traffic&${query}`, { headers, signal: AbortSignal.timeout(patienceMS) });
+    const asked = question();
+    const r = await fetch("/v1/status?" + asked, { headers: authorization(), signal: AbortSignal.timeout(patienceMS) });
     const body = parse(await r.text());
+    if (asked !== question()) return; // the reader has moved on, and another poll is under way
     $("ask").hidden = !r.headers.has("WWW-Authenticate");
     if (r.ok) {
-      show(body);
-      if (name === sought()) keyspaces(body);
+      fill("cluster", body.cluster);
+      fill("pulse", `live from node ${body.node}`);
+      fill("identity", `Cluster ${body.cluster_id} · epoch ${body.epoch}`);
+      if (opened) tenant(body, opened);
+      else show(body);
       [live, heard] = [true, new Date()];
     } else if ($("ask").hidden) {
       announce("", "Refused", body.message);
@@ -204,6 +210,7 @@ async function poll() {
     announce("", "No answer", "This node does not answer. The cluster may be well: try another node.");
   }
   if (!live && heard) fill("pulse", "as of " + heard.toLocaleTimeString());
+  $("banner").hidden = live && opened !== "";
   document.body.classList.toggle("old", !live);
 }
 
@@ -211,17 +218,34 @@ $("ask").addEventListener("submit", event => {
   event.preventDefault();
   token = $("token").value.trim();
   sessionStorage.setItem("flotilla-token", token);
+  navigate();
+});
+
+$("unfold").addEventListener("click", () => {
+  allGroups = !allGroups;
   poll();
 });
 
-$("find").addEventListener("input", () => {
-  clearTimeout(typing);
-  typing = setTimeout(poll, typingMS);
-});
-
-(async () => {
-  for (;;) {
-    if (!document.hidden) await poll();
-    await new Promise(resume => setTimeout(resume, pollMS));
+// navigate shows what the address names.
+function navigate() {
+  const { keyspace = "", view } = route(), keys = view === "keys";
+  if (keyspace !== opened) {
+    $("details").hidden = $("tenant").hidden = $("login").hidden = true;
+    fill("found");
+    fill("user");
+    scrollTo(0, 0);
   }
-})();
+  opened = keyspace;
+  fill("tabs", link("Overview", { keyspace }, keys ? "" : "current"), link("Keys", { keyspace, view: "keys" }, keys ? "current" : ""));
+  [$("overview").hidden, $("keys").hidden] = [keys, !keys];
+  if (keyspace && keys) browse();
+  return poll();
+}
+
+addEventListener("hashchange", navigate);
+addEventListener("DOMContentLoaded", async () => {
+  for (await navigate(); ; ) {
+    await new Promise(resume => setTimeout(resume, pollMS));
+    if (!document.hidden) await poll();
+  }
+});

@@ -73,6 +73,8 @@ func TestPageInBrowser(t *testing.T) {
 	b.sees("verdict", "Token needed")
 	b.eval(`$("token").value = "secret"; $("ask").requestSubmit()`)
 	b.sees("nodes", "Node "+huge.String())
+	b.await(`document.querySelector(".leads") === null`)
+	b.eval(`$("unfold").click()`)
 	b.await(fmt.Sprintf(`document.querySelector(".leads").innerText === "%d"`, huge))
 	b.look("large-id", "Healthy")
 
@@ -101,14 +103,20 @@ func (f *fleet) write() (stop func()) {
 // look checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.
 func (b *browser) look(name, verdict string) {
 	b.t.Helper()
+	b.lookAt(name, "verdict", verdict)
+}
+
+// lookAt is look for a view whose title is in the element of an id.
+func (b *browser) lookAt(name, id, title string) {
+	b.t.Helper()
 	for _, screen := range []struct {
 		name, scheme string
 		width, scale int
 	}{{"desktop", "light", 1200, 1}, {"dark", "dark", 1200, 1}, {"phone", "light", 375, 2}} {
 		b.call("Emulation.setDeviceMetricsOverride", params{"width": screen.width, "height": 700, "deviceScaleFactor": screen.scale, "mobile": screen.name == "phone"})
 		b.call("Emulation.setEmulatedMedia", params{"features": []params{{"name": "prefers-color-scheme", "value": screen.scheme}}})
-		b.sees("verdict", verdict)
-		b.await(fmt.Sprintf(`document.documentElement.scrollWidth <= %d && $("verdict").getBoundingClientRect().bottom < 200`, screen.width))
+		b.sees(id, title)
+		b.await(fmt.Sprintf(`document.documentElement.scrollWidth <= %d && $(%q).getBoundingClientRect().bottom < 200`, screen.width, id))
 		b.await(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/)[0] < 128 === %t`, screen.scheme == "dark"))
 		if *pictures != "" {
 			png := b.call("Page.captureScreenshot", params{"captureBeyondViewport": true}).Data

@@ -53,6 +53,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindKeyspace:
 		reads = slices.Contains([]protocol.KeyspaceOp{
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
+			protocol.KeyspaceShow,
 		}, q.Keyspace.Op)
 	case protocol.KindAdmin:
 		reads = q.Admin.Op == protocol.OpSettings
@@ -69,6 +70,9 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 func permitHTTP(r *http.Request) *wire.Error {
 	rights, path := rightsOf(r.TLS), r.URL.EscapedPath()
 	if rights.All() {
+		return nil
+	}
+	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster { // its only POST is a login
 		return nil
 	}
 	reaches := false

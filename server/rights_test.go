@@ -87,7 +87,7 @@ func TestHTTPRights(t *testing.T) {
 	levels := [][]string{ // each role may use the levels up to its own
 		{"GET /", "GET /livez", "GET /readyz"},
 		{"GET /metrics", "GET /version", "GET /readyz?verbose"},
-		{"GET /v1/status", "GET /v1/keys", "GET /v1/kv/k", "HEAD /v1/kv/k"},
+		{"GET /v1/status", "GET /v1/keys", "GET /v1/kv/k", "HEAD /v1/kv/k", "GET /v1/keyspaces/a/keys", "POST /v1/keyspaces/a/login"},
 		{"PUT /v1/kv/k", "DELETE /v1/kv/k", "GET /debug/pprof/cmdline", "GET /new", "POST /metrics", "GET /metrics/../v1/status"},
 	}
 	for _, cfg := range []Config{{Debug: true}, {ClientCerts: true}, {Token: []byte("secret")}} {

@@ -38,6 +38,12 @@ type Config struct {
 	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and metrics. It must not block.
 	// Node.Figures of package server/keyspaces fits. If it is nil, this node reports none.
 	Keyspaces func() []protocol.KeyspaceStatus
+	// KeyspaceHistory returns the recent past of one keyspace. It may block until ctx ends, and may be nil. Node.Recent of package
+	// server/keyspaces fits.
+	KeyspaceHistory func(ctx context.Context, name string) protocol.KeyspaceHistory
+	// Browse serves /v1/keyspaces/{keyspace}/{what}, the page's browser of keys. It must check the caller's rights in the keyspace
+	// itself. Server.Browse of package server/etcd fits. If it is nil, the page shows no keys.
+	Browse http.HandlerFunc
 	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
 	// package server/keyspaces fits.
 	Findings func() []protocol.Finding

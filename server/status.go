@@ -148,6 +148,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
 // ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
 // ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most troubled or busy ones.
+// ?sort and ?offset page through them. ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, view := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
@@ -157,15 +158,19 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if query.Has("local") {
 		view = s.plainStatus
 	}
-	st := *view()
+	st := httpStatus{Status: *view()}
+	if query.Has("keyspace") {
+		st.Status = s.narrowed(r.Context(), st.Status, query.Get("keyspace"))
+	}
 	if !query.Has("traffic") {
 		st.Traffic = nil
 	}
 	if query.Has("groups") {
 		st.Groups = survey.WorstFirst(st.Groups, int(limit))
+		st.GroupNames = groupNamesIn(&st.Status)
 	}
 	var refusal *wire.Error
-	if st.Keyspaces, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
+	if st.Keyspaces, st.Matches, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
 		return refusal
 	}
 	writeJSON(w, http.StatusOK, st)

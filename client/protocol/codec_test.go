@@ -41,7 +41,14 @@ func replies() []Reply {
 	}
 	survey := &Status{
 		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2}}, Summary: Summary{5, 4, 3, 2, 1},
-		Keyspaces: []KeyspaceStatus{{"a", 1, GroupOK, 2, true, 3, 4, 5, 6, 0.7, AlarmNoSpace, false, 0}}, KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
+		Keyspaces: []KeyspaceStatus{{
+			Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, SizeBytes: 3, QuotaBytes: 4, Keys: 5, Revision: 6,
+			WritesPerSecond: 0.7, Alarm: AlarmNoSpace, Leases: 8,
+			Usage:   KeyspaceUsage{Connections: 9, Recent: Load{1, 2, 3, 4, 5, 6, 7, 8, 9}, Refused: Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9}},
+			Backup:  &KeyspaceBackup{5, 1.5, time.UnixMilli(1 << 40), "the bucket is full"},
+			History: &KeyspaceHistory{[]Load{{}, {Reads: 1}}, []KeyspaceEvent{{1 << 40, "created", "made"}}},
+		}, {Name: "b", Backup: &KeyspaceBackup{}}},
+		KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
 		Traffic: []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
 		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
 		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},

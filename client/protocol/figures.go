@@ -27,6 +27,14 @@ type KeyspaceStatus struct {
 	Revision   int64 `json:"revision"`
 	// WritesPerSecond is the mean number of new revisions over the last ten seconds, to one decimal.
 	WritesPerSecond float64 `json:"writes_per_second"`
+	// Leases and the three fields after it need VersionAccess.
+	Leases int64 `json:"leases"`
+	// Usage does not depend on Measured, because a node without a replica serves clients too.
+	Usage KeyspaceUsage `json:"usage,omitzero"`
+	// Backup comes from the node that leads the keyspace. It is nil if no backup is configured.
+	Backup *KeyspaceBackup `json:"backup,omitzero"`
+	// History is nil unless this one keyspace was asked for.
+	History *KeyspaceHistory `json:"history,omitzero"`
 	// Alarm is AlarmNoSpace or "".
 	Alarm string `json:"alarm"`
 	// Open says that callers without a certificate are let in while Auth is off. Authorities counts those that the keyspace trusts.
@@ -48,36 +56,44 @@ type KeyspaceTotals struct {
 }
 
 // appendFigures appends the totals and up to limit keyspaces of s. No struct has this layout: a field in the middle of the totals
-// comes and goes, and decides on the length of every row.
-func appendFigures(dst []byte, s *Status, limit int) []byte {
+// comes and goes, and decides on the length of every row. The records of usage follow, as far as dst stays within end bytes.
+func appendFigures(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
 	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // a further field says that the rows have two more columns
 		fields, columns = 7, 13
 	}
-	dst = appendCounts(wire.AppendArray(dst, fields), t.Count, t.SizeBytes, tenths(t.WritesPerSecond), t.Watches, t.Alarms)
-	if fields == 7 {
-		dst = wire.AppendBool(dst, true)
+	usage := usageRecords(s.Keyspaces[:min(len(s.Keyspaces), limit)])
+	if len(usage) > 0 {
+		fields = 8
 	}
-	return appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
+	dst = appendCounts(wire.AppendArray(dst, fields), t.Count, t.SizeBytes, tenths(t.WritesPerSecond), t.Watches, t.Alarms)
+	if fields >= 7 {
+		dst = wire.AppendBool(dst, columns > 11)
+	}
+	dst = appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
 		dst = appendState(wire.AppendUint(wire.AppendString(dst, cut(k.Name)), uint64(k.Group)), groupStates, k.State)
 		dst = wire.AppendBool(appendCounts(dst, k.Watches), k.Measured)
 		dst = wire.AppendString(appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)), cut(k.Alarm))
-		if fields == 7 {
+		if columns > 11 {
 			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
 		}
 		return dst
 	})
+	if fields == 8 {
+		dst = appendUsage(dst, usage, end)
+	}
+	return dst
 }
 
 func readFigures(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
-	fields, columns := r.ArrayLen(7), 11
+	fields, columns := r.ArrayLen(8), 11
 	if s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()}); s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
-	if fields == 7 && r.Bool() {
+	if fields >= 7 && r.Bool() {
 		columns = 13
 	}
 	s.Keyspaces = readList(r, MaxGroups, columns, func() KeyspaceStatus {
@@ -90,6 +106,9 @@ func readFigures(r *wire.Reader, s *Status) {
 		}
 		return k
 	})
+	if fields == 8 {
+		readUsage(r, s.Keyspaces)
+	}
 }
 
 func tenths(rate float64) int64 { return int64(min(math.Round(10*rate), math.MaxUint32)) }

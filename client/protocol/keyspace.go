@@ -3,7 +3,7 @@ package protocol
 // KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
 type KeyspaceOp uint8
 
-// The operations. Each but KeyspaceList and KeyspaceAccess ends with a ReplyKeyspace.
+// The operations. Each but KeyspaceList, KeyspaceAccess and KeyspaceShow ends with a ReplyKeyspace.
 const (
 	KeyspaceCreate KeyspaceOp = 1
 	// KeyspaceList is answered by a ReplyStatus that has the keyspaces.
@@ -28,6 +28,8 @@ const (
 	// KeyspaceSettings is OpSettings for a keyspace, and KeyspaceSet is OpSet with NAME=VALUE in Request.Value.
 	KeyspaceSettings KeyspaceOp = 13
 	KeyspaceSet      KeyspaceOp = 14
+	// KeyspaceShow is answered by a ReplyStatus with only that keyspace, its history and its group, if the keyspace exists.
+	KeyspaceShow KeyspaceOp = 19
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.

@@ -155,11 +155,15 @@ func appendStatus(dst []byte, s *Status) []byte {
 		return dst
 	}
 	const replyHead = 16 // array, kind, id
-	// If the frame is too small, the replicas go first, then keyspaces.
+	// If the frame is too small, the replicas go first, then the usage of the least busy keyspaces, then keyspaces.
 	for replicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; replicas = false {
 		whole := appendSurvey(dst, s, replicas)
 		if size > 8 {
-			whole = appendFigures(whole, s, keyspaces)
+			end := start + MaxFrameBytes - replyHead
+			if replicas {
+				end += MaxFrameBytes // so that usage which does not fit overfills the frame
+			}
+			whole = appendFigures(whole, s, keyspaces, end)
 		}
 		if len(whole)-start+replyHead <= MaxFrameBytes || !replicas && keyspaces == 0 {
 			return whole

@@ -25,6 +25,7 @@
 // Commands that speak the native protocol, through connect.go:
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
+//	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
 //	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go

@@ -25,6 +25,8 @@ var examples = map[string][]string{
 
 	"keyspace create":   {"flotilla keyspace create team-a team-b --quota 8GiB"},
 	"keyspace list":     {"flotilla keyspace list", "flotilla keyspace list --endpoints 10.0.0.1:7400 --tls-dir admin"},
+	"keyspace show":     {"flotilla keyspace show team-a"},
+	"keyspace top":      {"flotilla keyspace top", "flotilla keyspace top --sort refused --limit 5 --once"},
 	"keyspace delete":   {"flotilla keyspace delete team-b"},
 	"keyspace import":   {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export":   {"flotilla keyspace export team-a team-a.db"},

@@ -39,7 +39,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Flags: patientFlags(each, quota), Action: cmdline.Action(sh.keyspaceCreate),
 			},
 			{
-				Name: "list", Usage: "list the keyspaces with size, quota and revision",
+				Name: "list", Usage: "list the keyspaces with size, quota, revision and load",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceList),
 			},
 			{
@@ -59,7 +59,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
-		}, slices.Concat(keyspaceSettingCommands(sh), accessCommands(sh))...),
+		}, slices.Concat(usageCommands(sh), keyspaceSettingCommands(sh), accessCommands(sh))...),
 	}
 }
 
@@ -202,7 +202,7 @@ func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return eachOr(sh, c.mode, all, keyspaceTable(all))
+		return eachOr(sh, c.mode, all, withUsage(keyspaceTable(all), all))
 	})
 }
 

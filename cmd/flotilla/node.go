@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -72,6 +73,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler())
 	if etcdListener != nil {
 		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
+		o.etcd.config.Read, o.etcd.config.Refused = n.clients.Read, n.clients.Refused
 		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
 			return nil, errors.Join(err, n.close(ctx))
 		}
@@ -99,6 +101,17 @@ func (n *node) findings() []protocol.Finding {
 		})
 	}
 	return list
+}
+
+// browse serves the page's browser of keys. A node without an etcd port shows keys to nobody.
+func (n *node) browse(w http.ResponseWriter, r *http.Request) {
+	if s := n.serving.Load(); s != nil {
+		s.Browse(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusNotFound)
+	_ = printJSON(w, map[string]string{"message": "this node has no etcd port, so it shows no keys: ask one with --etcd-listen"})
 }
 
 func (n *node) warnOfEtcdCertificate(log *slog.Logger) {
@@ -141,6 +154,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
 		Keyspaces: n.keyspaces.Figures, Findings: n.findings,
+		KeyspaceHistory: n.keyspaces.Recent, Browse: n.browse,
 	})
 	if err != nil {
 		return errors.Join(err, n.keyspaces.Close())

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/raft/wire"
 )
@@ -62,6 +64,7 @@ func (l *listener) admit(c *conn) (err error) {
 		l.mu.Lock()
 		l.unseat(c)
 		l.mu.Unlock()
+		c.countIn(nil)
 		_ = c.raw.Close() // without a TLS alert, which could block
 	})
 	return nil
@@ -75,6 +78,7 @@ func (c *conn) cutAt(t time.Time) {
 
 // seat makes c count at p in place of where it has counted so far, if the limits leave room. l.mu is held.
 func (l *listener) seat(c *conn, p place) (err error) {
+	defer func() { l.countSeat(c, p.keyspace, err) }()
 	was, seated := l.admitted[c]
 	switch limits := l.cfg.Limits; {
 	case seated && was.keyspace == p.keyspace:
@@ -96,6 +100,20 @@ func (l *listener) seat(c *conn, p place) (err error) {
 		l.restricted[p.keyspace]++
 	}
 	return nil
+}
+
+// countSeat counts a connection that has got a place in a keyspace, or the refusal of one.
+func (l *listener) countSeat(c *conn, keyspace string, refusal error) {
+	id, found := l.view().Keyspace(keyspace)
+	switch _, short := errors.AsType[*budget.Error](refusal); {
+	case !found || l.meter == nil:
+	case refusal == nil:
+		c.countIn(l.meter(id))
+	case short:
+		l.cfg.refused(l.meter(id), activity.Memory)
+	default:
+		l.cfg.refused(l.meter(id), activity.Connections)
+	}
 }
 
 // holdMemory counts a connection in the account of a group, which becomes that of the connection.

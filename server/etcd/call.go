@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
@@ -80,6 +81,8 @@ type call struct {
 	unmarked int
 	// lists says that the call has read many keys, so its answer counts in usage.unreadLists.
 	lists atomic.Bool
+	// refusedBy is the limit behind an error of tooMany.
+	refusedBy atomic.Pointer[activity.Limit]
 }
 
 // under returns a copy of c with another context, for requests that the server makes on behalf of the same client.
@@ -158,7 +161,7 @@ func (c *call) serve(m *method) (err error) {
 		return statusOf(c.serveLasting(m))
 	}
 	if !c.requests().take(1) {
-		return rpctypes.ErrGRPCRequestTooManyRequests
+		return c.tooMany(activity.Requests)
 	}
 	defer c.requests().add(-1)
 	return statusOf(c.run(m))
@@ -218,7 +221,7 @@ func (c *call) serveLasting(m *method) error {
 		defer c.endIfStranded(m, cancel)()
 	}
 	if !c.streams().take(1) {
-		return rpctypes.ErrGRPCRequestTooManyRequests
+		return c.tooMany(activity.Streams)
 	}
 	done := make(chan error, 1)
 	c.server.running.Go(func() {

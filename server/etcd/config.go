@@ -38,6 +38,10 @@ type Config struct {
 	ProgressInterval time.Duration
 	// Wrote, if set, is told the outcome of each proposal, as server.Server.Wrote wants it. It must not block.
 	Wrote func(began time.Time, err error)
+	// Read, if set, is told how long each read of keys took, and Refused the limit that has refused something of a keyspace.
+	// The methods of server.Server with these names fit. They must not block.
+	Read    func(took time.Duration)
+	Refused func(limit string)
 	// Logger is told of refused connections. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }

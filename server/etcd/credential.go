@@ -63,7 +63,13 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 	}
 	state := secure.ConnectionState()
 	c.Conn, c.serverName = secure, state.ServerName
-	switch chain := state.PeerCertificates; {
+	l.judge(ctx, c, state.PeerCertificates)
+	return nil
+}
+
+// judge decides whether a client that identify has seen may come in, and until when.
+func (l *listener) judge(ctx context.Context, c *conn, chain []*x509.Certificate) {
+	switch {
 	case c.refusal != nil:
 	case len(chain) == 0 && !l.cfg.Passwords:
 		c.refusal = errNoCertificate
@@ -72,7 +78,6 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 	case c.credential.kind == ownCertificate:
 		c.expires = chain[0].NotAfter
 	}
-	return nil
 }
 
 // configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify judge the client.

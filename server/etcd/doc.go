@@ -131,4 +131,7 @@
 //	livez.go          /livez and /readyz
 //	metrics.go        /metrics of one keyspace, under etcd's names
 //	traffic.go        the counters of calls behind it
+//	refusals.go       counting refusals by limit, and connections by keyspace
+//	browse.go         the status page's browser of keys
+//	visitor.go        who its caller would be at the etcd port
 package etcd

@@ -1,6 +1,8 @@
 package etcd
 
 import (
+	"time"
+
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -43,10 +45,21 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 		return nil, err
 	case !traits.ReadOnly:
 		return c.reply(answerOf(c.write(request)))
-	case op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message):
+	}
+	defer c.countRead(time.Now())
+	if op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message) {
 		return c.reply(answerOf(c.scan(request, traits.Serializable)))
 	}
 	return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
+}
+
+// countRead counts a client's read of keys that ends now.
+func (c *call) countRead(began time.Time) {
+	took := time.Since(began)
+	c.keyspace.tenant.Meter.Read(took)
+	if read := c.server.cfg.Read; read != nil {
+		read(took)
+	}
 }
 
 func hasRangeEnd(rangeRequest []byte) bool {
@@ -64,7 +77,10 @@ func (c *call) rangeStream() error {
 	if err != nil {
 		return err
 	}
-	ask := func(query []byte) ([]byte, error) { return c.scan(query, traits.Serializable) }
+	ask := func(query []byte) ([]byte, error) {
+		defer c.countRead(time.Now())
+		return c.scan(query, traits.Serializable)
+	}
 	return mvcc.StreamRange(message, ask, func(chunk mvccwire.Answer, last bool) error {
 		var header []byte
 		if last {

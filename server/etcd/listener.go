@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
@@ -45,6 +46,8 @@ type listener struct {
 	refused *connQueue
 	// memory returns the account in which the connections of a keyspace count. It may be nil.
 	memory func(flotilla.GroupID) *budget.Account
+	// meter returns where the connections of a keyspace are counted. It may be nil.
+	meter func(flotilla.GroupID) *activity.Meter
 	// view returns the node's catalog. catchUp waits until that has all acknowledged changes, and catchUps bounds how often.
 	view     func() *catalog.View
 	catchUp  func(context.Context)
@@ -186,6 +189,8 @@ type conn struct {
 	unassigned atomic.Int32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
+	// counted is the meter that has the connection among its own, if any.
+	counted atomic.Pointer[activity.Meter]
 
 	// Changed under listener.mu, together with the connection's place in the limits.
 

@@ -5,8 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
@@ -52,7 +51,7 @@ func (c *call) awaitMemory(memory int64) error {
 // admitRequest is the admitFunc of a client's only message.
 func (c *call) admitRequest(size int, memory int64) error {
 	if !c.requestBytes().take(size) {
-		return rpctypes.ErrGRPCRequestTooManyRequests
+		return c.tooMany(activity.Bytes)
 	}
 	c.received += size
 	return c.awaitMemory(memory)

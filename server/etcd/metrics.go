@@ -114,9 +114,9 @@ func (c *call) addNode(all *series) {
 // addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from its first call on, because
 // rate() misses the first error of a series that begins with it.
 func (c *call) addTraffic(all *series) {
-	t := &c.keyspace.traffic
-	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.", float64(t.received.Load()))
-	all.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.", float64(t.sent.Load()))
+	t, total := &c.keyspace.traffic, c.keyspace.tenant.Meter.Total()
+	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.", float64(total.ReceivedBytes))
+	all.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.", float64(total.SentBytes))
 	all.gauge("etcd_server_proposals_pending", "Writes of clients that are under way.", float64(t.proposing.Load()))
 	all.counter("etcd_server_proposals_failed_total", "Writes of clients that the keyspace has not answered.", float64(t.failed.Load()))
 	for _, m := range c.server.methods {

@@ -11,9 +11,11 @@ import (
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"flotilla"
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
@@ -41,6 +43,8 @@ type Server struct {
 	unassigned unassignedCalls
 	// passwords hashes and checks passwords, and signatures checks the proofs of tokens.
 	passwords, signatures *slowWork
+	// browsing bounds the reads of the status page's browser of keys.
+	browsing *semaphore.Weighted
 
 	// The server's lifetime. Close ends life under mu, so enter admits no request that Close would not wait for.
 
@@ -83,6 +87,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
+	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
+	s.browsing = semaphore.NewWeighted(maxBrowsing)
 	connections, calls := roomForStrangers(node.Tenant(strangersGroup).Memory)
 	s.listener.maxStrangers = min(s.listener.maxStrangers, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}

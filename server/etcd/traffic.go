@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/activity"
 	"flotilla/internal/latency"
 )
 
@@ -15,8 +16,6 @@ import (
 type traffic struct {
 	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next to no memory.
 	methods sync.Map
-	// received and sent are the bytes of messages as protobuf, whatever the transport.
-	received, sent atomic.Uint64
 	// proposing is the number of writes under way. failed counts those that the keyspace has not answered.
 	proposing atomic.Int64
 	failed    atomic.Uint64
@@ -29,10 +28,11 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// tally is the transport of a call whose keyspace is known. It counts the call and its messages.
+// tally is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the transport.
 type tally struct {
 	transport
-	traffic *traffic
+	call *call
+	meter *activity.Meter
 	counts  *methodCounts
 	began   time.Time
 }
@@ -44,9 +44,10 @@ func (c *call) count(m *method) *tally {
 	if !found {
 		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
 	}
-	t := &tally{transport: c.transport, traffic: all, counts: counts.(*methodCounts), began: time.Now()}
+	t := &tally{transport: c.transport, call: c, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts), began: time.Now()}
 	t.counts.started.Add(1)
 	c.transport = t
+	c.conn.countIn(t.meter)
 	return t
 }
 
@@ -58,16 +59,22 @@ func (t *tally) end(err error) {
 	}
 	t.counts.handled[code].Add(1)
 	t.counts.took.Observe(time.Since(t.began))
+	if err == nil {
+		return
+	}
+	if by := t.call.limitBehind(err); by != "" {
+		t.call.server.cfg.refused(t.meter, by)
+	}
 }
 
 func (t *tally) recv(admit admitFunc) ([]byte, error) {
 	message, err := t.transport.recv(admit)
-	t.traffic.received.Add(uint64(len(message)))
+	t.meter.Received(len(message))
 	return message, err
 }
 
 func (t *tally) send(message encoded, gone func()) error {
-	t.traffic.sent.Add(uint64(message.size()))
+	t.meter.Sent(message.size())
 	return t.transport.send(message, gone)
 }
 

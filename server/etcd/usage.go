@@ -4,9 +4,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/semaphore"
 
+	"flotilla/internal/activity"
 	"flotilla/internal/pause"
 )
 
@@ -149,7 +149,7 @@ func (c *call) awaitReaders(unread account) error {
 	const step = 20 * time.Millisecond
 	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
 		if left <= 0 {
-			return rpctypes.ErrGRPCRequestTooManyRequests
+			return c.tooMany(activity.Bytes)
 		}
 		if err := pause.For(c.ctx, step); err != nil {
 			return err

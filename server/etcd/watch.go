@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/activity"
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
 	"flotilla/mvcc/mvccwire"
@@ -175,10 +176,12 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 
 func (w *watchCall) create(r watch.Request, now watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
+		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit), now)
 		return
 	}
 	if err := w.watches.TryTake(int64(r.Weight()) * watchMemory); err != nil {
+		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
 		w.stream.Refuse("flotilla: too many watches: "+err.Error(), now)
 		return
 	}

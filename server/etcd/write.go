@@ -35,6 +35,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 		return c.proposeNow(ctx, command)
 	})
 	c.keyspace.traffic.proposed(err)
+	c.keyspace.tenant.Meter.Wrote(time.Since(began))
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
 	}

@@ -45,7 +45,8 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.raise, Ended: s.raise})
 }
 
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service. It also notes the elections
+// that this node wins.
 func (n *Node) signalOutages() {
 	select {
 	case <-n.used:
@@ -59,6 +60,7 @@ func (n *Node) signalOutages() {
 			if _, led := n.serving(g); !led {
 				n.changes.raise(g)
 			}
+			n.noteLeader(g)
 		}
 		select {
 		case <-replicas.Changed():

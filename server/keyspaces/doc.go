@@ -40,7 +40,9 @@
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
 //	allowance.go      taking memory for one query or batch; where a query waits for it
 //	leftovers.go      removing damaged files once they are replaced
-//	figures.go        sizes and write rates for status
+//	figures.go        sizes, write rates and usage for status
+//	events.go         noting what happens to each keyspace
+//	recent.go         one keyspace's events and recent load, from all nodes
 //
 // Writes, and room on the disks:
 //

@@ -23,19 +23,37 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	for i, named := range all {
 		k := &list[i]
 		k.Name, k.Group, k.Watches = named.Name, named.Group, int64(n.Watches(named.Group))
+		if meter := n.tenants.meter(k.Group); meter != nil {
+			k.Usage = meter.Usage()
+		}
 		machine := n.store.Lookup(k.Group)
 		if machine == nil {
 			continue
 		}
 		s := machine.Summary()
 		k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
-		k.WritesPerSecond = n.meters.rate(k.Group)
+		k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
 		// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
 		if s.NoSpace && s.Quota-s.Size < MaxCommand {
 			k.Alarm = protocol.AlarmNoSpace
 		}
 	}
 	return list
+}
+
+// SetBackupFigures has Figures ask f how far the backup of each keyspace that this node leads has come. f must not block. It returns
+// nil if no backup is configured, and must not change a result afterwards.
+func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
+	n.backupFigures.Store(&f)
+}
+
+func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
+	if f := n.backupFigures.Load(); f != nil && *f != nil {
+		if name, _ := n.ledHere(g); name != "" {
+			return (*f)(g)
+		}
+	}
+	return nil
 }
 
 // meters count the recent revisions of each replica. They need no timer.

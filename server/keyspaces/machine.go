@@ -49,7 +49,9 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 		meter.hold.Close()
 		meter.changes.Close() // those that stay in memory are the store's now
 	}()
+	before := m.Summary()
 	results, err := m.ApplyMetered(batch, meter)
+	m.node.noteApplied(m.group, before, m.Summary())
 	m.node.claims.note(m, batch, results)
 	return results, err
 }

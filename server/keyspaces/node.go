@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/client/protocol"
 	"flotilla/internal/budget"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
@@ -58,6 +59,11 @@ type Node struct {
 	polls   atomic.Int32 // calls that wait at other nodes for a revision
 	hung    hungReads
 	slice   func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error) // Machine.Slice, but for tests
+
+	// What the status shows besides the meters. Likewise safe for concurrent use.
+
+	events        events
+	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
 
 	// What proposals consult. Likewise safe for concurrent use.
 
@@ -132,6 +138,9 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.leases.start()
 	host.Handle(historyService, n.serveHistory)
 	n.tasks.Go(n.signalOutages)
+	host.Handle(recentService, n.serveRecent)
+	n.tasks.Go(n.followCatalog)
+	n.tasks.Go(func() { n.tenants.sampler.Run(n.life) })
 	host.Handle(claimService, n.claims.serve)
 	host.Handle(makeService, n.serveMake)
 	host.Handle(readService, n.files.serveRead)

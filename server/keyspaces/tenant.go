@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"flotilla"
+	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/internal/fair"
 	"flotilla/internal/resources"
@@ -15,17 +16,19 @@ import (
 // The rest is for the logs, the transport, and the garbage between two collections.
 const budgetEighths = 3
 
-// Tenant is a keyspace's part of the node's memory and processors. It is exported for package server/etcd, and of no use to
-// other programs.
+// Tenant is a keyspace's part of the node's memory and processors, and the count of what it uses. It is exported for package
+// server/etcd, and of no use to other programs.
 type Tenant struct {
 	Memory *budget.Account
 	Share  *fair.Share
+	Meter *activity.Meter
 }
 
 // tenants divides a node between its keyspaces.
 type tenants struct {
 	budget    *budget.Budget
 	scheduler *fair.Scheduler
+	sampler *activity.Sampler
 	byGroup   sync.Map // of *Tenant
 }
 
@@ -33,15 +36,24 @@ func newTenants(memory int64) *tenants {
 	return &tenants{
 		budget:    budget.New(memory / 8 * budgetEighths),
 		scheduler: fair.New(runtime.GOMAXPROCS(0), resources.NewProcessors().Short),
+		sampler: activity.NewSampler(),
 	}
 }
 
 func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	t, found := ts.byGroup.Load(id)
 	if !found {
-		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share()})
+		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share(), Meter: ts.sampler.NewMeter()})
 	}
 	return t.(*Tenant)
+}
+
+// meter returns the meter of a keyspace, or nil if it was never used here.
+func (ts *tenants) meter(id flotilla.GroupID) *activity.Meter {
+	if t, found := ts.byGroup.Load(id); found {
+		return t.(*Tenant).Meter
+	}
+	return nil
 }
 
 // observe counts a keyspace as being at work while its replica applies writes, whichever node they came through.

@@ -39,10 +39,17 @@ func (m *merger) mergeKeyspaces() {
 			if !listed {
 				continue
 			}
-			list[i].Watches += k.Watches
+			sum := &list[i]
+			sum.Watches += k.Watches
+			sum.Usage.Connections += k.Usage.Connections
+			sum.Usage.Recent.Add(k.Usage.Recent)
+			sum.Usage.Refused.Add(k.Usage.Refused)
+			if k.Backup != nil && (sum.Backup == nil || groupIn(m.view, k.Group).Leader == id) { // a deposed leader may report one too
+				sum.Backup = k.Backup
+			}
 			// The leader's figures come first, because a replica that catches up counts old writes as new.
 			if leads := groupIn(m.view, k.Group).Leader == id; k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
-				k.State, k.Watches = list[i].State, list[i].Watches
+				k.State, k.Watches, k.Usage, k.Backup = sum.State, sum.Watches, sum.Usage, sum.Backup
 				list[i], led[i] = k, leads
 			}
 		}
@@ -93,7 +100,7 @@ func QuotaUsed(k protocol.KeyspaceStatus) float64 {
 	return float64(k.SizeBytes) / float64(k.QuotaBytes)
 }
 
-// Busiest returns up to limit keyspaces, ordered by writes, then watches, then size.
+// Busiest returns up to limit keyspaces, ordered by reads, writes and refusals together, then watches, then size.
 func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), busier)[:min(len(list), limit)]
 }
@@ -106,7 +113,7 @@ func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.Keyspac
 }
 
 func busier(a, b protocol.KeyspaceStatus) int {
-	return cmp.Or(cmp.Compare(b.WritesPerSecond, a.WritesPerSecond), cmp.Compare(b.Watches, a.Watches),
+	return cmp.Or(cmp.Compare(work(&b), work(&a)), cmp.Compare(b.Watches, a.Watches),
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 
@@ -116,7 +123,7 @@ func trouble(k protocol.KeyspaceStatus) int {
 		return 4
 	case k.Alarm != "":
 		return 3
-	case QuotaUsed(k) >= nearlyFull:
+	case QuotaUsed(k) >= nearlyFull, k.Usage.Recent.Refusals > 0, k.Backup != nil && k.Backup.Error != "":
 		return 2
 	case k.State != protocol.GroupOK:
 		return 1

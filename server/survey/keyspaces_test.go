@@ -47,6 +47,7 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		for g := range n {
 			w[1].Keyspaces = append(w[1].Keyspaces, protocol.KeyspaceStatus{
 				Name: fmt.Sprintf("%063d", g), Group: g + 1, Measured: true, SizeBytes: 1 << 33, QuotaBytes: 1 << 33, Keys: 1 << 20, Revision: 1 << 33,
+				Usage: protocol.KeyspaceUsage{Recent: protocol.Load{Reads: int64(g), ReadUS: 1 << 33, SentBytes: 1 << 33}},
 			})
 		}
 		var got protocol.Reply
@@ -56,6 +57,23 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		}
 		if st := got.Status; len(st.Keyspaces) < least || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
 			t.Errorf("%d of %d keyspaces: %v %v", len(st.Keyspaces), n, st.KeyspaceTotals, st.Findings)
+		} else if n == 10_000 && st.Keyspaces[n-1].Usage.Recent.Reads != 9999 {
+			t.Errorf("the busiest keyspace has lost its usage: %+v", st.Keyspaces[n-1])
 		}
+	}
+}
+
+func TestUsageAddsUpOverTheNodes(t *testing.T) {
+	w := healthy(1)
+	backup := &protocol.KeyspaceBackup{Revision: 7}
+	for id := range w {
+		w[id].Keyspaces = []protocol.KeyspaceStatus{{Name: "a", Group: 1, Measured: id <= 3, Revision: 9, Usage: protocol.KeyspaceUsage{
+			Connections: 1, Recent: protocol.Load{Reads: 2, SlowestReadUS: int64(id)}, Refused: protocol.Refusals{Space: 3},
+		}}}
+	}
+	w[2].Keyspaces[0].Backup = backup
+	want := protocol.KeyspaceUsage{Connections: 5, Recent: protocol.Load{Reads: 10, SlowestReadUS: 5}, Refused: protocol.Refusals{Space: 15}}
+	if k := w.at(4).Keyspaces[0]; k.Usage != want || k.Backup != backup {
+		t.Errorf("got %+v", k)
 	}
 }

@@ -1,0 +1,197 @@
+package protocol
+
+import (
+	"cmp"
+	"iter"
+	"math"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+const (
+	// LoadSeconds is the time that KeyspaceUsage.Recent covers.
+	LoadSeconds = 10
+	// StepSeconds is the time that each of KeyspaceHistory.Steps covers.
+	StepSeconds = 2
+)
+
+// KeyspaceUsage says how the clients of a keyspace use it: at one node in a report, and at all nodes in a survey.
+type KeyspaceUsage struct {
+	// Connections counts the open connections whose certificate or latest call is for the keyspace.
+	Connections int64 `json:"connections"`
+	// Recent covers the last LoadSeconds.
+	Recent Load `json:"last_10s"`
+	// Refused counts since the start of each node.
+	Refused Refusals `json:"refused"`
+	// Total counts since the start of this node. It is for the node's own metrics, and is never sent.
+	Total Load `json:"-" record:"-"`
+}
+
+// Load sums up what the clients of a keyspace have asked for in some span of time.
+type Load struct {
+	// Reads counts ranges and transactions that change nothing. Writes counts all that is proposed, also the renewal of leases.
+	Reads  int64 `json:"reads"`
+	Writes int64 `json:"writes"`
+	// ReadUS and WriteUS are the microseconds that those took together.
+	ReadUS  int64 `json:"read_us"`
+	WriteUS int64 `json:"write_us"`
+	// SlowestReadUS and SlowestWriteUS are the longest single ones.
+	SlowestReadUS  int64 `json:"slowest_read_us"`
+	SlowestWriteUS int64 `json:"slowest_write_us"`
+	// ReceivedBytes and SentBytes count messages as protobuf, also the events of watches.
+	ReceivedBytes int64 `json:"received_bytes"`
+	SentBytes     int64 `json:"sent_bytes"`
+	// Refusals counts what any limit has refused.
+	Refusals int64 `json:"refusals"`
+}
+
+// Add adds the load of another node or span of time.
+func (l *Load) Add(o Load) {
+	*l = Load{
+		l.Reads + o.Reads, l.Writes + o.Writes, l.ReadUS + o.ReadUS, l.WriteUS + o.WriteUS,
+		max(l.SlowestReadUS, o.SlowestReadUS), max(l.SlowestWriteUS, o.SlowestWriteUS),
+		l.ReceivedBytes + o.ReceivedBytes, l.SentBytes + o.SentBytes, l.Refusals + o.Refusals,
+	}
+}
+
+// Refusals counts what each limit has refused. docs/status.md names the flag or setting behind each.
+type Refusals struct {
+	Connections int64 `json:"connections,omitzero"`
+	Requests    int64 `json:"requests,omitzero"`
+	Streams     int64 `json:"streams,omitzero"`
+	Watches     int64 `json:"watches,omitzero"`
+	// Bytes is the limit on requests under way and on unread answers. Size is that on a single request or answer.
+	Bytes  int64 `json:"bytes,omitzero"`
+	Size   int64 `json:"size,omitzero"`
+	Memory int64 `json:"memory,omitzero"`
+	// Space is the quota, or the room on the disks.
+	Space int64 `json:"space,omitzero"`
+	// Queue is a wait for a turn that took too long, or a queue that was full.
+	Queue int64 `json:"queue,omitzero"`
+}
+
+// ByLimit yields each counter of r under the name that it has in JSON.
+func (r *Refusals) ByLimit() iter.Seq2[string, *int64] {
+	return func(yield func(string, *int64) bool) {
+		_ = yield("connections", &r.Connections) && yield("requests", &r.Requests) && yield("streams", &r.Streams) &&
+			yield("watches", &r.Watches) && yield("bytes", &r.Bytes) && yield("size", &r.Size) && yield("memory", &r.Memory) &&
+			yield("space", &r.Space) && yield("queue", &r.Queue)
+	}
+}
+
+// Sum returns the refusals of all limits.
+func (r Refusals) Sum() int64 {
+	return r.Connections + r.Requests + r.Streams + r.Watches + r.Bytes + r.Size + r.Memory + r.Space + r.Queue
+}
+
+// Add adds the refusals of another node.
+func (r *Refusals) Add(o Refusals) {
+	*r = Refusals{
+		r.Connections + o.Connections, r.Requests + o.Requests, r.Streams + o.Streams, r.Watches + o.Watches, r.Bytes + o.Bytes,
+		r.Size + o.Size, r.Memory + o.Memory, r.Space + o.Space, r.Queue + o.Queue,
+	}
+}
+
+// KeyspaceBackup says how far the continuous backup of a keyspace has come.
+type KeyspaceBackup struct {
+	// Revision is the last one that is safe in the backup.
+	Revision int64 `json:"revision"`
+	// BehindSeconds is the age of the oldest change that is not yet there, or 0 if there is none.
+	BehindSeconds float64 `json:"behind_seconds"`
+	// Shipped is when the last change went there. It is zero if the leader's process has shipped nothing.
+	Shipped time.Time `json:"shipped,omitzero"`
+	// Error says why shipping fails, or is empty.
+	Error string `json:"error,omitzero"`
+}
+
+// KeyspaceHistory is the recent past of a keyspace, as far as the nodes in reach remember it. They keep it in memory only.
+type KeyspaceHistory struct {
+	// Steps has the load of the last two minutes, oldest first.
+	Steps []Load `json:"steps"`
+	// Events has the newest first.
+	Events []KeyspaceEvent `json:"events"`
+}
+
+// KeyspaceEvent is something that has happened to a keyspace. Code is for programs, and Text for people.
+type KeyspaceEvent struct {
+	// UnixMS is when a node noticed it, in milliseconds since 1970.
+	UnixMS int64  `json:"unix_ms"`
+	Code   string `json:"code"`
+	Text   string `json:"text"`
+}
+
+// usageRecord has what VersionAccess has added to the figures of one keyspace. A keyspace without any of it has no record.
+type usageRecord struct {
+	// Row is the keyspace's position in the list.
+	Row    int `max:"groups"`
+	Leases int64
+	Usage  KeyspaceUsage
+	// Backup and History have one element or none.
+	Backup  []backupRecord    `max:"one" record:",optional"`
+	History []KeyspaceHistory `max:"one" record:",optional"`
+}
+
+type backupRecord struct {
+	Revision, BehindMS, ShippedUnixMS int64
+	Error                             string `cut:"text"`
+}
+
+// usageRecords returns the records of the keyspaces that have one, those with most requests first.
+func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
+	for i := range list {
+		k := &list[i]
+		u := usageRecord{Row: i, Leases: k.Leases, Usage: k.Usage}
+		u.Usage.Total = Load{}
+		if b := k.Backup; b != nil {
+			u.Backup = []backupRecord{{max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error}}
+		}
+		if k.History != nil {
+			u.History = []KeyspaceHistory{*k.History}
+		}
+		if u.Leases != 0 || u.Usage != (KeyspaceUsage{}) || k.Backup != nil || k.History != nil {
+			records = append(records, u)
+		}
+	}
+	requests := func(l Load) int64 { return l.Reads + l.Writes + l.Refusals }
+	slices.SortStableFunc(records, func(a, b usageRecord) int { return cmp.Compare(requests(b.Usage.Recent), requests(a.Usage.Recent)) })
+	return records
+}
+
+// appendUsage appends as many records as leave dst no longer than end.
+func appendUsage(dst []byte, records []usageRecord, end int) []byte {
+	const arrayHead = 5
+	var body []byte
+	count := 0
+	for ; count < len(records); count++ {
+		longer := codec.Append(body, &records[count])
+		if len(dst)+arrayHead+len(longer) > end {
+			break
+		}
+		body = longer
+	}
+	return append(wire.AppendArray(dst, count), body...)
+}
+
+func readUsage(r *wire.Reader, list []KeyspaceStatus) {
+	for range r.ArrayLen(len(list)) {
+		var u usageRecord
+		if codec.Read(r, &u); r.Err() != nil || u.Row >= len(list) {
+			r.Fail("usage", wire.ErrInvalid)
+			return
+		}
+		k := &list[u.Row]
+		k.Leases, k.Usage = u.Leases, u.Usage
+		for _, b := range u.Backup {
+			const endMS = 253_402_300_799_000 // JSON knows no time after the year 9999
+			k.Backup = &KeyspaceBackup{Revision: b.Revision, BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000, Error: b.Error}
+			if b.ShippedUnixMS > 0 {
+				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endMS)).UTC()
+			}
+		}
+		for _, h := range u.History {
+			k.History = &KeyspaceHistory{orEmpty(h.Steps), orEmpty(h.Events)}
+		}
+	}
+}

@@ -1,0 +1,191 @@
+package etcd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+
+	gateway "github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// What one answer of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
+const (
+	browsedKeys       = 50
+	browsedVersions   = 10
+	browsedKeyBytes   = 4 << 10
+	browsedValueBytes = 32 << 10
+	// maxBrowsing bounds the requests under way. Each decodes one answer outside the memory budget.
+	maxBrowsing = 4
+	// tokenHeader has the token of a login. Authorization is taken by the token of the node's HTTP port.
+	tokenHeader = "Keyspace-Token"
+)
+
+// browsedKey is one version of a key. Key and Value are cut short if they are shorter than their sizes say.
+type browsedKey struct {
+	Key            []byte `json:"key"`
+	KeyBytes       int    `json:"key_bytes"`
+	Value          []byte `json:"value,omitzero"`
+	ValueBytes     int    `json:"value_bytes,omitzero"`
+	CreateRevision int64  `json:"create_revision"`
+	ModRevision    int64  `json:"mod_revision"`
+	Version        int64  `json:"version"`
+	Lease          string `json:"lease,omitzero"`
+}
+
+// browsed is a page of keys, or of the versions of one key.
+type browsed struct {
+	// Revision is the one that was read.
+	Revision int64        `json:"revision"`
+	Keys     []browsedKey `json:"keys"`
+	// Count is the number of keys from this page on, and Next the parameter "from" of the next page.
+	Count int64  `json:"count,omitzero"`
+	Next  []byte `json:"next,omitzero"`
+	// Older is the parameter "revision" of the versions before these. Compacted says that there were some, and that they are gone.
+	Older     int64 `json:"older,omitzero"`
+	Compacted bool  `json:"compacted,omitzero"`
+}
+
+// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse, and routes by the path values
+// "keyspace" and "what". Its caller may read exactly what it could read at the etcd port; see visit.
+func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
+	answer, err := s.browse(r)
+	if err == nil {
+		w.Header().Set("Content-Type", "application/json")
+		writeJSON(w, http.StatusOK, answer)
+		return
+	}
+	refusal := status.Convert(statusOf(err))
+	code := gateway.HTTPStatusFromCode(refusal.Code())
+	login := asksForLogin(err) || errors.Is(err, rpctypes.ErrGRPCAuthFailed) || errors.Is(err, rpctypes.ErrGRPCPermissionDenied)
+	if login || code == http.StatusUnauthorized { // 401 would mean the token of the HTTP port
+		code = http.StatusForbidden
+	}
+	w.Header().Set("Content-Type", "application/json")
+	writeJSON(w, code, struct {
+		Message string `json:"message"`
+		// Login says that logging in, perhaps as another user, may help.
+		Login bool `json:"login,omitzero"`
+	}{refusal.Message(), login})
+}
+
+func (s *Server) browse(r *http.Request) (any, error) {
+	if !s.enter() {
+		return nil, rpctypes.ErrGRPCStopped
+	}
+	defer s.running.Done()
+	ctx, cancel := context.WithTimeout(r.Context(), 2*s.cfg.requestTimeout())
+	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
+	v, err := s.visit(ctx, r, r.PathValue("keyspace"))
+	if err != nil {
+		return nil, err
+	}
+	defer v.conn.cut()
+	query := r.URL.Query()
+	revision, err := strconv.ParseUint(cmp.Or(query.Get("revision"), "0"), 10, 63)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, "flotilla: revision must be a number")
+	}
+	what := r.Method + " " + r.PathValue("what")
+	if what == "POST login" { // not within maxBrowsing, where a client that never sends its body would keep others out
+		return v.login(r.Body)
+	}
+	if err := s.browsing.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.browsing.Release(1)
+	switch what {
+	case "GET keys":
+		return v.keys(query, int64(revision))
+	case "GET history":
+		return v.history([]byte(query.Get("key")), int64(revision))
+	}
+	return nil, status.Error(codes.NotFound, "flotilla: the browser has GET keys, GET history and POST login")
+}
+
+// login exchanges a name and a password for a token.
+func (v *visitor) login(body io.Reader) (any, error) {
+	var given struct{ Name, Password string }
+	if err := json.NewDecoder(io.LimitReader(body, maxUnassignedBytes)).Decode(&given); err != nil {
+		return nil, malformed(err)
+	}
+	var answer pb.AuthenticateResponse
+	err := v.ask(pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: given.Name, Password: given.Password}, &answer)
+	return map[string]string{"token": answer.Token}, err
+}
+
+// keys returns a page of the keys with a prefix, without their values.
+func (v *visitor) keys(query url.Values, revision int64) (browsed, error) {
+	prefix := []byte(query.Get("prefix"))
+	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
+	var answer pb.RangeResponse
+	err := v.ask(pb.KV_Range_FullMethodName,
+		&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
+	page := browsed{Revision: cmp.Or(revision, answer.GetHeader().GetRevision()), Count: answer.Count, Keys: []browsedKey{}}
+	for _, kv := range answer.Kvs {
+		page.Keys = append(page.Keys, browsedKeyOf(kv))
+	}
+	if answer.More && len(page.Keys) > 0 {
+		last := page.Keys[len(page.Keys)-1]
+		if page.Next = append(slices.Clip(last.Key), 0); last.KeyBytes > len(last.Key) {
+			page.Next = prefixEnd(last.Key) // the whole key would not fit a URL, so all that begin like it are passed over
+		}
+	}
+	return page, err
+}
+
+// history returns the versions of a key from a revision back to the key's creation, newest first.
+func (v *visitor) history(key []byte, revision int64) (browsed, error) {
+	page := browsed{Keys: []browsedKey{}, Older: revision}
+	for len(page.Keys) < browsedVersions {
+		var answer pb.RangeResponse
+		err := v.ask(pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
+		page.Revision, page.Older = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision()), 0
+		if page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted); page.Compacted {
+			return page, nil
+		}
+		if err != nil || len(answer.Kvs) == 0 {
+			return page, err
+		}
+		kv := answer.Kvs[0]
+		if page.Keys = append(page.Keys, browsedKeyOf(kv)); kv.Version <= 1 {
+			break
+		}
+		page.Older = kv.ModRevision - 1
+	}
+	return page, nil
+}
+
+func browsedKeyOf(kv *mvccpb.KeyValue) browsedKey {
+	k := browsedKey{
+		Key: bytes.Clone(kv.Key[:min(len(kv.Key), browsedKeyBytes)]), KeyBytes: len(kv.Key),
+		Value: bytes.Clone(kv.Value[:min(len(kv.Value), browsedValueBytes)]), ValueBytes: len(kv.Value),
+		CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version,
+	}
+	if kv.Lease != 0 {
+		k.Lease = strconv.FormatUint(uint64(kv.Lease), 16)
+	}
+	return k
+}
+
+// prefixEnd returns the end of the range of all keys that begin with prefix. As in etcd, a zero byte stands for no end.
+func prefixEnd(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b < 0xff {
+			return append(slices.Clone(prefix[:i]), b+1)
+		}
+	}
+	return []byte{0}
+}

@@ -1,0 +1,68 @@
+package etcd
+
+import (
+	"errors"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/activity"
+	"flotilla/mvcc/mvccwire"
+)
+
+// tooMany returns etcd's error for a call that a limit refuses. That error is the same for all limits, so the call keeps which one
+// it was until tally.end counts it.
+func (c *call) tooMany(by activity.Limit) error {
+	c.refusedBy.Store(&by)
+	return rpctypes.ErrGRPCRequestTooManyRequests
+}
+
+// limitBehind returns the limit that has ended c with the gRPC status err, or "" if none has.
+func (c *call) limitBehind(err error) activity.Limit {
+	is := func(refusal mvccwire.Refusal) bool { return errors.Is(err, statusOf(refusal)) }
+	switch s := status.Convert(err); {
+	case errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
+		if by := c.refusedBy.Load(); by != nil {
+			return *by
+		}
+		return activity.Queue
+	case errors.Is(err, errStalled):
+		return activity.Bytes
+	case is(mvccwire.ErrNoSpace):
+		return activity.Space
+	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps), is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
+		return activity.Size
+	case s.Code() != codes.ResourceExhausted:
+	case strings.HasPrefix(s.Message(), "grpc: "): // a message that is too large to be read, in gRPC's own words
+		return activity.Size
+	case strings.Contains(s.Message(), "memory"): // the refusal may come from another node, and is only text by now
+		return activity.Memory
+	}
+	return ""
+}
+
+// refused counts a refusal for a keyspace, and for the node.
+func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
+	meter.Refused(by)
+	if c.Refused != nil {
+		c.Refused(string(by))
+	}
+}
+
+// countIn makes the connection count in meter, and no longer where it has counted so far. A connection that has ended counts nowhere.
+func (c *conn) countIn(meter *activity.Meter) {
+	if c.counted.Load() == meter {
+		return
+	}
+	if meter != nil {
+		meter.Connections.Add(1)
+	}
+	if was := c.counted.Swap(meter); was != nil {
+		was.Connections.Add(-1)
+	}
+	if c.life.Err() != nil {
+		c.countIn(nil)
+	}
+}

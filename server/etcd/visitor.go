@@ -1,0 +1,149 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/quictransport/pki"
+)
+
+// Why the browser of keys shows nothing to a caller.
+var (
+	errNotLocal = status.Error(codes.PermissionDenied,
+		"flotilla: this node's etcd port serves only its own machine, so keys are shown only there: open this page as localhost, without a proxy")
+	errNotPrivate = status.Error(codes.PermissionDenied,
+		"flotilla: this node's etcd port needs TLS, so keys are not shown over plain HTTP from another machine: start the node with --http-tls")
+	errNoVisitorCertificate = status.Error(codes.PermissionDenied,
+		"flotilla: this node's etcd port needs a client certificate, and so do keys here: start the node with --http-tls and give "+
+			"the browser a certificate of `flotilla cert client`, or allow logins with --etcd-passwords")
+)
+
+// visitor is a caller of the node's HTTP port, as the etcd port would see it.
+type visitor struct {
+	ctx             context.Context
+	server          *Server
+	conn            *conn
+	keyspace, token string
+}
+
+// visit admits the sender of r as if it had dialled the etcd port under a keyspace's host name. It has the certificate that it has
+// shown to the HTTP port, and the token of a login. The HTTP port's own token counts for nothing here. From then on its calls
+// take the way of all others, with the same checks and limits. The caller must cut the visitor's connection.
+func (s *Server) visit(ctx context.Context, r *http.Request, keyspace string) (*visitor, error) {
+	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
+	raw, l := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}, s.listener
+	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
+	c.named.Store(&hostChoice{keyspace: keyspace})
+	c.life, c.cut = context.WithCancel(ctx)
+	err := l.identifyVisitor(c, r, peer.Addr().IsLoopback() && isDirect(r))
+	if err == nil {
+		l.mu.Lock()
+		if err = l.admit(c); err != nil {
+			err = exhausted(err.Error())
+		}
+		l.mu.Unlock()
+	}
+	if err == nil && c.refusal != nil {
+		err = status.Error(codes.PermissionDenied, "flotilla: "+c.refusal.Error())
+	}
+	if err != nil {
+		c.cut()
+		return nil, err
+	}
+	return &visitor{c.life, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
+}
+
+// identifyVisitor is greet for a caller of the HTTP port. local says that the caller is on this machine.
+func (l *listener) identifyVisitor(c *conn, r *http.Request, local bool) error {
+	switch {
+	case l.cfg.UnsafePlain:
+	case l.cfg.Plain && !local:
+		return errNotLocal
+	case l.cfg.Plain:
+		c.credential.kind, c.rights = plainLoopback, pki.AllRights()
+	case r.TLS == nil && !local:
+		return errNotPrivate
+	case r.TLS == nil || len(r.TLS.PeerCertificates) == 0:
+		if !l.cfg.Passwords {
+			return errNoVisitorCertificate
+		}
+	default:
+		conf, err := l.configFor(&tls.ClientHelloInfo{}, c)
+		if err == nil {
+			err = conf.VerifyConnection(*r.TLS)
+		}
+		if err != nil {
+			return status.Error(codes.PermissionDenied, "flotilla: "+err.Error())
+		}
+		l.judge(c.life, c, r.TLS.PeerCertificates)
+	}
+	return nil
+}
+
+// isDirect reports whether r was addressed to loopback and shows no sign of a proxy. A proxy on this machine may bring callers from
+// anywhere, and so may a web page whose name was rebound to loopback.
+func isDirect(r *http.Request) bool {
+	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
+		if r.Header.Get(name) != "" {
+			return false
+		}
+	}
+	host := hostOf(r.Host)
+	addr, _ := netip.ParseAddr(host)
+	return host == "localhost" || addr.IsLoopback()
+}
+
+// ask makes a call of a unary method.
+func (v *visitor) ask(name string, request, response proto.Message) error {
+	message, err := proto.Marshal(request)
+	if err != nil {
+		return err
+	}
+	m := v.server.methods[name]
+	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token, transport: &exchange{request: message, response: response}}
+	if err = c.serve(m); err == nil && !m.ofNode && c.keyspace.name != v.keyspace { // a certificate or a token has led elsewhere
+		proto.Reset(response)
+		return errTwoKeyspaces
+	}
+	return err
+}
+
+// exchange is the transport of a call that has one request and one response, both in memory.
+type exchange struct {
+	request  []byte
+	response proto.Message
+	received bool
+}
+
+func (e *exchange) recv(admit admitFunc) ([]byte, error) {
+	if e.received {
+		return nil, io.EOF
+	}
+	e.received = true
+	return e.request, admit(len(e.request), int64(len(e.request))*requestCopies)
+}
+
+func (e *exchange) send(message encoded, gone func()) error {
+	if gone != nil {
+		defer gone()
+	}
+	return decode(bytes.Join(message, nil), e.response)
+}
+
+// remoteConn stands for a connection of another server. The etcd port only asks where it comes from, and closes it.
+type remoteConn struct {
+	net.Conn
+	peer net.Addr
+}
+
+func (c remoteConn) RemoteAddr() net.Addr { return c.peer }
+func (remoteConn) Close() error           { return nil }

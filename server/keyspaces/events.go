@@ -1,0 +1,190 @@
+package keyspaces
+
+import (
+	"cmp"
+	"fmt"
+	"math/bits"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// eventsKept bounds the events of one name at one node.
+	eventsKept = 16
+	// goneKept bounds the names that keep their events although no keyspace has them. Such a name may come back, as after a restore.
+	goneKept = 256
+)
+
+// events has what this node has seen happen to each keyspace. They are kept by name, so that they outlast a change of its group.
+type events struct {
+	mu sync.Mutex
+	// byName has the oldest event first.
+	byName map[string][]protocol.KeyspaceEvent
+	// gone are the latest names that were deleted, oldest first.
+	gone []string
+}
+
+// note adds an event. A compaction replaces the one before, because a client may compact so often that nothing else would stay.
+func (e *events) note(name, code, format string, args ...any) {
+	event := protocol.KeyspaceEvent{UnixMS: time.Now().UnixMilli(), Code: code, Text: fmt.Sprintf(format, args...)}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	list := slices.DeleteFunc(e.byName[name], func(old protocol.KeyspaceEvent) bool { return code == "compacted" && old.Code == code })
+	if len(list) > 0 && code == "leader" && list[len(list)-1].Text == event.Text { // the feed may name a replica twice in one term
+		return
+	}
+	if e.byName == nil {
+		e.byName = map[string][]protocol.KeyspaceEvent{}
+	}
+	e.byName[name] = append(slices.Delete(list, 0, max(len(list)+1-eventsKept, 0)), event)
+}
+
+func (e *events) of(name string) []protocol.KeyspaceEvent {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Clone(e.byName[name])
+}
+
+// retire notes that a name is free, and forgets the name that has been free for longest.
+func (e *events) retire(name string, now *catalog.View) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.gone = append(e.gone, name); len(e.gone) > goneKept {
+		if _, back := now.Keyspace(e.gone[0]); !back {
+			delete(e.byName, e.gone[0])
+		}
+		e.gone = slices.Delete(e.gone, 0, 1)
+	}
+}
+
+// followCatalog notes the changes of keyspaces in the catalog. It begins when the node is ready, because what the node replays
+// before that has not happened now.
+func (n *Node) followCatalog() {
+	select {
+	case <-n.host.Ready():
+	case <-n.life.Done():
+		return
+	}
+	was := n.host.View()
+	for now := range n.host.Topology(n.life) {
+		for g := range now.ChangedSince(was) {
+			n.events.noteGroup(g, was, now)
+		}
+		was = now
+	}
+}
+
+// noteGroup notes how g, which is of the view now, differs from the view before.
+func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
+	old, _ := was.FindGroup(g.ID)
+	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
+		if g.Name == "" {
+			e.note(old.Name, "deleted", "deleted, with its group %d", g.ID)
+		} else {
+			e.note(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
+		}
+		e.retire(old.Name, now)
+	}
+	if g.Name == "" {
+		return
+	}
+	switch before, existed := was.Keyspace(g.Name); {
+	case existed && before != g.ID:
+		text := fmt.Sprintf("replaced: the name now stands for group %d, and no longer for group %d", g.ID, before)
+		if kept, _ := now.FindGroup(before); kept.Name != "" {
+			text += ", which is kept as " + kept.Name
+		}
+		e.note(g.Name, "replaced", "%s", text)
+	case !existed && old.Name != "":
+		e.note(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
+	case !existed:
+		e.note(g.Name, "created", "made as group %d", g.ID)
+	default:
+		e.noteSettings(g, &old)
+	}
+}
+
+// noteSettings notes how a keyspace that has kept its group differs from old.
+func (e *events) noteSettings(g, old *catalog.Group) {
+	if !slices.Equal(g.Members.Voters, old.Members.Voters) {
+		e.note(g.Name, "voters", "the voters are now on nodes %s, and were on %s", idList(g.Members.Voters), idList(old.Members.Voters))
+	}
+	if g.Access.Open != old.Access.Open {
+		e.note(g.Name, "access", "%s to callers without a certificate", either(g.Access.Open, "opened", "closed"))
+	}
+	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
+		e.note(g.Name, "access", "the trusted authorities have changed, and are now %d", len(g.Access.Authorities))
+	}
+	if w := g.Wishes; !reflect.DeepEqual(w, old.Wishes) {
+		e.note(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
+			either(w.Replication > 0, fmt.Sprint(w.Replication), "default"), cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
+	}
+}
+
+// noteLeader notes it if this node leads g. Each election is so noted by one node only.
+func (n *Node) noteLeader(g flotilla.GroupID) {
+	if name, term := n.ledHere(g); name != "" {
+		n.events.note(name, "leader", "node %d leads group %d, in term %d", n.host.NodeID(), g, term)
+	}
+}
+
+// ledHere returns the name and term of keyspace g if this node leads it, and otherwise no name.
+func (n *Node) ledHere(g flotilla.GroupID) (string, flotilla.Term) {
+	if !n.hosted.Load() {
+		return "", 0
+	}
+	replica, found := n.host.Replica(g)
+	if !found || replica.Leader != n.host.NodeID() {
+		return "", 0
+	}
+	placed, _ := n.host.View().FindGroup(g)
+	return placed.Name, replica.Term
+}
+
+// noteApplied notes what a batch of commands has changed besides keys and leases. Only the leader does, because another replica may
+// apply the batch much later.
+func (n *Node) noteApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
+	if was.Quota == now.Quota && was.NoSpace == now.NoSpace && was.Compacted == now.Compacted && was.AuthEnabled == now.AuthEnabled {
+		return
+	}
+	name, _ := n.ledHere(g)
+	if name == "" {
+		return
+	}
+	if was.Quota != now.Quota {
+		n.events.note(name, "quota", "the quota is now %s, and was %s", sizeText(now.Quota), sizeText(was.Quota))
+	}
+	if was.Compacted != now.Compacted {
+		n.events.note(name, "compacted", "history compacted up to revision %d", now.Compacted)
+	}
+	if was.NoSpace != now.NoSpace {
+		n.events.note(name, "alarm", "alarm NOSPACE %s", either(now.NoSpace, "raised", "cleared"))
+	}
+	if was.AuthEnabled != now.AuthEnabled {
+		n.events.note(name, "auth", "Auth switched %s", either(now.AuthEnabled, "on", "off"))
+	}
+}
+
+func sizeText(bytes int64) string {
+	power := min(max(bits.Len64(uint64(bytes))-1, 0)/10, 4)
+	return fmt.Sprintf("%.4g %s", float64(bytes)/float64(int64(1)<<(10*power)), []string{"B", "KiB", "MiB", "GiB", "TiB"}[power])
+}
+
+func idList(ids []flotilla.NodeID) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
+}
+
+func either(first bool, a, b string) string {
+	if first {
+		return a
+	}
+	return b
+}

@@ -1,0 +1,82 @@
+package keyspaces
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+)
+
+func textsOf(list []protocol.KeyspaceEvent) (texts []string) {
+	for _, e := range list {
+		texts = append(texts, e.Text)
+	}
+	return texts
+}
+
+func TestEventsFollowANameToItsNewGroup(t *testing.T) {
+	var e events
+	was := &catalog.View{}
+	for _, groups := range [][]catalog.Group{
+		{{ID: 1, Name: "a"}},
+		{{ID: 1, Name: "a", Access: catalog.Access{Open: true}}, {ID: 2, Name: "next"}},
+		{{ID: 1, Name: "a-old"}, {ID: 2, Name: "a"}},
+		{{ID: 1, Name: "a-old"}, {ID: 2, Deleted: true}},
+	} {
+		now := &catalog.View{Groups: groups}
+		for _, g := range groups {
+			if g.Name != "" {
+				now.Names = append(now.Names, catalog.Keyspace{Name: g.Name, Group: g.ID})
+			}
+		}
+		slices.SortFunc(now.Names, func(a, b catalog.Keyspace) int { return strings.Compare(a.Name, b.Name) })
+		for g := range now.ChangedSince(was) {
+			e.noteGroup(g, was, now)
+		}
+		was = now
+	}
+	for name, want := range map[string][]string{
+		"a": {
+			"made as group 1", "opened to callers without a certificate",
+			"replaced: the name now stands for group 2, and no longer for group 1, which is kept as a-old", "deleted, with its group 2",
+		},
+		"a-old": {"group 1 has got this name; it was keyspace a"},
+		"next":  {"made as group 2", "its group 2 is now keyspace a"},
+	} {
+		if diff := cmp.Diff(want, textsOf(e.of(name))); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
+	}
+}
+
+func TestEventsAreBounded(t *testing.T) {
+	var e events
+	for i := range 2 * goneKept {
+		e.note("a", "leader", "term %d", i)
+		e.note("a", "compacted", "revision %d", i)
+		e.note(fmt.Sprint(i), "deleted", "deleted")
+		e.retire(fmt.Sprint(i), &catalog.View{})
+	}
+	if got := textsOf(e.of("a")); len(e.byName) != goneKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
+		t.Errorf("%d names, and %q", len(e.byName), got)
+	}
+}
+
+func TestAnEventThatSeveralNodesSawIsListedOnce(t *testing.T) {
+	type list = []protocol.KeyspaceEvent
+	all := mergeRecent([]protocol.KeyspaceHistory{
+		{Steps: []protocol.Load{{Reads: 1, SlowestReadUS: 5}}, Events: list{{UnixMS: 1, Text: "opened"}, {UnixMS: 5, Text: "closed"}, {UnixMS: 9, Text: "opened"}}},
+		{Steps: []protocol.Load{{Reads: 2, SlowestReadUS: 4}}, Events: list{{UnixMS: 2, Text: "opened"}, {UnixMS: 7, Text: "leads"}, {UnixMS: 1e6, Text: "closed"}}},
+	})
+	if diff := cmp.Diff([]string{"closed", "opened", "leads", "closed", "opened"}, textsOf(all.Events)); diff != "" {
+		t.Error(diff)
+	}
+	if all.Steps[0] != (protocol.Load{Reads: 3, SlowestReadUS: 5}) {
+		t.Errorf("got %+v", all.Steps[0])
+	}
+}

@@ -1,0 +1,65 @@
+package server
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestKeysInBrowser(t *testing.T) {
+	if *chromium == "" {
+		t.Skip("needs a browser: run scripts/page.sh")
+	}
+	c := etcdtest.Start(t, etcdtest.Options{})
+	ctx, n, conn := t.Context(), c.Node(1), c.Dial(1, "default")
+	const markup = `<img src=x onerror="document.title='run'">`
+	for _, pair := range [][2]string{
+		{markup + "&key=%", markup}, {markup + "&key=%", "k8s\x00\xff"}, {markup + "&key=%", strings.Repeat("ä", 1<<19)}, {"z\xfe", "a\u202eb"},
+	} {
+		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(pair[0]), Value: []byte(pair[1])})
+		orFatal(t, err)
+	}
+	s := New(n.Host, Config{Keyspaces: n.Keyspaces.Figures, KeyspaceHistory: n.Keyspaces.Recent, Browse: n.Server.Browse})
+	defer func() { orFatal(t, s.Close(ctx)) }()
+	web := httptest.NewServer(s.Handler())
+	defer web.Close()
+	b := openBrowser(t, *chromium)
+	b.call("Page.navigate", params{"url": web.URL})
+	b.sees("more", "All 3 are healthy.")
+	b.eval(`$("keyspaces").querySelector("a").click()`)
+	b.sees("tenant-events", "ode 1 leads")
+	b.sees("tenant-backup", "No backup is configured.")
+	b.await(`$("tenant-write-time").querySelector(".main") !== null`)
+	b.lookAt("keyspace", "tenant-name", "default")
+
+	b.eval(`$("tabs").lastChild.click()`)
+	b.sees("found", markup)
+	b.eval(`$("found").querySelector("a").click()`)
+	b.sees("found", "only the first 32 KiB are shown")
+	b.sees("found", `k8s\x00\xff`)
+	b.await(`$("found").querySelectorAll("pre")[2].innerText.startsWith("<img") && document.querySelector("img") === null`)
+	b.lookAt("key", "tenant-name", "default")
+	b.eval(`history.back()`)
+	b.sees("found", `z\xfe`)
+	b.eval(`$("found").querySelectorAll("a")[1].click()`)
+	b.sees("found", `a\u{202e}b`)
+
+	auth := pb.NewAuthClient(conn)
+	_, err := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"})
+	orFatal(t, err)
+	_, err = auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	orFatal(t, err)
+	_, err = auth.AuthEnable(ctx, &pb.AuthEnableRequest{})
+	orFatal(t, err)
+	b.eval(`$("search").requestSubmit()`)
+	b.sees("found", "Log in as a user")
+	b.lookAt("login", "tenant-name", "default")
+	b.eval(`$("name").value = "root"; $("password").value = "secret"; $("login").requestSubmit()`)
+	b.sees("found", markup)
+	b.eval(`$("user").querySelector("button").click()`)
+	b.sees("found", "Log in as a user")
+}

@@ -1,0 +1,145 @@
+// The list of keyspaces, and the page of one. Both display /v1/status, like page.js, whose functions they use.
+const loadSeconds = 10, stepSeconds = 2;
+const rate = n => n >= 100 ? count(Math.round(n)) : count(+n.toFixed(1));
+const loadOf = k => k.usage?.last_10s ?? {};
+const perSecond = (k, ...figures) => figures.reduce((sum, f) => sum + (loadOf(k)[f] ?? 0), 0) / loadSeconds;
+const refusedOf = k => Object.entries(k.usage?.refused ?? {});
+const quiet = text => el("span", "soft", text);
+const figure = (n, format = count) => n ? format(n) : quiet("–");
+
+function span(seconds) {
+  const [unit, name] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([unit]) => seconds >= unit) ?? [1, "s"];
+  return `${Math.max(1, Math.round(seconds / unit))} ${name}`;
+}
+
+const ago = ms => Date.now() - ms < 2000 ? "just now" : span((Date.now() - ms) / 1000) + " ago";
+
+function gauge(k) {
+  const used = k.size_bytes / k.quota_bytes || 0, bar = el("span", "gauge " + (k.alarm ? "bad" : used >= 0.8 ? "warn" : ""));
+  bar.style.setProperty("--used", `${Math.round(100 * used)}%`);
+  return bar;
+}
+
+function badges(k) {
+  const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"), k.suspended && badge("suspended"),
+    loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails")].filter(Boolean);
+  return marks.length ? marks.flatMap(mark => [mark, " "]) : [badge("ok")];
+}
+
+const backupLag = b => b.behind_seconds ? span(b.behind_seconds) + " behind" : "current";
+
+// Each column has the order of /v1/status that sorts by it, its title, and its cell.
+const columns = [
+  ["name", "Keyspace", k => [link(k.name, { keyspace: k.name })]],
+  ["state", "State", badges],
+  ["size", "Size", k => k.measured ? [gauge(k), size(k.size_bytes)] : [quiet("–")]],
+  ["keys", "Keys", k => [figure(k.keys)]],
+  ["reads", "Reads/s", k => [figure(perSecond(k, "reads"), rate)]],
+  ["writes", "Writes/s", k => [figure(k.writes_per_second, rate)]],
+  ["bytes", "Bytes/s", k => [figure(perSecond(k, "received_bytes", "sent_bytes"), size)]],
+  ["latency", "Latency", k => [figure(perSecond(k, "read_us", "write_us") / perSecond(k, "reads", "writes"), duration)]],
+  ["watches", "Watches", k => [figure(k.watches)]],
+  ["leases", "Leases", k => [figure(k.leases)]],
+  ["connections", "Conns", k => [figure(k.usage?.connections)]],
+  ["refused", "Refused", k => [figure(refusedOf(k).reduce((sum, [, n]) => sum + n, 0))]],
+  ["backup", "Backup", k => [figure(k.backup, backupLag)]],
+];
+
+// listing is how the list is sorted, and where its page begins. Without an order, those in trouble come first, then the busiest.
+const listing = { sort: "", offset: 0 };
+const sought = () => $("find").value.trim().toLowerCase();
+
+function list(change) {
+  Object.assign(listing, { offset: 0 }, change);
+  $("order").value = listing.sort.replace("-", "");
+  poll();
+}
+
+function keyspaces({ keyspaces: rows = [], keyspace_totals: all, keyspaces_matched: matched = 0 }) {
+  $("tenants").hidden = !all;
+  if (!all) return;
+  const total = sought() ? matched : all.count, sorted = listing.sort.replace("-", "");
+  if (!rows.length && listing.offset) return list({});
+  const shown = columns.filter(([name]) => name !== "backup" || name === sorted || rows.some(k => k.backup));
+  // A phone has room for one figure: the one that the list is sorted by, or else the size.
+  const kept = ["", "name", "state"].includes(sorted) ? "size" : sorted;
+  const classOf = name => ["name", "state"].includes(name) ? name : `${name === "size" ? "size" : "number"} ${name === kept ? "kept" : "wide"}`;
+  fill("totals", `${count(all.count)} in all · ${size(all.size_bytes)} · ${rate(all.writes_per_second)} writes/s · ${count(all.watches)} watches`);
+  fill("columns", ...shown.map(([name, title]) => {
+    const head = el("th", classOf(name), Object.assign(el("button", "plain", title), { value: name }));
+    if (name === sorted) head.ariaSort = (name === "name") === (listing.sort === name) ? "ascending" : "descending";
+    return head;
+  }));
+  fill("keyspaces", ...rows.map(k => el("tr", "", ...shown.map(([name, , cell]) => el("td", classOf(name), ...cell(k))))));
+  const range = total > rows.length ? `${count(listing.offset + 1)} to ${count(listing.offset + rows.length)} of ${count(total)}. ` : "";
+  fill("unlisted", rows.length ? range + (rows.some(k => k.backup) || total > rows.length ? "" : "No backup is configured.") : "No name contains that.");
+  $("pager").hidden = total <= keyspacesShown;
+  $("previous").disabled = listing.offset === 0;
+  $("next").disabled = listing.offset + rows.length >= total;
+}
+
+function tenantCharts(k) {
+  const steps = k.history?.steps ?? [], each = f => steps.map(s => s[f] / stepSeconds);
+  for (const [kind, title] of [["read", "Read"], ["write", "Write"]]) {
+    const many = kind + "s", values = each(many), mean = perSecond(k, kind + "_us") / perSecond(k, many);
+    chart(`tenant-${many}`, `${title}s per second`, rate(perSecond(k, many)), kind === "write" ? "with renewals of leases" : "", rate, { area: values, main: values });
+    chart(`tenant-${kind}-time`, `${title} latency`, mean ? duration(mean) : "–", "mean; slowest in grey", duration,
+      { faint: steps.map(s => s[many] ? s[`slowest_${kind}_us`] : NaN), main: steps.map(s => s[kind + "_us"] / s[many]) });
+  }
+  chart("tenant-bytes", "Bytes per second", size(perSecond(k, "sent_bytes", "received_bytes")), "sent; received in grey", size,
+    { area: each("sent_bytes"), faint: each("received_bytes"), main: each("sent_bytes") });
+  chart("tenant-refusals", "Refusals per second", rate(perSecond(k, "refusals")), "by any limit", rate, { area: each("refusals"), main: each("refusals") });
+}
+
+const limitHints = {
+  connections: "`--etcd-keyspace-connections`", requests: "`--etcd-keyspace-requests`", streams: "`--etcd-keyspace-streams`",
+  watches: "`--etcd-keyspace-watches`", bytes: "`--etcd-keyspace-bytes`", size: "one request or answer was too large",
+  memory: "its share of `--memory`", space: "its quota, or room on the disks", queue: "no turn in time",
+};
+
+function backupFacts(k, g) {
+  const b = k.backup;
+  if (!b) return [el("p", "soft", g.leader ? "No backup is configured." : "Not known while the keyspace has no leader.")];
+  return [el("dl", "", fact("State", b.error ? "failing, " + backupLag(b) : backupLag(b), b.error ? "bad" : ""),
+    fact("Has revision", `${count(b.revision)} of ${count(Math.max(k.revision, b.revision))}`),
+    fact("Last shipped", b.shipped ? ago(Date.parse(b.shipped)) : "–")), el("p", "soft", b.error ?? "")];
+}
+
+// tenant displays a status that has only the keyspace of this name, or none.
+function tenant(s, name) {
+  const k = s.keyspaces?.[0], g = s.groups[0];
+  document.title = `${name} · ${s.cluster}`;
+  fill("tenant-name", name);
+  fill("cluster-state", s.verdict && s.verdict !== "healthy" ? link(badge("cluster " + s.verdict, verdicts[s.verdict][0]), {}) : "");
+  $("tenant").hidden = false;
+  $("tenant-body").hidden = !k;
+  fill("tenant-state", ...k ? badges(k) : []);
+  if (!k) {
+    fill("tenant-counts");
+    return fill("tenant-about", "There is no keyspace of this name.");
+  }
+  fill("tenant-about", ...k.measured ? [gauge(k), `${size(k.size_bytes)} of ${size(k.quota_bytes)} · revision ${count(k.revision)} · `] : [], `group ${k.group}`);
+  fill("tenant-counts", fact("Keys", k.measured ? count(k.keys) : "–"), fact("Leases", k.measured ? count(k.leases) : "–"),
+    fact("Watches", count(k.watches)), fact("Connections", count(k.usage?.connections ?? 0)));
+  tenantCharts(k);
+  const zoneOf = r => s.nodes.find(n => n.id_text === r.node)?.zone;
+  fill("tenant-replicas", ...(g.replicas ?? []).map(r => el("div", "spread",
+    el("span", "", `Node ${r.node} `, quiet([roleOf(r, g), zoneOf(r), r.lag && `${count(r.lag)} behind`, r.reason].filter(Boolean).join(" · "))),
+    badge(r.state.replaceAll("_", " "), toneOf(r.state)))), el("p", "soft", g.moving ? "Moving to nodes " + g.wanted_voters.join(", ") : ""));
+  fill("tenant-backup", ...backupFacts(k, g));
+  fill("tenant-refused", ...refusedOf(k).map(([limit, n]) => el("div", "row", el("span", "", limit, " ", el("span", "soft", ...prose(limitHints[limit] ?? ""))), el("b", "", count(n)))),
+    el("p", "soft", refusedOf(k).length ? "Since each node's start." : "Nothing since each node's start."));
+  const events = (k.history?.events ?? []).map(e => el("li", "",
+    Object.assign(el("time", "soft", ago(e.unix_ms)), { title: new Date(e.unix_ms).toLocaleString() }), el("p", "", e.text)));
+  fill("tenant-events", ...events.length ? events : [el("li", "soft", "None")]);
+}
+
+$("order").append(...columns.map(([name, title]) => new Option("By " + (name === "name" || name === "connections" ? name : title.toLowerCase()), name)));
+$("order").addEventListener("change", () => list({ sort: $("order").value }));
+$("columns").addEventListener("click", ({ target: { value } }) => value && list({ sort: listing.sort === value ? "-" + value : value }));
+$("previous").addEventListener("click", () => list({ offset: Math.max(0, listing.offset - keyspacesShown) }));
+$("next").addEventListener("click", () => list({ offset: listing.offset + keyspacesShown }));
+$("find").addEventListener("input", () => {
+  clearTimeout(typing);
+  typing = setTimeout(list, typingMS);
+});

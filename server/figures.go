@@ -186,7 +186,9 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	// A keyspace whose backup is behind need not be busy, so these are chosen apart.
 	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return k.Backup == nil })
-	slices.SortStableFunc(backedUp, func(a, b protocol.KeyspaceStatus) int { return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds) })
+	slices.SortStableFunc(backedUp, func(a, b protocol.KeyspaceStatus) int {
+		return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds)
+	})
 	for _, k := range backedUp[:min(len(backedUp), labelledKeyspaces)] {
 		gauge("keyspace_backup_behind_seconds", "Age of the oldest change that the backup lacks, of a keyspace that this node leads.", k.Backup.BehindSeconds, k.Name)
 	}

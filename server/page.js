@@ -41,7 +41,7 @@ function parse(json) {
 
 function size(bytes) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
-  return `${+(bytes / 1024 ** power).toFixed(1)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+  return `${+(bytes / 1024 ** power).toFixed(power ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
 const duration = us => us >= 1e6 ? `${+(us / 1e6).toPrecision(2)} s` : `${+(us / 1e3).toPrecision(2)} ms`;

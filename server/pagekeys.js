@@ -94,6 +94,7 @@ async function browse() {
   $("login").hidden = true;
   fill("user", ...logins.has(keyspace) ? [`Logged in as ${logins.get(keyspace).user}. `, el("button", "plain", "Log out")] : []);
   $("found").replaceChildren(...page.failed ? [refusal(page, keyspace)] : (key ? keyHistory : keyList)(page, at));
+  if ($("search").getBoundingClientRect().top < 0) $("search").scrollIntoView();
 }
 
 $("search").addEventListener("submit", event => {

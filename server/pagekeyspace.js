@@ -72,7 +72,8 @@ function keyspaces({ keyspaces: rows = [], keyspace_totals: all, keyspaces_match
   }));
   fill("keyspaces", ...rows.map(k => el("tr", "", ...shown.map(([name, , cell]) => el("td", classOf(name), ...cell(k))))));
   const range = total > rows.length ? `${count(listing.offset + 1)} to ${count(listing.offset + rows.length)} of ${count(total)}. ` : "";
-  fill("unlisted", rows.length ? range + (rows.some(k => k.backup) || total > rows.length ? "" : "No backup is configured.") : "No name contains that.");
+  const unsaved = rows.some(k => k.state === "ok") && !rows.some(k => k.backup); // a leader reports the backup, if there is one
+  fill("unlisted", rows.length ? range + (unsaved ? "No backup is configured." : "") : "No name contains that.");
   $("pager").hidden = total <= keyspacesShown;
   $("previous").disabled = listing.offset === 0;
   $("next").disabled = listing.offset + rows.length >= total;
@@ -88,6 +89,7 @@ function tenantCharts(k) {
   }
   chart("tenant-bytes", "Bytes per second", size(perSecond(k, "sent_bytes", "received_bytes")), "sent; received in grey", size,
     { area: each("sent_bytes"), faint: each("received_bytes"), main: each("sent_bytes") });
+  $("tenant-refusals").classList.toggle("refusing", steps.some(s => s.refusals));
   chart("tenant-refusals", "Refusals per second", rate(perSecond(k, "refusals")), "by any limit", rate, { area: each("refusals"), main: each("refusals") });
 }
 
@@ -118,7 +120,7 @@ function tenant(s, name) {
     fill("tenant-counts");
     return fill("tenant-about", "There is no keyspace of this name.");
   }
-  fill("tenant-about", ...k.measured ? [gauge(k), `${size(k.size_bytes)} of ${size(k.quota_bytes)} · revision ${count(k.revision)} · `] : [], `group ${k.group}`);
+  fill("tenant-about", ...k.measured ? [gauge(k), `${size(k.size_bytes)} of ${size(k.quota_bytes)} · revision\u00a0${count(k.revision)} · `] : [], `group\u00a0${k.group}`);
   fill("tenant-counts", fact("Keys", k.measured ? count(k.keys) : "–"), fact("Leases", k.measured ? count(k.leases) : "–"),
     fact("Watches", count(k.watches)), fact("Connections", count(k.usage?.connections ?? 0)));
   tenantCharts(k);

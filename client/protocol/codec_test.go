@@ -49,7 +49,7 @@ func replies() []Reply {
 			History: &KeyspaceHistory{[]Load{{}, {Reads: 1}}, []KeyspaceEvent{{1 << 40, "created", "made"}}},
 		}, {Name: "b", Backup: &KeyspaceBackup{}}},
 		KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
-		Traffic: []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
+		Traffic:        []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
 		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
 		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},
 	}

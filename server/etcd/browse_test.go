@@ -81,7 +81,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		{certs, ann, "locked/keys?prefix=ann/", "needs a client certificate"},
 		{certs, holding(pki.AllRights()), "locked/keys", ""},
 		{certs, holding(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "default/history?key=ann/k", ""},
-		{certs, holding(pki.Rights{Scope: pki.ScopeMetrics, ReadOnly: true}), "default/keys", "may not"},
+		{certs, holding(pki.Rights{Scope: pki.ScopeMetrics}), "default/keys", "may not"},
 		{certs, holding(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"}), "locked/keys", "different keyspaces"},
 		{certs, forged, "default/keys", "flotilla: "},
 		{passwords, local, "default/keys", "user name is empty"},

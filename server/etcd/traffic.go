@@ -31,10 +31,10 @@ type methodCounts struct {
 // tally is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the transport.
 type tally struct {
 	transport
-	call *call
-	meter *activity.Meter
-	counts  *methodCounts
-	began   time.Time
+	call   *call
+	meter  *activity.Meter
+	counts *methodCounts
+	began  time.Time
 }
 
 // count begins to count c as a call of m. The caller must call end.

@@ -110,7 +110,8 @@ func (v *visitor) ask(name string, request, response proto.Message) error {
 	}
 	m := v.server.methods[name]
 	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token, transport: &exchange{request: message, response: response}}
-	if err = c.serve(m); err == nil && !m.ofNode && c.keyspace.name != v.keyspace { // a certificate or a token has led elsewhere
+	err = c.serve(m)
+	if id, _ := v.server.host.View().Keyspace(v.keyspace); err == nil && !m.ofNode && c.keyspace.id != id { // a certificate or a token has led elsewhere
 		proto.Reset(response)
 		return errTwoKeyspaces
 	}

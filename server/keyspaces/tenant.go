@@ -21,14 +21,14 @@ const budgetEighths = 3
 type Tenant struct {
 	Memory *budget.Account
 	Share  *fair.Share
-	Meter *activity.Meter
+	Meter  *activity.Meter
 }
 
 // tenants divides a node between its keyspaces.
 type tenants struct {
 	budget    *budget.Budget
 	scheduler *fair.Scheduler
-	sampler *activity.Sampler
+	sampler   *activity.Sampler
 	byGroup   sync.Map // of *Tenant
 }
 
@@ -36,7 +36,7 @@ func newTenants(memory int64) *tenants {
 	return &tenants{
 		budget:    budget.New(memory / 8 * budgetEighths),
 		scheduler: fair.New(runtime.GOMAXPROCS(0), resources.NewProcessors().Short),
-		sampler: activity.NewSampler(),
+		sampler:   activity.NewSampler(),
 	}
 }
 

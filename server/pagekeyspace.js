@@ -83,7 +83,7 @@ function tenantCharts(k) {
   const steps = k.history?.steps ?? [], each = f => steps.map(s => s[f] / stepSeconds);
   for (const [kind, title] of [["read", "Read"], ["write", "Write"]]) {
     const many = kind + "s", values = each(many), mean = perSecond(k, kind + "_us") / perSecond(k, many);
-    chart(`tenant-${many}`, `${title}s per second`, rate(perSecond(k, many)), kind === "write" ? "with renewals of leases" : "", rate, { area: values, main: values });
+    chart(`tenant-${many}`, `${title}s per second`, rate(perSecond(k, many)), kind === "write" ? "requested, also for leases" : "", rate, { area: values, main: values });
     chart(`tenant-${kind}-time`, `${title} latency`, mean ? duration(mean) : "–", "mean; slowest in grey", duration,
       { faint: steps.map(s => s[many] ? s[`slowest_${kind}_us`] : NaN), main: steps.map(s => s[kind + "_us"] / s[many]) });
   }
@@ -123,6 +123,8 @@ function tenant(s, name) {
   fill("tenant-about", ...k.measured ? [gauge(k), `${size(k.size_bytes)} of ${size(k.quota_bytes)} · revision\u00a0${count(k.revision)} · `] : [], `group\u00a0${k.group}`);
   fill("tenant-counts", fact("Keys", k.measured ? count(k.keys) : "–"), fact("Leases", k.measured ? count(k.leases) : "–"),
     fact("Watches", count(k.watches)), fact("Connections", count(k.usage?.connections ?? 0)));
+  const silent = s.nodes.filter(n => n.state !== "removed" && !n.report).map(n => n.id);
+  fill("tenant-partial", silent.length ? `These figures lack the clients of ${silent.length > 1 ? "nodes" : "node"} ${silent.join(", ")}.` : "");
   tenantCharts(k);
   const zoneOf = r => s.nodes.find(n => n.id_text === r.node)?.zone;
   fill("tenant-replicas", ...(g.replicas ?? []).map(r => el("div", "spread",

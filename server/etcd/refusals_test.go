@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +20,7 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
 		c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceWatches: 1, RequestBytes: 16 << 10}
 	}})
-	c.Create("busy")
+	id := c.Create("busy")
 	ctx, conn, node := t.Context(), c.Dial(1, "busy"), c.Node(1)
 	node.Keyspaces.SetBackupFigures(func(g flotilla.GroupID) *protocol.KeyspaceBackup { return &protocol.KeyspaceBackup{Revision: int64(g)} })
 	sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))
@@ -46,10 +47,13 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 	comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 1, refused, true, true, true)) })
 	wantError(t, conn.Close(), nil)
 	comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 0, refused, true, true, true)) })
+	comesTo(t, nil, func() error { // falling asleep is no election
+		return equal(slices.ContainsFunc(node.Host.AwakeReplicas(), func(g flotilla.GroupStatus) bool { return g.ID == id }), false)
+	})
 	events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)
 	for _, want := range []string{"made as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised", "limit on watches at node 1: 2"} {
-		if !strings.Contains(events, want) {
-			t.Errorf("the events lack %q: %s", want, events)
+		if strings.Count(events, want) != 1 {
+			t.Errorf("want %q once among the events: %s", want, events)
 		}
 	}
 }

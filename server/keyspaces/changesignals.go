@@ -55,12 +55,13 @@ func (n *Node) signalOutages() {
 	}
 	replicas := n.Host().Follow()
 	defer replicas.Close()
+	terms := map[flotilla.GroupID]flotilla.Term{}
 	for n.life.Err() == nil {
 		for _, g := range replicas.Take() {
 			if _, led := n.serving(g); !led {
 				n.changes.raise(g)
 			}
-			n.noteLeader(g)
+			n.noteLeader(g, terms)
 		}
 		select {
 		case <-replicas.Changed():

@@ -38,9 +38,6 @@ func (e *events) note(name, code, format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	list := slices.DeleteFunc(e.byName[name], func(old protocol.KeyspaceEvent) bool { return code == "compacted" && old.Code == code })
-	if len(list) > 0 && code == "leader" && list[len(list)-1].Text == event.Text { // the feed may name a replica twice in one term
-		return
-	}
 	if e.byName == nil {
 		e.byName = map[string][]protocol.KeyspaceEvent{}
 	}
@@ -129,9 +126,13 @@ func (e *events) noteSettings(g, old *catalog.Group) {
 	}
 }
 
-// noteLeader notes it if this node leads g. Each election is so noted by one node only.
-func (n *Node) noteLeader(g flotilla.GroupID) {
-	if name, term := n.ledHere(g); name != "" {
+// noteLeader notes it if this node has become the leader of g, so each election is noted by one node only. noted has the terms in
+// which it is known to lead, because a replica also changes within a term, as when it falls asleep.
+func (n *Node) noteLeader(g flotilla.GroupID, noted map[flotilla.GroupID]flotilla.Term) {
+	if name, term := n.ledHere(g); name == "" {
+		delete(noted, g)
+	} else if noted[g] != term {
+		noted[g] = term
 		n.events.note(name, "leader", "node %d leads group %d, in term %d", n.host.NodeID(), g, term)
 	}
 }

@@ -128,7 +128,7 @@ function tenant(s, name) {
   tenantCharts(k);
   const zoneOf = r => s.nodes.find(n => n.id_text === r.node)?.zone;
   fill("tenant-replicas", ...(g.replicas ?? []).map(r => el("div", "spread",
-    el("span", "", `Node ${r.node} `, quiet([roleOf(r, g), zoneOf(r), r.lag && `${count(r.lag)} behind`, r.reason].filter(Boolean).join(" · "))),
+    el("span", "", `Node ${r.node} `, quiet([roleOf(r, g), zoneOf(r), r.lag && `behind by ${count(r.lag)}`, r.reason].filter(Boolean).join(" · "))),
     badge(r.state.replaceAll("_", " "), toneOf(r.state)))), el("p", "soft", g.moving ? "Moving to nodes " + g.wanted_voters.join(", ") : ""));
   fill("tenant-backup", ...backupFacts(k, g));
   fill("tenant-refused", ...refusedOf(k).map(([limit, n]) => el("div", "row", el("span", "", limit, " ", el("span", "soft", ...prose(limitHints[limit] ?? ""))), el("b", "", count(n)))),

@@ -53,6 +53,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindKeyspace:
 		reads = slices.Contains([]protocol.KeyspaceOp{
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
+			protocol.KeyspaceShow,
 			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackup,
 		}, q.Keyspace.Op)
 	case protocol.KindAdmin:
@@ -70,6 +71,9 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 func permitHTTP(r *http.Request) *wire.Error {
 	rights, path := rightsOf(r.TLS), r.URL.EscapedPath()
 	if rights.All() {
+		return nil
+	}
+	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster { // its only POST is a login
 		return nil
 	}
 	reaches := false

@@ -45,7 +45,8 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.raise, Ended: s.raise})
 }
 
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service. It also notes the elections
+// that this node wins.
 func (n *Node) signalOutages() {
 	select {
 	case <-n.used:
@@ -54,11 +55,13 @@ func (n *Node) signalOutages() {
 	}
 	replicas := n.Host().Follow()
 	defer replicas.Close()
+	terms := map[flotilla.GroupID]flotilla.Term{}
 	for n.life.Err() == nil {
 		for _, g := range replicas.Take() {
 			if _, led := n.serving(g); !led {
 				n.changes.raise(g)
 			}
+			n.noteLeader(g, terms)
 		}
 		select {
 		case <-replicas.Changed():

@@ -15,6 +15,15 @@ type Access struct {
 	Open bool
 	// Authorities are those whose client certificates the keyspace accepts, sorted and distinct.
 	Authorities []Authority `max:"authorities" binary:"authority"`
+	// Suspended keeps every client of the keyspace out, whatever its certificate.
+	Suspended bool `record:",optional"`
+
+	// Group 0 has only the fields below, and no other group has them.
+
+	// Revoked is sorted by kind and name.
+	Revoked []Revocation `max:"revocations" record:",optional"`
+	// Former are the names of deleted keyspaces whose certificates have not been revoked, the latest last.
+	Former []string `max:"former" binary:"name" record:",optional"`
 }
 
 // Authority is the certificate of an authority, in DER. The catalog never parses it, because replicas that were built with different
@@ -24,12 +33,13 @@ type Authority string
 // Fingerprint returns the SHA-256 of the certificate.
 func (a Authority) Fingerprint() [32]byte { return sha256.Sum256([]byte(a)) }
 
-// IsZero reports whether a lets nobody in.
-func (a Access) IsZero() bool { return !a.Open && len(a.Authorities) == 0 }
+// IsZero reports whether a is the zero value.
+func (a Access) IsZero() bool { return a.Equal(Access{}) }
 
 // Equal reports whether a and b let the same callers in.
 func (a Access) Equal(b Access) bool {
-	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities)
+	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities) && a.Suspended == b.Suspended &&
+		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former)
 }
 
 // IsOpen reports whether group id is a keyspace that is marked as open.
@@ -127,11 +137,17 @@ func (s *View) trustBytes() (n int) {
 	return n
 }
 
-// validAccess checks that only keyspaces have an Access, and only in a state that older versions refuse.
+// validAccess checks that only keyspaces and group 0 have an Access, and only in a state that older versions refuse.
 func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {
 		case g.Access.IsZero():
+		case g.ID == wire.MetadataGroup:
+			if err := validClusterAccess(s, g.Access); err != nil {
+				return err
+			}
+		case len(g.Access.Revoked) > 0 || len(g.Access.Former) > 0:
+			return fmt.Errorf("group %d has revocations, which only group 0 has", g.ID)
 		case g.Name == "" || !s.Upgraded:
 			return fmt.Errorf("group %d lets callers in, but is no keyspace of an upgraded cluster", g.ID)
 		case !slices.IsSorted(g.Access.Authorities):

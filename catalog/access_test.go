@@ -33,9 +33,9 @@ func TestAccessIsKeptWithItsKeyspaceAndEndsWithIt(t *testing.T) {
 	wantOutcomes(t, apply(t, c, 1, keyspace("a"), SetOpen{3, true}, Upgrade{Seen: nodes(1, 2, 3)}, SetOpen{1, true}), Done, RefusedInvalid, Done, RefusedUnknown)
 	wantOutcomes(t, apply(t, c, 1, Trust{3, []Authority{"y", "x", "y"}}, Trust{3, []Authority{"x"}}, SetOpen{3, true}), Done, Unchanged, Done)
 	apply(t, c, 1, PlaceGroup{ID: 3, Voters: nodes(2)})
-	wantAccess(3, Access{true, []Authority{"x", "y"}})
+	wantAccess(3, Access{Open: true, Authorities: []Authority{"x", "y"}})
 	apply(t, c, 1, Distrust{3, [][32]byte{Authority("x").Fingerprint()}}, SetOpen{3, false})
-	wantAccess(3, Access{false, []Authority{"y"}})
+	wantAccess(3, Access{Authorities: []Authority{"y"}})
 	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: 3}, keyspace("a"), Trust{3, []Authority{"late"}}), Done, Done, RefusedUnknown)
 	wantAccess(4, Access{})
 	wantOutcomes(t, apply(t, c, 1, Trust{4, []Authority{"x", "y"}}, Distrust{ID: 4}, Distrust{ID: 4}), Done, Done, Unchanged)
@@ -75,7 +75,7 @@ func TestStoredAccess(t *testing.T) {
 			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 		}
 	}
-	record := codec.Marshal(&Group{Name: "a", Access: Access{true, []Authority{"x"}}})
+	record := codec.Marshal(&Group{Name: "a", Access: Access{Open: true, Authorities: []Authority{"x"}}})
 	if !bytes.HasSuffix(record, []byte("\xa1a\xc2\x92\xc3\x91\xc4\x01x")) {
 		t.Errorf("a group is written as %q", record)
 	}

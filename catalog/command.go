@@ -47,6 +47,10 @@ const (
 
 	kindSetWishes = 26
 	kindSetZone   = 27
+
+	kindRevoke       = 28
+	kindUnrevoke     = 29
+	kindSetSuspended = 30
 )
 
 // readers has the function that decodes each kind.
@@ -60,6 +64,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
 	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
+	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 }
 
 // Change is one metadata command, a type of this package.

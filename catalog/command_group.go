@@ -123,6 +123,7 @@ func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
+	s.rememberTenant(s.Groups[i].Name)
 	s.putGroup(Group{ID: c.ID, Deleted: true})
 	return Result{Done, s.Topology.Version}
 }

@@ -8,6 +8,6 @@ func TestGoldenAfterTheGate(t *testing.T) {
 		Distrust{1, [][32]byte{{1}}}, Distrust{}, SetOpen{1, true})
 	s := goldenView()
 	s.Format, s.Upgraded, s.Topology.Nodes[0].Upgraded = formatUpgraded, true, true
-	s.Groups[0].Access, s.Groups[1].Access = Access{true, []Authority{"x"}}, Access{Open: true}
+	s.Groups[0].Access, s.Groups[1].Access = Access{Open: true, Authorities: []Authority{"x"}}, Access{Open: true}
 	checkGoldenState(t, "state-upgraded", s)
 }

@@ -36,7 +36,7 @@ type Group struct {
 	Name string `max:"name" record:",optional"`
 	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
 	Spreading bool `record:",optional"`
-	// Access is who else may come into a keyspace.
+	// Access is who else may come into a keyspace or, in group 0, whose certificates are revoked.
 	Access Access `record:",optional"`
 	// Wishes are those of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`

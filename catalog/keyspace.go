@@ -35,6 +35,14 @@ func (s *View) Keyspace(name string) (wire.GroupID, bool) {
 	return s.Names[i].Group, true
 }
 
+// NameOf returns the name of group id, or "" if it is no keyspace.
+func (s *View) NameOf(id wire.GroupID) string {
+	if i, found := s.searchGroup(id); found {
+		return s.Groups[i].Name
+	}
+	return ""
+}
+
 // Keyspaces returns all keyspaces, sorted by name. The slice is part of the view and must not be changed.
 func (s *View) Keyspaces() []Keyspace { return slices.Clip(s.Names) }
 

@@ -41,6 +41,15 @@ const (
 	MaxAuthorityBytes = 8 << 10
 	// MaxTrustBytes bounds the authorities of all keyspaces together, so that the state stays within maxShared.
 	MaxTrustBytes = 4 << 20
+	// MaxRevocations bounds the revocations, so that they fit one reply to a client, and the state stays within maxShared.
+	MaxRevocations = 10_000
+	// MaxRevocationNote bounds Revocation.Note, and maxRevoked its Name: a SHA-256 in hexadecimal.
+	MaxRevocationNote = 48
+	maxRevoked        = 64
+	// revocationMargin is the seconds for which a revocation outlives its certificate, because the nodes' clocks differ.
+	revocationMargin = 24 * 60 * 60
+	// maxFormer bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
+	maxFormer = 4096
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
@@ -64,4 +73,5 @@ var codec = record.Codec{Limits: record.Limits{
 	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxSpent, "nodes": maxNodes,
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never,
+	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormer,
 }}

@@ -25,6 +25,8 @@ type Wishes struct {
 	Maintenance []wire.NodeID
 	// CountOnly says that nothing is to move for measured work or bytes. Only group 0 has it.
 	CountOnly bool `record:",optional"`
+	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does not have it.
+	AuditWrites bool `record:",optional"`
 }
 
 const (
@@ -40,7 +42,7 @@ func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
 // Equal reports whether w and o ask for the same.
 func (w Wishes) Equal(o Wishes) bool {
 	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter && w.CountOnly == o.CountOnly &&
-		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance)
+		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance) && w.AuditWrites == o.AuditWrites
 }
 
 // Wishes returns those for the whole cluster.
@@ -49,6 +51,12 @@ func (s *View) Wishes() Wishes {
 		return s.Groups[i].Wishes
 	}
 	return Wishes{}
+}
+
+// AuditsWrites reports whether group id is a keyspace whose writes go into the audit log.
+func (s *View) AuditsWrites(id wire.GroupID) bool {
+	i, found := s.searchGroup(id)
+	return found && s.Groups[i].Wishes.AuditWrites
 }
 
 // Replication returns how many voters a data group is to have unless it has a wish of its own.
@@ -171,7 +179,7 @@ func (s *View) validWishes(g *Group) error {
 		return nil
 	case !s.Upgraded || !cluster && g.Name == "":
 		return fmt.Errorf("group %d has wishes, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
-	case cluster && w.ReadReplicas > 0, !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
+	case cluster && (w.ReadReplicas > 0 || w.AuditWrites), !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
 		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
 	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
 		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)

@@ -13,3 +13,11 @@ func TestRestoredKeyspaceKeepsItsAccess(t *testing.T) {
 		t.Errorf("restored as %+v", got)
 	}
 }
+
+func TestRestoredClusterKeepsItsRevocations(t *testing.T) {
+	want := catalog.Access{Revoked: []catalog.Revocation{{Kind: catalog.RevokedSerial, Name: "1"}}, Former: []string{"a"}}
+	r := Refounding{Old: &catalog.View{Groups: []catalog.Group{{Access: want}}}}
+	if got := r.Groups()[0].Access; !got.Equal(want) {
+		t.Errorf("restored as %+v", got)
+	}
+}

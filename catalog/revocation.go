@@ -1,0 +1,190 @@
+package catalog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/raft/wire"
+)
+
+// The kinds of a Revocation.
+const (
+	// RevokedSerial is the certificate of the cluster whose serial is Name, in hexadecimal without leading zeros.
+	RevokedSerial = "serial"
+	// RevokedForeign is a certificate of another authority. Name is the SHA-256 of its signed part, in hexadecimal. Its serial would
+	// not do, because many authorities count from 1.
+	RevokedForeign = "foreign"
+	// RevokedKeyspace stands for all certificates of the cluster for the keyspace Name that were issued at At or before.
+	RevokedKeyspace = "keyspace"
+)
+
+// Revocation says that the nodes refuse a certificate, or those of one keyspace (ADR 0025). Kind and Name identify it.
+type Revocation struct {
+	Kind string `max:"kind"`
+	Name string `max:"revoked"`
+	// At is when it was made. Until is when its certificates have ended anyway. Both are Unix seconds.
+	At, Until uint64 `max:"number"`
+	// Node is the node whose certificate it is, if that is known.
+	Node wire.NodeID
+	// Note tells people whose certificate it is. It may be empty.
+	Note string `max:"note"`
+}
+
+// String returns KIND:NAME.
+func (r Revocation) String() string { return r.Kind + ":" + r.Name }
+
+// Validate returns an error unless Kind and Name can stand for a certificate.
+func (r Revocation) Validate() error {
+	hex := r.Name != "" && len(r.Name) <= maxRevoked && strings.Trim(r.Name, "0123456789abcdef") == ""
+	switch {
+	case len(r.Note) > MaxRevocationNote:
+		return fmt.Errorf("the note of a revocation has %d bytes at most", MaxRevocationNote)
+	case r.Kind == RevokedKeyspace:
+		return CheckKeyspaceName(r.Name)
+	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'), r.Kind == RevokedForeign && hex && len(r.Name) == maxRevoked:
+		return nil
+	}
+	return fmt.Errorf("%.90q names no certificate: use serial:HEX or keyspace:NAME", r.String())
+}
+
+func (r Revocation) compare(o Revocation) int {
+	return cmp.Or(strings.Compare(r.Kind, o.Kind), strings.Compare(r.Name, o.Name))
+}
+
+// Revocations returns all revocations, sorted by kind and name. The slice is part of the view and must not be changed.
+func (s *View) Revocations() []Revocation { return slices.Clip(s.accessOf(wire.MetadataGroup).Revoked) }
+
+// FindRevocation returns the revocation of this kind and name.
+func (s *View) FindRevocation(kind, name string) (Revocation, bool) {
+	all := s.Revocations()
+	if i, found := slices.BinarySearchFunc(all, Revocation{Kind: kind, Name: name}, Revocation.compare); found {
+		return all[i], true
+	}
+	return Revocation{}, false
+}
+
+// IsSuspended reports whether group id is a keyspace that is suspended.
+func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
+
+// HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been revoked since. It knows only of
+// the last deletions after the upgrade gate.
+func (s *View) HadTenant(name string) bool {
+	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
+}
+
+// AfterVersion02 reports whether the cluster was founded after version 0.2, or has passed the upgrade gate. Defaults that would
+// surprise the operators of older versions apply only then.
+func (s *View) AfterVersion02() bool { return s.Upgraded || s.bornUpgraded() }
+
+func (s *View) accessOf(id wire.GroupID) Access {
+	if i, found := s.searchGroup(id); found {
+		return s.Groups[i].Access
+	}
+	return Access{}
+}
+
+// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
+
+// Revoke adds a revocation, and drops those that had ended a day before its At. With MaxRevocations of them, the outcome is
+// RefusedInvalid and Result.Value is that limit.
+type Revoke struct{ Revocation Revocation }
+
+// Unrevoke takes a revocation back.
+type Unrevoke struct {
+	Kind string `max:"kind"`
+	Name string `max:"revoked"`
+}
+
+// SetSuspended sets Access.Suspended of a keyspace.
+type SetSuspended struct {
+	ID        wire.GroupID
+	Suspended bool
+}
+
+// Append implements Change.
+func (c Revoke) Append(dst []byte) []byte { return appendChange(dst, kindRevoke, &c) }
+
+// Append implements Change.
+func (c Unrevoke) Append(dst []byte) []byte { return appendChange(dst, kindUnrevoke, &c) }
+
+// Append implements Change.
+func (c SetSuspended) Append(dst []byte) []byte { return appendChange(dst, kindSetSuspended, &c) }
+
+func (c Revoke) apply(s *draft, _ wire.Term) Result {
+	r, a := c.Revocation, s.accessOf(wire.MetadataGroup)
+	if r.Validate() != nil {
+		return Result{RefusedInvalid, 0}
+	}
+	a.Revoked = slices.DeleteFunc(slices.Clone(a.Revoked), func(old Revocation) bool { return old.Until+revocationMargin < r.At })
+	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.compare); {
+	case found: // a repetition never revokes less
+		old := &a.Revoked[i]
+		if old.Until = max(old.Until, r.Until); r.Kind == RevokedKeyspace {
+			old.At = max(old.At, r.At)
+		}
+	case len(a.Revoked) >= MaxRevocations:
+		return Result{RefusedInvalid, MaxRevocations}
+	default:
+		a.Revoked = slices.Insert(a.Revoked, i, r)
+	}
+	if r.Kind == RevokedKeyspace {
+		a.Former = without(a.Former, func(name string) bool { return name == r.Name })
+	}
+	return s.putClusterAccess(a)
+}
+
+func (c Unrevoke) apply(s *draft, _ wire.Term) Result {
+	a := s.accessOf(wire.MetadataGroup)
+	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == c.Kind && r.Name == c.Name })
+	return s.putClusterAccess(a)
+}
+
+func (c SetSuspended) apply(s *draft, _ wire.Term) Result {
+	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
+}
+
+// rememberTenant notes the name of a keyspace that is deleted. Before the upgrade gate it does nothing, as older versions do.
+func (s *draft) rememberTenant(name string) {
+	if name == "" || !s.Upgraded {
+		return
+	}
+	a := s.accessOf(wire.MetadataGroup)
+	a.Former = append(without(a.Former, func(old string) bool { return old == name }), name)
+	a.Former = a.Former[max(len(a.Former)-maxFormer, 0):]
+	s.putClusterAccess(a)
+}
+
+func (s *draft) putClusterAccess(a Access) Result {
+	g, found := s.FindGroup(wire.MetadataGroup)
+	switch {
+	case !found || !s.Upgraded:
+		return Result{RefusedInvalid, 0}
+	case g.Access.Equal(a):
+		return Result{Unchanged, s.Topology.Version}
+	}
+	g.Access = a
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+// without returns a copy of list without some elements. An empty one is nil, as it is when it has been read from a record.
+func without[T any](list []T, drop func(T) bool) []T {
+	if list = slices.DeleteFunc(slices.Clone(list), drop); len(list) == 0 {
+		return nil
+	}
+	return list
+}
+
+// validClusterAccess checks the Access of group 0.
+func validClusterAccess(s *View, a Access) error {
+	switch {
+	case !s.Upgraded || a.Open || a.Suspended || len(a.Authorities) > 0:
+		return errors.New("group 0 has the access of a keyspace, or has revocations in a cluster that is not upgraded")
+	case !slices.IsSortedFunc(a.Revoked, Revocation.compare):
+		return errors.New("the revocations are out of order")
+	}
+	return nil
+}

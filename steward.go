@@ -25,7 +25,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Full: h.fullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
-		Scale: hostScale{h},
+		Scale: hostScale{h}, NodeOfSerial: h.transport.NodeOfSerial,
 	})
 	h.Handle(weighService, s.ServeWeighing)
 	return s

@@ -106,6 +106,27 @@ func (t *Transport) Peers() []PeerStatus {
 	return all
 }
 
+// NodeOfSerial returns this node or the connected peer whose certificate has a serial, in hexadecimal. Otherwise it returns NoNode.
+func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
+	if t.cfg.TLS.Current().Certificate.Leaf.SerialNumber.Text(16) == serial {
+		return t.cfg.Self
+	}
+	conns := map[wire.NodeID]*conn{}
+	t.mu.Lock()
+	for id, p := range t.peers {
+		if p.conn != nil {
+			conns[id] = p.conn
+		}
+	}
+	t.mu.Unlock()
+	for id, c := range conns {
+		if shown := c.qc.ConnectionState().TLS.PeerCertificates; len(shown) > 0 && shown[0].SerialNumber.Text(16) == serial {
+			return id
+		}
+	}
+	return wire.NoNode
+}
+
 // Profile returns what a node said of itself when it last connected, and from which data directory. id may be this node.
 func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
 	if id == t.cfg.Self {

@@ -28,6 +28,7 @@ const (
 const (
 	wordNone    = "none"
 	wordOff     = "off"
+	wordOn      = "on"
 	wordDefault = "default" // a keyspace follows the cluster
 )
 
@@ -49,7 +50,7 @@ var (
 	}
 	keyspaceSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
-		"read-replicas": {showReadReplicas, setReadReplicas},
+		"read-replicas": {showReadReplicas, setReadReplicas}, "audit-writes": {showAuditWrites, setAuditWrites},
 	}
 )
 
@@ -86,6 +87,7 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 
 // SetKeyspace is Set for one keyspace. It has replication and leader-zones, where the value default stands for the cluster's, and
 // read-replicas: the number of its replicas that serve reads and watches and never vote, 0 to 9.
+// With audit-writes on, the nodes put its writes into their audit logs.
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err

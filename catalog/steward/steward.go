@@ -42,6 +42,8 @@ type Config struct {
 	Keyspaces KeyspaceHost
 	// Upgraded reports whether a node, which may be this one, said at its last connection that it is later than version 0.2. May be nil.
 	Upgraded func(catalog.Node) bool
+	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or NoNode. It may be nil.
+	NodeOfSerial func(serial string) wire.NodeID
 	// EtcdFiles may be nil.
 	EtcdFiles EtcdFiles
 	// Close ends a data group through its own log, so that it acknowledges nothing more. May be nil.

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Scope is what a certificate reaches. The zero Scope reaches nothing.
@@ -156,6 +157,15 @@ func PeerRights(cs tls.ConnectionState) (Rights, error) {
 // authority and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
 // The standard arc for UUIDs, 2.25, has components too large for crypto/x509.
 var restrictedUsage = asn1.ObjectIdentifier{1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600}
+
+// IssuedAt returns when a restricted certificate was issued. Those of an Authority are valid from an hour earlier. For those of
+// other tools, it is the beginning of their validity.
+func IssuedAt(cert *x509.Certificate) time.Time {
+	if slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
+		return cert.NotBefore.Add(backdate)
+	}
+	return cert.NotBefore
+}
 
 // withClientAuth returns leaf as it is verified: in a restricted certificate, restrictedUsage counts as clientAuth.
 func withClientAuth(leaf *x509.Certificate) *x509.Certificate {

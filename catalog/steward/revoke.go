@@ -1,0 +1,167 @@
+package steward
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/pause"
+	"flotilla/internal/revocation"
+	"flotilla/raft/wire"
+)
+
+// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
+// cluster, or of an authority that a keyspace trusts. See Revoke for the errors.
+func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
+	if c.IsCA {
+		return badRequest("%.100q is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority", c.Subject)
+	}
+	return a.Revoke(ctx, revocation.Of(c))
+}
+
+// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
+// A zero Until is the end of the cluster's authority. A certificate that is issued after the call has returned is not concerned.
+//
+// Peers do not check revocations, so the certificate of a node that is not removed is refused with CodeUnsafe, if it is known as
+// such. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older.
+func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
+	if err := r.Validate(); err != nil {
+		return badRequest("%v", err)
+	}
+	if err := a.s.cfg.Administrable(); err != nil {
+		return err
+	}
+	if err := a.vetNodeCertificate(ctx, r); err != nil {
+		return err
+	}
+	if err := a.s.RequireUpgraded(ctx); err != nil {
+		return err
+	}
+	now := time.Now()
+	if r.At = uint64(now.Unix()); r.Until == 0 {
+		for _, ca := range a.s.cfg.TLS.Current().CAs {
+			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
+		}
+	}
+	switch result, err := a.s.propose(ctx, catalog.Revoke{Revocation: r}); {
+	case err != nil:
+		return err
+	case result.Outcome.Refused() && result.Value == catalog.MaxRevocations:
+		return cannotBeMet("the cluster keeps %d revocations at most: `flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
+	case result.Outcome.Refused():
+		return cannotBeMet("%v", result.Outcome)
+	}
+	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
+		_ = pause.For(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
+	}
+	return nil
+}
+
+// vetNodeCertificate refuses to revoke what would still let its holder take part as a node.
+func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) error {
+	id := r.Node
+	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
+		id = a.s.cfg.NodeOfSerial(r.Name)
+	}
+	if id == wire.NoNode {
+		return nil
+	}
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return err
+	}
+	if n, _ := a.s.cfg.Meta.View().Topology.Find(id); n.State == catalog.NodeRemoved {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("this is a certificate of node %d, and peers refuse only nodes that are removed: "+
+		"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id)}
+}
+
+// Unrevoke takes back the revocation with the Kind and Name of r. It is safe to repeat.
+func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
+			return nil, nil
+		}
+		return catalog.Unrevoke{Kind: r.Kind, Name: r.Name}, nil
+	})
+}
+
+// Revocations returns those whose certificates have not ended, sorted. It sees every change that was acknowledged before the call.
+func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	now := uint64(time.Now().Unix())
+	return slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool { return r.Until < now }), nil
+}
+
+// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do
+// not expire. They get their full time when it resumes. Suspending is refused like TrustAuthorities.
+func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
+	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+		if g.Access.Suspended == suspended {
+			return nil
+		}
+		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}
+	})
+}
+
+// DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all certificates that the name has got so far.
+// If only the deletion succeeds, the error is CodeUnknownOutcome, and says so.
+func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
+	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
+		return err
+	}
+	if err := a.s.RequireUpgraded(ctx); err != nil { // so that nothing is deleted where nothing can be revoked
+		return err
+	}
+	if err := a.deleteKeyspace(ctx, name, how); err != nil {
+		return err
+	}
+	if err := a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}); err != nil {
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
+			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)", name, err)}
+	}
+	return nil
+}
+
+// NameWarning returns what the creator of a keyspace should know of earlier tenants of its name, or "".
+func (a *Admin) NameWarning(name string) string {
+	v := a.s.cfg.Meta.View()
+	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
+	switch {
+	case v.HadTenant(name):
+		return "an earlier keyspace had the name " + name + ", and its certificates open this one too: " + next
+	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
+		return "this cluster has not recorded which names it has deleted; if " + name + " is one, the old certificates open it: " + next
+	}
+	return ""
+}
+
+// prepareToRemember passes the upgrade gate before a keyspace is deleted, because only then does the catalog remember its name. That
+// is left out in a cluster that version 0.2 has founded, which may want to go back. A deletion does not depend on it.
+func (a *Admin) prepareToRemember(ctx context.Context) {
+	if a.s.cfg.Meta.View().AfterVersion02() {
+		ctx, cancel := context.WithTimeout(ctx, a.s.cfg.Silence)
+		defer cancel()
+		_ = a.s.RequireUpgraded(ctx)
+	}
+}
+
+func showAuditWrites(_ *catalog.View, g *catalog.Group) string {
+	if g.Wishes.AuditWrites {
+		return wordOn
+	}
+	return wordOff
+}
+
+func setAuditWrites(_ *catalog.View, g *catalog.Group, value string) error {
+	if value != wordOn && value != wordOff {
+		return badRequest("audit-writes %.40q: %s or %s", value, wordOn, wordOff)
+	}
+	g.Wishes.AuditWrites = value == wordOn
+	return nil
+}

@@ -1,0 +1,117 @@
+package audit
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// disk takes the place of a file.
+type disk struct {
+	mu    sync.Mutex
+	fault error
+	// lines and lost count by event and keyspace.
+	lines, lost map[string]int
+}
+
+func newDisk() *disk { return &disk{lines: map[string]int{}, lost: map[string]int{}} }
+
+func (d *disk) store(text []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.fault != nil {
+		return d.fault
+	}
+	for line := range strings.Lines(string(text)) {
+		var e struct {
+			Event, Of, Keyspace string
+			Count               int
+		}
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
+			return err
+		}
+		d.lines[e.Event+" "+e.Keyspace]++
+		d.lost[e.Of+" "+e.Keyspace] += e.Count
+	}
+	return nil
+}
+
+func (d *disk) setFault(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.fault = err
+}
+
+func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, flood := newDisk(), 20_000
+		l := start(d.store, d.store, d.store)
+		for range flood {
+			l.Write(Event{Kind: Refusal, Keyspace: "loud"})
+		}
+		for _, e := range []Event{{Kind: Refusal, Keyspace: "quiet"}, {Kind: Users, Keyspace: "loud"}, {Kind: Admin, Keyspace: "loud"}} {
+			l.Write(e)
+		}
+		time.Sleep(2 * time.Second)
+		l.Write(Event{Kind: Refusal, Keyspace: "loud"})
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
+		}
+		kept, lost := d.lines["refusal loud"], d.lost["refusal loud"]
+		if kept+lost != flood+1 || kept > 1000 || l.Lost() != uint64(lost) || d.lines["refusal quiet"]+d.lines["users loud"]+d.lines["admin loud"] != 3 {
+			t.Errorf("lines %v, lost %v and %d", d.lines, d.lost, l.Lost())
+		}
+	})
+}
+
+func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
+	for _, fault := range []error{errHung, syscall.ENOSPC} {
+		synctest.Test(t, func(t *testing.T) {
+			d, mended, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
+			store := d.store
+			if d.setFault(fault); fault == errHung {
+				store = func(text []byte) error { <-mended; return d.store(text) }
+			}
+			l, began := start(store, store, store), time.Now()
+			for range events {
+				l.Write(Event{Kind: Admin, Target: strings.Repeat("x", 2*maxText)})
+			}
+			waited := time.Since(began)
+			if time.Sleep(2 * hungAfter); waited > 0 || !errors.Is(l.Err(), fault) {
+				t.Errorf("%v: waited %v, and the log says %v", fault, waited, l.Err())
+			}
+			d.setFault(nil)
+			close(mended)
+			time.Sleep(3 * retryPause)
+			if err := errors.Join(l.Err(), l.Close()); err != nil || d.lost["admin "] == 0 || d.lines["admin "]+d.lost["admin "] != events {
+				t.Errorf("%v: of %d events, lines %v and lost %v: %v", fault, events, d.lines, d.lost, err)
+			}
+		})
+	}
+}
+
+func TestRotationKeepsTheNewestLines(t *testing.T) {
+	f := file{path: filepath.Join(t.TempDir(), "a"), limit: 4, kept: 3}
+	for i := range 7 {
+		if err := f.append(fmt.Appendln(nil, i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.limit = 100
+	if err := errors.Join(os.WriteFile(f.path, []byte("6\ntor"), 0o600), f.append([]byte("7\n"))); err != nil {
+		t.Fatal(err)
+	}
+	for n, want := range []string{"6\ntor\n7\n", "4\n5\n", "2\n3\n", ""} {
+		if got, _ := os.ReadFile(f.part(n)); string(got) != want {
+			t.Errorf("part %d has %q, want %q", n, got, want)
+		}
+	}
+}

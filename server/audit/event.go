@@ -1,0 +1,110 @@
+// Package audit writes a node's audit log: who did what, from where, and what came of it. docs/access.md describes its lines.
+//
+// Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is counted, and a later line says how
+// much. The log has three files, each with a queue and a rotation of its own, so that no client can push an administrator's
+// changes out. Give one Log to both servers of a node:
+//
+//	log, err := audit.Open("/var/log/flotilla", audit.Options{})
+//	node, err := server.Open(ctx, cfg, server.Config{Audit: log})
+//	port, err := etcd.Serve(listener, keyspaces, etcd.Config{Audit: log})
+package audit
+
+import (
+	"crypto/x509"
+	"strings"
+
+	"flotilla/quictransport/pki"
+)
+
+// Kind is the sort of an Event. It decides on the file.
+type Kind string
+
+// The kinds.
+const (
+	// Admin is an administrator's change. It goes to admin.jsonl.
+	Admin Kind = "admin"
+	// Login, Users, Export and Refusal go to access.jsonl. Users is a change of a keyspace's users or roles.
+	Login   Kind = "login"
+	Users   Kind = "users"
+	Export  Kind = "export"
+	Refusal Kind = "refusal"
+	// Write is a write to a keyspace that asks for it. It goes to writes.jsonl.
+	Write Kind = "write"
+)
+
+// The outcomes of an Event.
+const (
+	OK = "ok"
+	// Refused says that the caller lacked the right, and Failed that there was no effect for another reason.
+	Refused = "refused"
+	Failed  = "failed"
+	// Unknown says that it may have had its effect.
+	Unknown = "unknown"
+)
+
+// Event is one line of the log. It must hold no value of a key, no password and no token.
+type Event struct {
+	Kind Kind `json:"event"`
+	// Action is what was asked for, such as "keyspace delete" or "UserAdd".
+	Action   string `json:"action"`
+	Keyspace string `json:"keyspace,omitempty"`
+	// Target is what the action names besides the keyspace.
+	Target string `json:"target,omitempty"`
+	// Keys are those that a write names, and Revision is the keyspace's after it.
+	Keys     []Key `json:"keys,omitempty"`
+	Revision int64 `json:"revision,omitempty"`
+	Caller
+	Outcome string `json:"outcome"`
+	Error   string `json:"error,omitempty"`
+}
+
+// Key is a key that is put, or a key or a range that is deleted.
+type Key struct {
+	Op  string `json:"op"`
+	Key string `json:"key"`
+	End string `json:"end,omitempty"`
+}
+
+// Caller says who has asked, and from where.
+type Caller struct {
+	// Port is "native", "http" or "etcd". From is the client's address.
+	Port string `json:"port"`
+	From string `json:"from"`
+	// Role is that of a certificate of the cluster, as pki.Rights.String has it, or "node N". It is "foreign" for another
+	// certificate, and "none" without one.
+	Role    string `json:"role"`
+	Serial  string `json:"serial,omitempty"`
+	Subject string `json:"subject,omitempty"`
+	// User is the user of a login at the etcd port.
+	User string `json:"user,omitempty"`
+}
+
+// CallerOf returns the caller that has shown cert, which may be nil. own says that the cluster's authority has signed it. Without
+// that, the role that it claims is not believed.
+func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
+	c := Caller{Port: port, From: from, Role: "none"}
+	if cert == nil {
+		return c
+	}
+	c.Role, c.Serial = "foreign", cert.SerialNumber.Text(16)
+	switch name, rights, err := pki.RightsOf(cert); {
+	case err != nil || !own:
+		c.Subject = cert.Subject.String()
+	case name.Role == pki.RoleNode:
+		c.Role = "node " + name.Node.String()
+	default:
+		c.Role = rights.String()
+	}
+	return c
+}
+
+// maxText bounds each text of a line, because clients choose most of them.
+const maxText = 512
+
+func (e *Event) cutTexts() {
+	for _, text := range []*string{&e.Action, &e.Keyspace, &e.Target, &e.Serial, &e.Subject, &e.User, &e.Error} {
+		if len(*text) > maxText {
+			*text = strings.ToValidUTF8((*text)[:maxText], "") + "..."
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package audit
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+)
+
+// file is one file of the log with its older parts, path.1 being the newest of those. It is opened for each write, so other tools
+// may move or remove it at any time.
+type file struct {
+	path  string
+	limit int64
+	kept  int
+	// synced makes each write durable. The busy files do without, because they may share their disk with the Raft log.
+	synced bool
+}
+
+// append adds whole lines, or none.
+func (f file) append(lines []byte) (err error) {
+	if info, err := os.Stat(f.path); err == nil && len(lines) > 0 && info.Size() > 0 && info.Size()+int64(len(lines)) > f.limit {
+		if err := f.rotate(); err != nil {
+			return err
+		}
+	}
+	out, err := os.OpenFile(f.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, out.Close()) }()
+	info, err := out.Stat()
+	if err != nil || len(lines) == 0 {
+		return err
+	}
+	var last [1]byte
+	if n, _ := out.ReadAt(last[:], max(info.Size()-1, 0)); n == 1 && last[0] != '\n' { // a crash has torn the last line
+		lines = append([]byte{'\n'}, lines...)
+	}
+	if _, err = out.Write(lines); err == nil && f.synced {
+		err = out.Sync()
+	}
+	if err != nil {
+		_ = out.Truncate(info.Size()) // the lines are offered again; at worst some are there twice
+	}
+	return err
+}
+
+// rotate moves each part up to the first free number, or over the oldest part. So a try that has failed half way loses nothing more
+// when it is repeated.
+func (f file) rotate() error {
+	if f.kept <= 1 {
+		return os.Remove(f.path)
+	}
+	free := 1
+	for ; free < f.kept-1; free++ {
+		if _, err := os.Lstat(f.part(free)); errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	for n := free; n > 0; n-- {
+		if err := os.Rename(f.part(n-1), f.part(n)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f file) part(n int) string {
+	if n == 0 {
+		return f.path
+	}
+	return fmt.Sprintf("%s.%d", f.path, n)
+}

@@ -1,0 +1,172 @@
+package audit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/bell"
+	"flotilla/internal/pause"
+)
+
+const (
+	// queueBytes bounds the lines that wait for one file. As many again may be on their way to the disk.
+	queueBytes = 2 << 20
+	// maxSources bounds the sources that are told apart. Further ones count as one.
+	maxSources = 1 << 14
+	// batchPause lets lines gather between two writes, and retryPause follows a write that has failed.
+	batchPause = 50 * time.Millisecond
+	retryPause = time.Second
+	// hungAfter is how long a write may take before the disk counts as hanging.
+	hungAfter = 5 * time.Second
+)
+
+var errHung = errors.New("its disk does not answer")
+
+// source is what shares one allowance. So a flood hides neither other keyspaces' events nor other kinds of the same keyspace, and
+// strangers do not hide the callers that have a certificate.
+type source struct {
+	Kind     Kind   `json:"of"`
+	Keyspace string `json:"keyspace,omitempty"`
+	Role     string `json:"role,omitempty"`
+}
+
+// stream is the queue of one file. The goroutine of run is the only one that calls store.
+type stream struct {
+	store func(lines []byte) error
+	// allowance is the bytes that a source may add in one second, or 0 for no limit.
+	allowance int
+	wake      chan struct{}
+	lostEver  atomic.Uint64
+
+	mu    sync.Mutex
+	queue []byte
+	// used has the bytes of each source in the Unix second that is under way.
+	used   map[source]int
+	second int64
+	// lost counts the events that have got no line, until one says so.
+	lost map[source]int
+	// storing is when the present call of store began, or zero. failure is the result of the last one.
+	storing time.Time
+	failure error
+}
+
+func newStream(store func([]byte) error, allowance int) *stream {
+	return &stream{store: store, allowance: allowance, wake: make(chan struct{}, 1), used: map[source]int{}, lost: map[source]int{}}
+}
+
+// add queues the line of e, or counts e as lost.
+func (s *stream) add(e Event) {
+	e.cutTexts()
+	now, from := time.Now(), source{e.Kind, e.Keyspace, e.Role}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer bell.Ring(s.wake)
+	if now.Unix() != s.second {
+		s.second = now.Unix()
+		clear(s.used)
+	}
+	if len(s.queue) >= queueBytes || s.allowance > 0 && s.used[bounded(s.used, from)] >= s.allowance {
+		s.lost[bounded(s.lost, from)]++
+		s.lostEver.Add(1)
+		return
+	}
+	before := len(s.queue)
+	s.queue = appendLine(s.queue, struct {
+		Time time.Time `json:"time"`
+		*Event
+	}{now.UTC(), &e})
+	s.used[bounded(s.used, from)] += len(s.queue) - before
+}
+
+// bounded returns the key under which from counts in counts.
+func bounded(counts map[source]int, from source) source {
+	if _, known := counts[from]; !known && len(counts) >= maxSources {
+		return source{Kind: from.Kind}
+	}
+	return from
+}
+
+func appendLine(dst []byte, v any) []byte {
+	line, _ := json.Marshal(v) // it has only texts, numbers and the present time
+	return append(append(dst, line...), '\n')
+}
+
+// run stores what is queued until life ends, and then once more. It keeps lines that the disk has refused, and offers them again.
+// While nothing is logged, it has no timer.
+func (s *stream) run(life context.Context) {
+	var batch []byte
+	var summed time.Time
+	for ending := false; !ending; {
+		select {
+		case <-s.wake:
+		case <-life.Done():
+		}
+		ending = life.Err() != nil
+		if len(batch) == 0 || ending {
+			sum := ending || time.Since(summed) >= time.Second
+			if batch = append(batch, s.take(sum)...); sum {
+				summed = time.Now()
+			}
+		}
+		rest := retryPause
+		if s.write(batch) == nil {
+			batch, rest = nil, batchPause
+		}
+		if len(batch) > 0 || s.pending() {
+			bell.Ring(s.wake)
+		}
+		_ = pause.For(life, rest) // the next round notices the end
+	}
+}
+
+// take empties the queue. With sum, it adds a line for each source that has lost events.
+func (s *stream) take(sum bool) (lines []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if lines, s.queue = s.queue, nil; !sum {
+		return lines
+	}
+	for from, count := range s.lost {
+		lines = appendLine(lines, struct {
+			Time  time.Time `json:"time"`
+			Event string    `json:"event"`
+			Count int       `json:"count"`
+			source
+		}{time.Now().UTC(), "lost", count, from})
+	}
+	clear(s.lost)
+	return lines
+}
+
+func (s *stream) pending() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.queue) > 0 || len(s.lost) > 0
+}
+
+func (s *stream) write(lines []byte) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	s.mu.Lock()
+	s.storing = time.Now()
+	s.mu.Unlock()
+	err := s.store(lines)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.storing, s.failure = time.Time{}, err
+	return err
+}
+
+func (s *stream) trouble() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.storing.IsZero() && time.Since(s.storing) >= hungAfter {
+		return errHung
+	}
+	return s.failure
+}

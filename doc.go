@@ -86,5 +86,6 @@
 //	status.go        Status and Stats
 //	health.go        what is wrong with the node
 //	events.go        events, and the log lines made of them
+//	tenantlog.go     the log lines that name keyspaces and revocations
 //	diskusage.go     the size of the data directory
 package flotilla

@@ -48,6 +48,7 @@ type Host struct {
 	move     *birth.Move // nil unless this start has a new list of addresses
 
 	catalog   *catalog.Catalog
+	naming    atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
 	starts    *starts.File
 	meta      *metadata
 	fence     *epoch.Holder
@@ -258,6 +259,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
 	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
+	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
 	for _, s := range steps() {
@@ -283,6 +285,7 @@ func closeConn(c net.PacketConn) error {
 
 func (h *Host) openCatalog(context.Context) (err error) {
 	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: h.cfg.catalogSpace})
+	h.naming.Store(h.catalog)
 	return err
 }
 

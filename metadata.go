@@ -70,6 +70,7 @@ func (m *metadata) moved(before *catalog.View) {
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
 		m.dialPeers()
 		m.host.logPlacing(before, now)
+		m.host.logTenants(before, now)
 		m.host.steward.Wake()
 		m.host.views.Tell(now)
 	}

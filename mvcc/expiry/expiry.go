@@ -91,6 +91,16 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	q.schedule(id, g)
 }
 
+// RenewAll gives every lease of a group its full time.
+func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
+	if g := q.groups[id]; g != nil {
+		for _, l := range g.dueBy(math.MaxInt64, len(g.leases)) {
+			g.set(l, fullTime(l, now))
+		}
+		q.schedule(id, g)
+	}
+}
+
 // Adopt is Renew for a lease that was read from the machine after Forget. If Renew has named the lease since, Adopt does nothing.
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {

@@ -41,6 +41,7 @@
 //	allowance.go      taking memory for one query or batch; where a query waits for it
 //	leftovers.go      removing damaged files once they are replaced
 //	figures.go        sizes and write rates for status
+//	filling.go        the log lines that say that a keyspace fills
 //
 // Writes, and room on the disks:
 //

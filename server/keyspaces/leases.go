@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
@@ -51,8 +52,9 @@ func (l *leases) start() {
 	l.room.scarce.Store(true)
 	l.node.host.Handle(roomService, l.room.serve)
 	l.node.every(shortageEvery, l.room.watchShortage())
-	imports := map[flotilla.GroupID]bool{}
+	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
 	l.node.every(expireEvery, func() {
+		seen = l.followSuspensions(seen)
 		for _, g := range append(changes().Take(), slices.Collect(maps.Keys(imports))...) {
 			if l.importing(g) { // the feed does not tell when that ends
 				imports[g] = true
@@ -130,11 +132,29 @@ func (l *leases) noteLeader(g flotilla.GroupID) flotilla.NodeID {
 	if s.Err != nil {
 		s.Leader = 0
 	}
-	if s.Leader != l.node.host.NodeID() || l.importing(g) {
+	if s.Leader != l.node.host.NodeID() || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		s.Term = 0
 	}
 	l.queue.Lead(g, s.Term, l.now())
 	return s.Leader
+}
+
+// followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives the leases of those that were
+// resumed their full time. Every replica does that, because any may lead next. It returns the view that it has looked at.
+func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
+	now := l.node.host.View()
+	for g := range now.ChangedSince(was) {
+		if g.Access.Suspended == was.IsSuspended(g.ID) {
+			continue
+		}
+		if !g.Access.Suspended {
+			l.mu.Lock()
+			l.queue.RenewAll(g.ID, l.now())
+			l.mu.Unlock()
+		}
+		l.noteLeader(g.ID)
+	}
+	return now
 }
 
 // importing reports whether g takes no commands yet. Its leases cannot be renewed then, so their time must not run.

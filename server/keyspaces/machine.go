@@ -30,6 +30,7 @@ type machine struct {
 	node   *Node
 	group  flotilla.GroupID
 	tenant *Tenant
+	fill   *fillLog
 }
 
 var _ multiraft.ContextQuerier = machine{}
@@ -39,7 +40,7 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id)}, nil
+	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(fillLog)}, nil
 }
 
 // Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
@@ -51,6 +52,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	}()
 	results, err := m.ApplyMetered(batch, meter)
 	m.node.claims.note(m, batch, results)
+	m.fill.note(m.node.log, m.group, m.Summary())
 	return results, err
 }
 

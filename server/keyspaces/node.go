@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/eventlog"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -79,7 +80,9 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if o.Memory == 0 {
 		o.Memory, _ = resources.Memory()
 	}
-	n := &Node{log: o.Logger, used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
+	n := &Node{used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
+	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
+	n.log = o.Logger
 	n.slice = (*mvcc.Machine).Slice
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
@@ -103,6 +106,14 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.register(cfg)
 	n.changes.observe(n.store) // the link from Apply to the watches
 	return n, nil
+}
+
+// nameOf returns the name of a keyspace for a line of the log. It is "" before Start.
+func (n *Node) nameOf(g flotilla.GroupID) string {
+	if !n.hosted.Load() {
+		return ""
+	}
+	return n.host.View().NameOf(g)
 }
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.

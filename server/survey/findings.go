@@ -73,6 +73,10 @@ func (m *merger) judge() {
 			m.find(f.Level, "group_"+f.Code, f.Text+Names("group", ids), f.Next)
 		}
 	}
+	nameOf := m.view.Names()
+	for i := range m.view.Findings {
+		m.view.Findings[i].Text = NameGroups(m.view.Findings[i].Text, nameOf)
+	}
 	all := m.view.Findings
 	slices.SortStableFunc(all, func(a, b protocol.Finding) int { return slices.Index(levels, a.Level) - slices.Index(levels, b.Level) })
 	m.view.Findings, m.view.Verdict = all[:min(len(all), protocol.MaxFindings)], Verdict(all)

@@ -1,0 +1,44 @@
+package eventlog
+
+import (
+	"context"
+	"log/slog"
+)
+
+// Naming returns a logger that adds the attribute "keyspace" to each line whose attribute "group" is of type ID and has a name.
+// So code that knows only groups needs no catalog to be found under a tenant's name. name returns "" for other groups.
+func Naming[ID any](log *slog.Logger, name func(ID) string) *slog.Logger {
+	return slog.New(naming[ID]{log.Handler(), name})
+}
+
+type naming[ID any] struct {
+	slog.Handler
+	name func(ID) string
+}
+
+func (h naming[ID]) Handle(ctx context.Context, r slog.Record) error {
+	name := ""
+	r.Attrs(func(a slog.Attr) bool {
+		if a.Key == "keyspace" {
+			name = ""
+			return false
+		}
+		if id, ok := a.Value.Any().(ID); ok && a.Key == "group" {
+			name = h.name(id)
+		}
+		return true
+	})
+	if name != "" {
+		r = r.Clone()
+		r.AddAttrs(slog.String("keyspace", name))
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+func (h naming[ID]) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return naming[ID]{h.Handler.WithAttrs(attrs), h.name}
+}
+
+func (h naming[ID]) WithGroup(name string) slog.Handler {
+	return naming[ID]{h.Handler.WithGroup(name), h.name}
+}

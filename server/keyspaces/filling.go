@@ -1,0 +1,60 @@
+package keyspaces
+
+import (
+	"log/slog"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns from the same.
+	nearlyFull = 0.8
+	// reliefPause is how long after a line the log keeps quiet about room that was made. So a tenant that stays at its quota causes
+	// a few lines a minute at most.
+	reliefPause = time.Minute
+)
+
+// fullness says how much of its quota a keyspace uses.
+type fullness uint8
+
+const (
+	roomy fullness = iota
+	filling
+	full
+)
+
+func fullnessOf(s mvccwire.Summary) fullness {
+	switch {
+	case s.NoSpace && s.Quota-s.Size < MaxCommand: // a tenant can raise the alarm at will
+		return full
+	case float64(s.Size) >= nearlyFull*float64(s.Quota):
+		return filling
+	}
+	return roomy
+}
+
+// fillLog logs how one replica fills. Only the replica's Apply uses it.
+type fillLog struct {
+	said   fullness
+	saidAt time.Time
+}
+
+// note logs a change since the last line.
+func (f *fillLog) note(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
+	now := fullnessOf(s)
+	if now == f.said || now < f.said && time.Since(f.saidAt) < reliefPause {
+		return
+	}
+	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}
+	switch {
+	case now < f.said:
+		log.Info("a keyspace has room again", args...)
+	case now == filling:
+		log.Warn("a keyspace uses 80% of its quota or more", args...)
+	default:
+		log.Warn("a keyspace is full, and refuses puts", args...)
+	}
+	f.said, f.saidAt = now, time.Now()
+}

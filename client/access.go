@@ -13,13 +13,15 @@ type KeyspaceAccess struct {
 	Open bool
 	// Authorities are those whose client certificates the keyspace accepts.
 	Authorities []*x509.Certificate
+	// Suspended says that no client is let in at present.
+	Suspended bool
 }
 
 // KeyspaceAccess returns that of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
 	const op = "read access of keyspace"
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceAccess, Name: name}})
-	access := KeyspaceAccess{Open: r.Open}
+	access := KeyspaceAccess{Open: r.Open, Suspended: r.Suspended}
 	switch {
 	case err != nil:
 	case r.Kind == protocol.ReplyAccess:

@@ -11,8 +11,8 @@ import (
 // CreateKeyspace creates an empty keyspace and returns its group. name is a DNS label. If it is taken, the error is
 // ErrPrecondition. After ErrOutcomeUnknown, Keyspaces shows whether it was created.
 func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
-	r, err := c.changeKeyspace(ctx, "create keyspace", protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
-	return r.Group, err
+	g, _, err := c.CreateKeyspaceWithWarning(ctx, name)
+	return g, err
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was acknowledged before the call.

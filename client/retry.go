@@ -55,6 +55,7 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 	}
 	q.Timeout = attemptTimeout
 	onlyTry := q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete || q.Keyspace.Op == protocol.KeyspaceForceDelete
+	onlyTry = onlyTry || q.Keyspace.Op == protocol.KeyspaceDeleteRevoke || q.Keyspace.Op == protocol.KeyspaceForceDeleteRevoke
 	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || onlyTry {
 		q.Timeout = protocol.MaxTimeout // there is no other node to try
 	}

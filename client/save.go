@@ -21,6 +21,8 @@ type Saving struct {
 	Done, Total int64
 	// Saved says that the whole of the snapshot is in the file.
 	Saved bool
+	// Keyspace is the name of the group, if it is a keyspace.
+	Keyspace string
 }
 
 // Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before
@@ -33,6 +35,9 @@ func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) (
 	for g, more := f.Next(); more; g, more = f.Next() {
 		s.now = Saving{Nth: len(s.groups) + 1, Of: s.now.Of, Done: s.done}
 		s.now.Header.Group = g
+		if g != wire.MetadataGroup { // the catalog comes first
+			s.now.Keyspace = f.Catalog().NameOf(g)
+		}
 		s.say()
 		if err := fetch.export(ctx, f.Catalog(), g, s.take); err != nil {
 			return nil, err

@@ -48,7 +48,7 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	return parseSettings(r.Text), nil
 }
 
-// SetKeyspace is Set for one keyspace, which has the settings replication, leader-zones and read-replicas.
+// SetKeyspace is Set for one keyspace, which has the settings replication, leader-zones, read-replicas and audit-writes.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	const op = "change setting of keyspace"
 	text, err := settingText(op, name, value)

@@ -39,7 +39,7 @@ func (t *task) readAccess(ctx context.Context, admin *flotilla.Admin) (protocol.
 	if err != nil {
 		return keyspaceReply(protocol.Reply{}, err, queryError)
 	}
-	reply := protocol.Reply{Kind: protocol.ReplyAccess, Open: access.Open}
+	reply := protocol.Reply{Kind: protocol.ReplyAccess, Open: access.Open, Suspended: access.Suspended}
 	for _, a := range access.Authorities {
 		reply.Value = append(reply.Value, a...)
 	}

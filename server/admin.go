@@ -45,6 +45,8 @@ func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID,
 	case protocol.OpSet:
 		name, value, _ := strings.Cut(a.Text, "=")
 		err = admin.Set(ctx, name, value)
+	case protocol.OpRevoke, protocol.OpUnrevoke:
+		err = changeRevocation(ctx, admin, a)
 	case protocol.OpSnapshot:
 		if a.Node != n.host.NodeID() {
 			return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + n.host.NodeID().String()}
@@ -82,6 +84,12 @@ func (n node) deleteGroup(ctx context.Context, id wire.GroupID, remove func(cont
 // administer passes an administrative operation to the host, and waits out elections.
 func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
+	if n, ok := s.host.(node); ok && t.admin.Op == protocol.OpRevocations {
+		return listRevocations(ctx, n.host.Admin())
+	}
+	if t.revokesItself() {
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeUnsafe, Detail: "this is the certificate that you are using: issue another, and revoke this one with it"}
+	}
 	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
 	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -33,9 +35,12 @@ type clientConn struct {
 	upload atomic.Pointer[upload]
 	// used is the server's age at the last reply, in nanoseconds.
 	used atomic.Int64
-	// serial and rights are those of the client's certificate.
+	// leaf is the client's certificate, and serial and rights are those in it.
+	leaf   *x509.Certificate
 	serial string
 	rights pki.Rights
+	// turnedAway has a refusal of the connection counted and logged once.
+	turnedAway sync.Once
 }
 
 // closing is the reason for closing a connection, as told to the client.
@@ -58,14 +63,18 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
 	}
 	state := qc.ConnectionState().TLS
-	c.rights = rightsOf(&state)
+	c.rights, c.leaf = rightsOf(&state), leafOf(&state)
 	if refusal := permitConn(c.rights); refusal != nil {
-		s.metrics.request(&wire.Error{Code: wire.CodeForbidden})
-		c.close(refusal)
+		c.turnAway(refusal.text)
 		return
 	}
-	if shown := state.PeerCertificates; len(shown) > 0 {
-		c.serial = shown[0].SerialNumber.Text(16)
+	if c.turnAwayIfRevoked() { // before it can displace anybody
+		return
+	}
+	if c.leaf != nil {
+		c.serial = c.leaf.SerialNumber.Text(16)
+		end := revocation.End(state.PeerCertificates)
+		defer time.AfterFunc(time.Until(end), func() { c.turnAway(revocation.Ended(end).Error()) }).Stop()
 	}
 	displaced, refusal := s.enter(c)
 	if refusal != nil {
@@ -75,6 +84,9 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	defer s.leave(c)
 	if displaced != nil {
 		displaced.close(&closing{protocol.CloseOverload, "idle, and the node needed room for another client"})
+	}
+	if c.turnAwayIfRevoked() { // cutRevoked may have run just before enter
+		return
 	}
 	var helpers sync.WaitGroup
 	err := c.serve(&helpers)
@@ -183,6 +195,10 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
 	if refusal := permitRequest(c.rights, q); refusal != nil {
+		c.auditRefusal(auditedAs(q.Kind, q.Admin.Op, q.Keyspace.Op).action, refusal)
+		return c.refuse(q.ID, refusal)
+	}
+	if refusal := s.informed(); refusal != nil && c.needsNews(q) {
 		return c.refuse(q.ID, refusal)
 	}
 	if err := s.host.Serving(); err != nil && q.Kind != protocol.KindReport && q.Kind != protocol.KindSurvey {

@@ -27,5 +27,6 @@
 // Commands that name a keyspace have a request of their own: see keyspace.go in these packages, and the recipe in cmd/flotilla/doc.go.
 //
 // The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.
+// Give a new operation a row in server/audit.go, or the audit log has only its number.
 // A new operation or route is forbidden to restricted certificates until server/rights.go lists it.
 package server

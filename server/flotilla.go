@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // New returns a Server in front of a node.
@@ -164,5 +165,21 @@ func (n node) Health() Health {
 		g, _ := n.host.View().FindGroup(id)
 		return g.Name != ""
 	}
-	return healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
+	h := healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
+	for i := range h.Checks {
+		c, nameOf := &h.Checks[i], n.host.View().NameOf
+		if c.Note = survey.NameGroups(c.Note, nameOf); c.Err != nil {
+			c.Err = reworded{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
+		}
+	}
+	return h
 }
+
+// reworded is an error with another text.
+type reworded struct {
+	cause error
+	text  string
+}
+
+func (e reworded) Error() string { return e.text }
+func (e reworded) Unwrap() error { return e.cause }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/json"
@@ -53,7 +54,9 @@ func (s *Server) routes() http.Handler {
 		if !open(r) && !s.authorize(w, r, token) {
 			return
 		}
-		if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
+		if err := s.informed(); err != nil && showsData(r) {
+			s.writeError(w, err)
+		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
 			keys.ServeHTTP(w, r) // before the mux, which would clean the path: keys may hold "//" and ".." too
 		} else {
 			mux.ServeHTTP(w, r)
@@ -109,11 +112,13 @@ func open(r *http.Request) bool {
 // authorize requires the bearer token of this hash, a client certificate or a local Host header, as configured.
 // A restricted certificate restricts its holder in every case. If authorize returns false, it has answered with a refusal.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256.Size]byte) bool {
-	if err := permitHTTP(r); err != nil {
+	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
+		s.auditHTTP(r, err.Detail)
 		s.writeError(w, err)
 		return false
 	}
 	refuse := func(message, hint string) bool {
+		s.auditHTTP(r, message)
 		writeProblem(w, http.StatusUnauthorized, protocol.Problem{Code: "unauthorized", Class: protocol.ClassAuth, Message: message, Hint: hint})
 		return false
 	}

@@ -32,12 +32,18 @@ func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error)
 		switch k.Op {
 		case protocol.KeyspaceCreate:
 			if reply.Group, err = admin.CreateKeyspace(ctx, k.Name); reply.Group != 0 {
-				err = nil // it exists, even if it has no leader yet
+				reply.Text, err = admin.NameWarning(k.Name), nil // it exists, even if it has no leader yet
 			}
 		case protocol.KeyspaceDelete:
 			err = admin.DeleteKeyspace(ctx, k.Name)
 		case protocol.KeyspaceForceDelete:
 			err = admin.ForceDeleteKeyspace(ctx, k.Name)
+		case protocol.KeyspaceDeleteRevoke:
+			err = admin.DeleteKeyspaceAndRevoke(ctx, k.Name, flotilla.Gently)
+		case protocol.KeyspaceForceDeleteRevoke:
+			err = admin.DeleteKeyspaceAndRevoke(ctx, k.Name, flotilla.Force)
+		case protocol.KeyspaceSuspend, protocol.KeyspaceResume:
+			err = admin.SetKeyspaceSuspended(ctx, k.Name, k.Op == protocol.KeyspaceSuspend)
 		case protocol.KeyspaceQuota:
 			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
 		case protocol.KeyspaceSettings:
@@ -71,6 +77,9 @@ func (s *Server) listKeyspaces(ctx context.Context, host *flotilla.Host, v proto
 		row.Name, row.Group = k.Name, k.Group
 		if g, _ := host.View().FindGroup(k.Group); v >= protocol.VersionAccess {
 			row.Open, row.Authorities = g.Access.Open, int64(len(g.Access.Authorities))
+		}
+		if v >= protocol.VersionAccess && row.State == protocol.GroupOK && host.View().IsSuspended(k.Group) {
+			row.State = protocol.GroupSuspended
 		}
 		list.Keyspaces = append(list.Keyspaces, row)
 	}

@@ -41,6 +41,9 @@ func (t *task) importKeyspace(ctx context.Context, admin *flotilla.Admin) (proto
 	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
 		return protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeInvalid, Text: e.Detail}, nil
 	}
+	if err == nil && t.conn.server.view().HadTenant(t.keyspace.Name) {
+		made.Notes = append(made.Notes, admin.NameWarning(t.keyspace.Name))
+	}
 	reply := protocol.Reply{Group: made.Group, Revision: protocol.Revision(made.Revision), Text: strings.Join(made.Notes, "\n")}
 	return keyspaceReply(reply, err, queryError) // an import types the errors that leave its outcome unknown
 }

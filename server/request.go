@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/client/protocol"
@@ -94,16 +95,28 @@ func (t task) run() {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.execute(ctx)
 		cancel()
+		t.audit(&reply, err)
 	}
 	if err == nil {
 		err = t.unread() // again, because many concurrent reads may have passed the first check
 	}
 	reply.ID = t.id
 	if err != nil {
-		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: err}
+		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.named(err)}
 	}
 	_ = c.reply(&reply) // on failure, reply closes the connection
 	c.server.metrics.request(err)
+}
+
+// named adds the name of its keyspace to an error about a group, unless the request itself has named the keyspace.
+func (t *task) named(e *wire.Error) *wire.Error {
+	name := t.conn.server.view().NameOf(e.Group)
+	if name == "" || name == t.keyspace.Name || strings.HasSuffix(e.Detail, " "+name) {
+		return e
+	}
+	said := *e
+	said.Detail = strings.TrimSpace(e.Detail + " (keyspace " + name + ")")
+	return &said
 }
 
 // unread refuses a get or a scan while the client has too many unread replies.

@@ -55,7 +55,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
 		}, q.Keyspace.Op)
 	case protocol.KindAdmin:
-		reads = q.Admin.Op == protocol.OpSettings
+		reads = q.Admin.Op == protocol.OpSettings || q.Admin.Op == protocol.OpRevocations
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

@@ -11,7 +11,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/revocation"
+	"flotilla/server/audit"
 )
 
 // Config says how a Server behaves. The zero value is fine.
@@ -41,6 +44,11 @@ type Config struct {
 	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
 	// package server/keyspaces fits.
 	Findings func() []protocol.Finding
+	// Audit, if set, is told of administrative operations, exports and refusals. The caller closes it.
+	Audit *audit.Log
+	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
+	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not passed the upgrade gate.
+	CutOffAfter time.Duration
 }
 
 // Version is the answer to GET /version.
@@ -70,6 +78,9 @@ type Server struct {
 	uploads, downloads *semaphore.Weighted
 	// identity returns the node and its cluster, which never change.
 	identity func() protocol.Welcome
+	// view returns the node's catalog. Over any other Host it is empty, and contact is nil.
+	view    func() *catalog.View
+	contact *revocation.Contact
 
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -100,6 +111,16 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	})
 	if cfg.Registerer != nil && cfg.Keyspaces != nil {
 		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings})
+	}
+	if cfg.Registerer != nil && cfg.Audit != nil {
+		cfg.Registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "flotilla_audit_lost_total", Help: "Events that got no line in the audit log, because of a flood or of its disk.",
+		}, func() float64 { return float64(cfg.Audit.Lost()) }))
+	}
+	empty := &catalog.View{}
+	s.view = func() *catalog.View { return empty }
+	if n, ok := host.(node); ok {
+		s.guard(n.host)
 	}
 	s.handler = s.routes()
 	return s

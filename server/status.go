@@ -76,8 +76,9 @@ func (s *Server) report() *protocol.Status {
 	}
 	if s.cfg.Findings != nil {
 		st.Findings = append(st.Findings, s.cfg.Findings()...)
-		st.Verdict = survey.Verdict(st.Findings)
 	}
+	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))
+	st.Verdict = survey.Verdict(st.Findings)
 	for _, x := range s.metrics.written.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{
 			Writes: uint64(x.Count), SumUS: uint64(x.Sum.Microseconds()), SlowestUS: uint64(x.Longest.Microseconds()),

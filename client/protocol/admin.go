@@ -37,6 +37,11 @@ const (
 	OpSettings AdminOp = 13
 	// OpSet changes one. Text is NAME=VALUE.
 	OpSet AdminOp = 14
+	// OpRevoke adds a revocation and OpUnrevoke takes one back. Text is a list of that one revocation, in base64.
+	OpRevoke   AdminOp = 15
+	OpUnrevoke AdminOp = 16
+	// OpRevocations is answered by a ReplyAccess whose Value is the list of all.
+	OpRevocations AdminOp = 17
 )
 
 // adminOps tells a client how to treat each operation.
@@ -57,6 +62,9 @@ var adminOps = map[AdminOp]struct {
 	OpTransfer:         {action: "transfer leadership", repeatable: true},
 	OpSettings:         {action: "read settings", repeatable: true},
 	OpSet:              {action: "change setting", repeatable: true},
+	OpRevoke:           {action: "revoke certificate", repeatable: true},
+	OpUnrevoke:         {action: "take revocation back", repeatable: true},
+	OpRevocations:      {action: "list revocations", repeatable: true},
 	OpSnapshot:         {action: "write snapshot", repeatable: true, local: true},
 }
 
@@ -71,7 +79,7 @@ func (o AdminOp) Local() bool { return adminOps[o].local }
 
 // AllowedIn reports whether the operation may be sent on a connection of version v.
 func (o AdminOp) AllowedIn(v Version) bool {
-	if o == OpSettings || o == OpSet {
+	if OpSettings <= o && o <= OpRevocations {
 		return v >= VersionAccess
 	}
 	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer

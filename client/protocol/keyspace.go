@@ -28,6 +28,12 @@ const (
 	// KeyspaceSettings is OpSettings for a keyspace, and KeyspaceSet is OpSet with NAME=VALUE in Request.Value.
 	KeyspaceSettings KeyspaceOp = 13
 	KeyspaceSet      KeyspaceOp = 14
+	// KeyspaceSuspend shuts all clients of a keyspace out, until KeyspaceResume.
+	KeyspaceSuspend KeyspaceOp = 15
+	KeyspaceResume  KeyspaceOp = 16
+	// KeyspaceDeleteRevoke and KeyspaceForceDeleteRevoke delete a keyspace, and revoke the certificates for its name.
+	KeyspaceDeleteRevoke      KeyspaceOp = 17
+	KeyspaceForceDeleteRevoke KeyspaceOp = 18
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.

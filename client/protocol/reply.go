@@ -31,7 +31,7 @@ const (
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
 	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.
 	ReplyKeyspace Kind = 73
-	// ReplyAccess says who may come into a keyspace: Open, and in Value its authorities as in KeyspaceTrust.
+	// ReplyAccess says who may come into a keyspace: Open, Suspended, and in Value its authorities as in KeyspaceTrust.
 	ReplyAccess Kind = 74
 )
 
@@ -51,6 +51,8 @@ type Reply struct {
 	Status   *Status
 	Routes   *Routes
 	Text     string
+	// Suspended is encoded only if it is set.
+	Suspended bool
 	// Err is never nil in a ReplyError. Its Cause is not sent.
 	Err *wire.Error
 }
@@ -88,6 +90,9 @@ func AppendReply(dst []byte, p *Reply) []byte {
 		dst = wire.AppendUint(wire.AppendUint(head(7), uint64(p.Outcome)), uint64(p.Group))
 		return wire.AppendBool(wire.AppendString(wire.AppendUint(dst, uint64(p.Revision)), cut(p.Text)), p.More)
 	case ReplyAccess:
+		if p.Suspended {
+			return wire.AppendBool(wire.AppendBytes(wire.AppendBool(head(5), p.Open), p.Value), true)
+		}
 		return wire.AppendBytes(wire.AppendBool(head(4), p.Open), p.Value)
 	case ReplyAdmin:
 		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
@@ -146,6 +151,9 @@ func DecodeReply(body []byte, p *Reply) error {
 	case ReplyAccess:
 		want = 4
 		p.Open, p.Value = r.Bool(), r.Bytes()
+		if p.Suspended = n == 5 && r.Bool(); p.Suspended {
+			want = 5
+		}
 	case ReplyAdmin:
 		want = 4
 		p.Group, p.Text = wire.GroupID(r.Uint()), r.String(MaxTextBytes)

@@ -75,6 +75,8 @@ type GroupStatus struct {
 	Moving bool `json:"moving"`
 	// LeaderText is Leader in decimal, like NodeStatus.IDText.
 	LeaderText string `json:"leader_text,omitzero" record:"-"`
+	// Keyspace is the name of a group that is one. Normalize takes it from Status.Keyspaces.
+	Keyspace string `json:"keyspace,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
 	State string `json:"state,omitzero" record:"-"`
 	// VotersDue is how many working voters the group should have, and Short how many of them it lacks.
@@ -121,11 +123,23 @@ func (s *Status) Normalize() {
 		}
 	}
 	s.Nodes, s.Groups, s.Transfers = orEmpty(s.Nodes), orEmpty(s.Groups), orEmpty(s.Transfers)
+	nameOf := s.Names()
 	for i := range s.Groups {
 		g := &s.Groups[i]
+		g.Keyspace = nameOf(g.ID)
 		g.Voters, g.Learners = orEmpty(g.Voters), orEmpty(g.Learners)
 		g.WantedVoters, g.WantedLearners = orEmpty(g.WantedVoters), orEmpty(g.WantedLearners)
 	}
+}
+
+// Names returns a function that gives the name of a group, or "" if s does not list it as a keyspace.
+func (s *Status) Names() func(wire.GroupID) string {
+	names := make(map[wire.GroupID]string, len(s.Keyspaces))
+	for i := range s.Keyspaces {
+		names[s.Keyspaces[i].Group] = s.Keyspaces[i].Name
+	}
+	delete(names, wire.MetadataGroup) // a row without a group names nothing
+	return func(id wire.GroupID) string { return names[id] }
 }
 
 func orEmpty[T any](list []T) []T {

@@ -40,6 +40,8 @@ const (
 	// GroupLagging has a replica that is far behind, stuck or out of service.
 	GroupLagging = "lagging"
 	GroupOK      = "ok"
+	// GroupSuspended takes the place of GroupOK for a suspended keyspace, in the answer to KeyspaceList only.
+	GroupSuspended = "suspended"
 )
 
 // The states of a replica.
@@ -58,7 +60,7 @@ const (
 
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
 var (
-	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK}
+	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended}
 	replicaStates = []string{"", ReplicaOK, ReplicaLagging, ReplicaStuck, ReplicaOutOfService, ReplicaEmpty, ReplicaDown, ReplicaUnknown}
 )
 

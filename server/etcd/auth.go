@@ -52,8 +52,9 @@ func authMethod(name, path string) method {
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
-	m.unary = func(c *call, request []byte) (encoded, error) {
-		err := c.permitLatest(mvccwire.NeedAdmin)
+	m.unary = func(c *call, request []byte) (_ encoded, err error) {
+		defer func(asked []byte) { c.auditUsers(name, which, asked, err) }(request)
+		err = c.permitLatest(mvccwire.NeedAdmin)
 		if err == nil {
 			err = c.requireUpgraded()
 		}

@@ -52,6 +52,8 @@ type call struct {
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
 	caller *mvccwire.Caller
+	// wanted is the name of the keyspace that the call is for, also if it is not let in.
+	wanted string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
 	hostKeyspace string
 	// tokenDigest is that of a token with a proof.
@@ -65,6 +67,8 @@ type call struct {
 	abort context.CancelCauseFunc
 	// needsSlot says that the call's writes wait for a slot; see proposeInSlot.
 	needsSlot bool
+	// audited says that a unary handler has put the call into the audit log.
+	audited bool
 	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
 	diagnoses bool
 
@@ -128,6 +132,7 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
+	defer func() { c.auditEnd(m, err) }()
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
@@ -214,6 +219,9 @@ func (c *call) serveLasting(m *method) error {
 		defer k.led.leave()
 	}
 	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
+	if k.group != nil {
+		defer c.server.endIfShutOut(k, cancel)()
+	}
 	if m.waitsForNews() {
 		defer c.endIfStranded(m, cancel)()
 	}

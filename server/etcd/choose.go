@@ -46,6 +46,7 @@ func (c *call) choose() (*keyspace, error) {
 	case err != nil:
 		return nil, err
 	}
+	c.wanted = k.name
 	proven := false
 	if t.proof != "" {
 		if proven, err = c.checkToken(k, t, shown.digest); err != nil {
@@ -64,7 +65,7 @@ func (c *call) choose() (*keyspace, error) {
 	default:
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
-	if err := c.conn.settle(k); err != nil {
+	if err := c.enter(k); err != nil {
 		return nil, err
 	}
 	return k, nil

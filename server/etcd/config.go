@@ -9,6 +9,7 @@ import (
 
 	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
+	"flotilla/server/audit"
 	"flotilla/server/keyspaces"
 )
 
@@ -40,6 +41,10 @@ type Config struct {
 	Wrote func(began time.Time, err error)
 	// Logger is told of refused connections. If it is nil, nothing is logged.
 	Logger *slog.Logger
+	// Audit, if set, is told of logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
+	Audit *audit.Log
+	// CutOffAfter is how long the node serves without news of the cluster, as in server.Config.
+	CutOffAfter time.Duration
 }
 
 // Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"time"
 
+	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
 )
 
@@ -70,7 +71,10 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 	case c.credential.kind == foreignCertificate:
 		c.expires, c.refusal = l.awaitTrust(ctx, c)
 	case c.credential.kind == ownCertificate:
-		c.expires = chain[0].NotAfter
+		c.expires = revocation.End(chain)
+	}
+	if c.refusal == nil {
+		c.refusal = revocation.Check(l.view(), c.leaf)
 	}
 	return nil
 }
@@ -100,7 +104,7 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 // authority has issued with a flotilla name is never foreign, so trust in that authority or its parent widens no role.
 func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
 	chain := state.PeerCertificates
-	if len(chain) > maxChain {
+	if c.leaf = chain[0]; len(chain) > maxChain {
 		c.refusal = errLongChain
 		return nil
 	}

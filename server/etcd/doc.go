@@ -72,6 +72,7 @@
 //	credential.go     the TLS handshake, and what a client's certificate is worth
 //	trust.go          which keyspaces accept a certificate of a foreign authority
 //	refuser.go        telling a client why its connection is refused
+//	suspend.go        revoked certificates, suspended keyspaces, and a node without news of either
 //
 // Transports:
 //
@@ -131,4 +132,5 @@
 //	livez.go          /livez and /readyz
 //	metrics.go        /metrics of one keyspace, under etcd's names
 //	traffic.go        the counters of calls behind it
+//	audit.go          the lines of the audit log
 package etcd

@@ -96,7 +96,8 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		return c.alarms(stale)
 	}
 	scope, unknown := c.conn.rights.Scope, c.conn.isStranger() && asksForLogin(err)
-	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && errors.Is(err, noSuchKeyspace(DefaultKeyspace)) {
+	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
+	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
 		if err = nil; !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
 			err = rpctypes.ErrGRPCNoLeader
 		}

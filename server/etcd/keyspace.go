@@ -39,6 +39,9 @@ type keyspace struct {
 	// informed ends, by a call of strand, when the node is found stranded. It is then nil until the next stream.
 	informed context.Context
 	strand   context.CancelFunc
+	// welcome ends, by a call of dismiss, when its clients are shut out. It is then nil until the next stream.
+	welcome context.Context
+	dismiss context.CancelCauseFunc
 }
 
 // keyspaceOf returns the keyspace that the catalog has under this name and id.

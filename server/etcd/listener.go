@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -114,6 +115,11 @@ func (l *listener) route(raw net.Conn) {
 		err = l.admit(c)
 	}
 	l.mu.Unlock()
+	if c.refusal != nil {
+		c.auditRefusal(c.refusal)
+	} else if err == nil {
+		c.cutIfRevoked() // followAccess may have passed between the handshake and admit
+	}
 	switch {
 	case err != nil:
 		l.warn(raw.RemoteAddr(), err)
@@ -165,6 +171,8 @@ type conn struct {
 	// What the client has shown. greet sets these fields before any request is read, and they never change.
 
 	credential credential
+	// leaf is the client's own certificate, or nil. It has not been verified if there is a refusal.
+	leaf *x509.Certificate
 	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
 	rights pki.Rights
 	// refusal is why the client is turned away. Only the refuser sees such a connection.

@@ -50,6 +50,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 	user, state, err := owner.findUser(r.Name, to.short, false)
+	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +72,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		}
 		k.tokens.add(digestOf(t.text()), t.issued)
 	}
-	if err := c.conn.settle(k); err != nil {
+	if err := c.enter(k); err != nil {
 		return nil, err
 	}
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
@@ -84,8 +85,11 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
 	k := to.keyspace
-	if err != nil || !c.conn.isStranger() {
-		return k, err
+	if err != nil {
+		return nil, err
+	}
+	if !c.conn.isStranger() {
+		return k, c.server.shutOut(k)
 	}
 	q, err := c.server.passwords.join(queueName{k.id, true})
 	if err != nil {
@@ -94,18 +98,19 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	defer q.leave()
 	owner := c.asOwner(k)
 	defer owner.dropAnswer()
-	_, state, err := owner.findUser(name, to.short, true)
+	user, state, err := owner.findUser(name, to.short, true)
 	if err != nil {
 		return nil, err
 	}
 	known, now := digestOf(string(state.Hash)+" "+password), time.Now()
 	if !c.needsNoPassword(k, state) && (!state.Enabled || !k.tokens.use(known, now)) {
-		if err := c.checkPassword(q, state.Credentials, password); err != nil {
+		err := c.checkPassword(q, state.Credentials, password)
+		if c.auditLogin(scrapeAction, k, user, state, err); err != nil {
 			return nil, err
 		}
 		k.tokens.add(known, now)
 	}
-	return k, c.conn.settle(k)
+	return k, c.enter(k)
 }
 
 // needsNoPassword reports whether k exists, has Auth off, and is open to the caller.

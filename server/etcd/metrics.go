@@ -26,6 +26,9 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
 	c.needsLeader = false
 	if err := c.serveMetrics(w, r); err != nil {
+		if !c.audited {
+			c.auditRefusal(scrapeAction, err)
+		}
 		writeStatus(w, statusOf(err))
 	}
 }

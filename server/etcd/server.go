@@ -15,7 +15,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
 )
 
@@ -31,6 +33,7 @@ type Server struct {
 	listener *listener
 	grpc     *grpc.Server
 	http     *http.Server
+	contact  *revocation.Contact
 	// methods are found by their gRPC name.
 	methods map[string]*method
 
@@ -53,7 +56,7 @@ type Server struct {
 	// stuck says that the node stays behind the cluster's epoch. Only followEpoch writes it.
 	stuck atomic.Bool
 
-	// mu guards the fields below, and informed and strand of each keyspace.
+	// mu guards the fields below, and the contexts of each keyspace that say so.
 	mu sync.RWMutex
 	// administrable is host.Administrable. Tests replace it to put the node behind.
 	administrable func() error
@@ -88,6 +91,11 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
+	s.contact = &revocation.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, CatchUp: func(ctx context.Context) error {
+		_, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil)
+		return err
+	}}
+	s.running.Go(func() { s.contact.Run(s.life) })
 	refuser := newRefuser()
 	context.AfterFunc(s.life, func() { _ = refuser.Close() })
 	s.running.Go(func() { _ = refuser.Serve(s.listener.refused) })

@@ -255,6 +255,7 @@ func (c *conn) entersOpen(id flotilla.GroupID) bool {
 
 // recheck cuts the connection if a keyspace that has let it in no longer would.
 func (c *conn) recheck() {
+	c.cutIfRevoked()
 	c.trustedBy(c.listener.view())
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -264,12 +265,13 @@ func (c *conn) recheck() {
 	}
 }
 
-// followAccess has all connections checked again whenever a keyspace's Access has changed.
+// followAccess has all connections and streams checked again whenever an Access has changed.
 func (s *Server) followAccess() {
 	var checked *trustIndex
 	for view := range s.host.Topology(s.life) {
 		if index := s.listener.trust.at(view).index; index != checked {
 			checked = index
+			s.endShutOut()
 			for _, c := range s.listener.connections() {
 				c.recheck()
 			}

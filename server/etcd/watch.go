@@ -160,6 +160,7 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 		r.Key = []byte{0}
 	}
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
+	w.auditRefusal("Watch", err) // the stream goes on, so its end would not tell
 	if !checked && err == nil {
 		w.uncheckedAt = time.Now()
 	}

@@ -25,6 +25,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
+	bare := command
 	command = c.withCaller(command)
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
@@ -35,6 +36,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 		return c.proposeNow(ctx, command)
 	})
 	c.keyspace.traffic.proposed(err)
+	c.auditWrite(bare, answer, err)
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
 	}

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/revocation"
+	"flotilla/raft/wire"
+)
+
+// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
+// cluster, or of an authority that a keyspace trusts. See Revoke for the errors.
+func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
+	if cert.IsCA {
+		return badRevocation(protocol.OpRevoke, errors.New("it is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority"))
+	}
+	return c.Revoke(ctx, revocation.Of(cert))
+}
+
+// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
+// The certificate of this client and that of a node which is not removed are refused as unsafe. It needs every node to run a
+// version after 0.2, and older ones cannot take part afterwards.
+func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
+	return c.orderRevocation(ctx, protocol.OpRevoke, r)
+}
+
+// Unrevoke takes back the revocation with the Kind and Name of r, if there is one.
+func (c *Client) Unrevoke(ctx context.Context, r catalog.Revocation) error {
+	return c.orderRevocation(ctx, protocol.OpUnrevoke, r)
+}
+
+func (c *Client) orderRevocation(ctx context.Context, op protocol.AdminOp, r catalog.Revocation) error {
+	if err := r.Validate(); err != nil {
+		return badRevocation(op, err)
+	}
+	return c.order(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(revocation.Encode(r))})
+}
+
+func badRevocation(op protocol.AdminOp, why error) error {
+	return &Error{Op: op.Action(), Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: why.Error()}}
+}
+
+// Revocations returns those whose certificates have not ended, sorted. It sees every change that was acknowledged before the call.
+func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ error) {
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations}})
+	if err == nil {
+		list, err = revocation.Decode(r.Value)
+	}
+	if err != nil {
+		return nil, certain(protocol.OpRevocations.Action(), nil, err)
+	}
+	return list, nil
+}
+
+// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do
+// not expire. Suspending needs the same of the nodes as Revoke.
+func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
+	if suspended {
+		return c.changeAccess(ctx, "suspend keyspace", protocol.KeyspaceSuspend, name, nil)
+	}
+	return c.changeAccess(ctx, "resume keyspace", protocol.KeyspaceResume, name, nil)
+}
+
+// DeleteKeyspaceAndRevoke is DeleteKeyspace, and also revokes all certificates that the name has got so far.
+func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
+	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
+	return err
+}
+
+// ForceDeleteKeyspaceAndRevoke is the same for ForceDeleteKeyspace.
+func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
+	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
+	return err
+}
+
+// CreateKeyspaceWithWarning is CreateKeyspace. If the certificates of an earlier tenant may open the name, it also returns a
+// sentence that says so.
+func (c *Client) CreateKeyspaceWithWarning(ctx context.Context, name string) (_ wire.GroupID, warning string, _ error) {
+	r, err := c.changeKeyspace(ctx, "create keyspace", protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
+	return r.Group, r.Text, err
+}

@@ -1,0 +1,212 @@
+package etcd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"strconv"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/audit"
+)
+
+// This file makes the lines of the audit log. It picks single fields out of a request, so no value or password can get into one.
+
+const (
+	// maxAuditedKeys and maxAuditedKeyBytes bound the keys of one line. The first is the default limit of a transaction.
+	maxAuditedKeys     = 128
+	maxAuditedKeyBytes = 256
+)
+
+// scrapeAction is the action of a request for /metrics.
+const scrapeAction = "GET /metrics"
+
+// auditedWrites names the commands that are logged as writes. Renewals of leases are left out: they change no key, and are many.
+var auditedWrites = map[mvccwire.Op]string{
+	mvccwire.OpPut: "Put", mvccwire.OpDeleteRange: "DeleteRange", mvccwire.OpTxn: "Txn", mvccwire.OpCompact: "Compact",
+	mvccwire.OpLeaseGrant: "LeaseGrant", mvccwire.OpLeaseRevoke: "LeaseRevoke", mvccwire.OpAlarm: "Alarm",
+}
+
+func (c *conn) caller() audit.Caller {
+	return audit.CallerOf("etcd", c.raw.RemoteAddr().String(), c.leaf, c.credential.kind == ownCertificate)
+}
+
+// auditRefusal logs that a connection is turned away or cut.
+func (c *conn) auditRefusal(why error) {
+	if log := c.listener.cfg.Audit; log != nil {
+		log.Write(audit.Event{Kind: audit.Refusal, Action: "connect", Keyspace: c.rights.Keyspace, Caller: c.caller(), Outcome: audit.Refused, Error: why.Error()})
+	}
+}
+
+// isRefusal reports whether a gRPC status says that the caller may not do what it has asked for.
+func isRefusal(err error) bool {
+	return isRefusalOfCaller(err) || errors.Is(err, rpctypes.ErrGRPCAuthFailed)
+}
+
+// audit completes e with the caller and the outcome, and logs it.
+func (c *call) audit(e audit.Event, err error) {
+	log := c.server.cfg.Audit
+	if log == nil {
+		return
+	}
+	user := e.User
+	if c.caller != nil {
+		user = cmp.Or(user, c.caller.User)
+	}
+	if c.keyspace != nil {
+		e.Keyspace = cmp.Or(e.Keyspace, c.keyspace.name)
+	}
+	e.Keyspace, e.Caller = cmp.Or(e.Keyspace, c.wanted, c.conn.rights.Keyspace), c.conn.caller()
+	err = statusOf(err)
+	e.User, e.Error = user, status.Convert(err).Message()
+	switch code := status.Code(err); {
+	case err == nil:
+		e.Outcome = audit.OK
+	case isRefusal(err):
+		e.Outcome = audit.Refused
+	case mayHaveLanded(err), code == codes.Canceled, code == codes.DeadlineExceeded:
+		e.Outcome = audit.Unknown
+	default:
+		e.Outcome = audit.Failed
+	}
+	log.Write(e)
+}
+
+// auditRefusal logs a call that has ended with err, if that is a refusal.
+func (c *call) auditRefusal(action string, err error) {
+	if err != nil && c.server.cfg.Audit != nil && isRefusal(statusOf(err)) {
+		c.audit(audit.Event{Kind: audit.Refusal, Action: action}, err)
+	}
+}
+
+// auditEnd logs the end of a call of m, unless its handler has logged it.
+func (c *call) auditEnd(m *method, err error) {
+	switch {
+	case c.audited:
+	case m.name == pb.Maintenance_Snapshot_FullMethodName && !isRefusal(err):
+		c.audit(audit.Event{Kind: audit.Export, Action: "Snapshot"}, err)
+	case err != nil:
+		c.auditRefusal(path.Base(m.name), err)
+	}
+}
+
+// auditLogin logs a login. The name is given only if it is a user's, because people type passwords into the wrong field.
+func (c *call) auditLogin(action string, k *keyspace, user string, state authState, err error) {
+	e := audit.Event{Kind: audit.Login, Action: action, Keyspace: k.name}
+	if state.Found {
+		e.User = user
+	}
+	c.audited = true
+	c.audit(e, err)
+}
+
+// auditUsers logs a change of users or roles.
+func (c *call) auditUsers(action string, which mvccwire.AuthCall, request []byte, err error) {
+	if c.server.cfg.Audit == nil {
+		return
+	}
+	var fields [4][]byte // each of these requests begins with the name of its user or role
+	_ = mvccwire.Decode(request, nil, fields[:])
+	target := keyText(fields[1])
+	switch which {
+	case mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
+		target += " role " + keyText(fields[2])
+	case mvccwire.RoleRevokePermission:
+		target += " " + rangeText(fields[2], fields[3])
+	case mvccwire.RoleGrantPermission:
+		var r pb.AuthRoleGrantPermissionRequest
+		_ = decode(request, &r) // the line has the error
+		target += fmt.Sprintf(" %v %s", r.Perm.GetPermType(), rangeText(r.Perm.GetKey(), r.Perm.GetRangeEnd()))
+	}
+	c.audited = true
+	c.audit(audit.Event{Kind: audit.Users, Action: action, Target: target}, err)
+}
+
+// auditWrite logs a command, without its caller, if the keyspace asks for that.
+func (c *call) auditWrite(command, result []byte, err error) {
+	if c.server.cfg.Audit == nil || !c.server.host.View().AuditsWrites(c.keyspace.id) {
+		return
+	}
+	op, message := mvccwire.Op(command[0]), command[1:]
+	e := audit.Event{Kind: audit.Write, Action: auditedWrites[op]}
+	if e.Action == "" {
+		return
+	}
+	answer, err := answerOf(result, err)
+	var asked, answered [3]int64
+	_, _ = mvccwire.Decode(message, asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil) // the line has the error
+	switch op {
+	case mvccwire.OpPut:
+		e.Keys = appendKey(nil, "put", message)
+	case mvccwire.OpDeleteRange:
+		e.Keys = appendKey(nil, "delete", message)
+	case mvccwire.OpTxn:
+		succeeded := answered[etcdfield.TxnResponseSucceeded] != 0
+		e.Keys = appendTxnKeys(nil, message, succeeded || err != nil, !succeeded)
+	case mvccwire.OpLeaseGrant:
+		e.Target = fmt.Sprintf("lease %x", asked[etcdfield.LeaseGrantRequestID])
+	case mvccwire.OpLeaseRevoke:
+		e.Target = fmt.Sprintf("lease %x", asked[etcdfield.LeaseRevokeRequestID])
+	case mvccwire.OpCompact:
+		e.Target = fmt.Sprint("revision ", asked[etcdfield.CompactionRequestRevision])
+	}
+	if len(e.Keys) > maxAuditedKeys {
+		e.Keys, e.Target = e.Keys[:maxAuditedKeys], "more keys than these"
+	}
+	e.Revision = answer.Revision
+	c.audit(e, err)
+}
+
+// appendTxnKeys appends the keys that the chosen branches of a transaction write. Of a nested one it takes both branches.
+// mvcc.Check has bounded the depth.
+func appendTxnKeys(keys []audit.Key, txn []byte, success, failure bool) []audit.Key {
+	for branch := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && branch.Next(); {
+		if (branch.Number != etcdfield.TxnRequestSuccess || !success) && (branch.Number != etcdfield.TxnRequestFailure || !failure) {
+			continue
+		}
+		for op := (mvccwire.Fields{Rest: branch.Bytes}); len(keys) <= maxAuditedKeys && op.Next(); {
+			switch op.Number {
+			case etcdfield.RequestOpRequestPut:
+				keys = appendKey(keys, "put", op.Bytes)
+			case etcdfield.RequestOpRequestDeleteRange:
+				keys = appendKey(keys, "delete", op.Bytes)
+			case etcdfield.RequestOpRequestTxn:
+				keys = appendTxnKeys(keys, op.Bytes, true, true)
+			}
+		}
+	}
+	return keys
+}
+
+// appendKey appends the key of a PutRequest or the range of a DeleteRangeRequest. Both have their key in the same field.
+func appendKey(keys []audit.Key, op string, request []byte) []audit.Key {
+	var fields [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
+	_ = mvccwire.Decode(request, nil, fields[:]) // the line has the error
+	key := audit.Key{Op: op, Key: keyText(fields[etcdfield.PutRequestKey])}
+	if op == "delete" { // a put has its value there
+		key.End = keyText(fields[etcdfield.DeleteRangeRequestRangeEnd])
+	}
+	return append(keys, key)
+}
+
+// keyText returns a key with Go's escapes for what cannot be printed.
+func keyText(key []byte) string {
+	quoted := strconv.Quote(string(key[:min(len(key), maxAuditedKeyBytes)]))
+	text := quoted[1 : len(quoted)-1]
+	if len(key) > maxAuditedKeyBytes {
+		text += "..."
+	}
+	return text
+}
+
+func rangeText(key, end []byte) string {
+	return strings.TrimSuffix(keyText(key)+" to "+keyText(end), " to ")
+}

@@ -1,0 +1,77 @@
+package etcd
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/revocation"
+)
+
+// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate costs its holder the
+// connection. A suspension, or a node's lack of news, fails the calls only, because one connection may use several keyspaces.
+
+func errSuspended(name string) error {
+	return status.Errorf(codes.PermissionDenied, "flotilla: keyspace %s is suspended: its operator can run `flotilla keyspace resume`", name)
+}
+
+// shutOut returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
+// for a caller who may know that.
+func (s *Server) shutOut(k *keyspace) error {
+	if s.host.View().IsSuspended(k.id) {
+		return errSuspended(k.name)
+	}
+	if err := s.contact.Err(); err != nil {
+		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
+	}
+	return nil
+}
+
+// enter is the last step of every way into k.
+func (c *call) enter(k *keyspace) error {
+	if err := c.server.shutOut(k); err != nil {
+		return err
+	}
+	return c.conn.settle(k)
+}
+
+// endIfShutOut has cancel called once shutOut fails for k. The caller must call stop.
+func (s *Server) endIfShutOut(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.shutOut(k); err != nil { // under the lock, so that endShutOut misses nothing
+		cancel(err)
+	}
+	if k.welcome == nil {
+		k.welcome, k.dismiss = context.WithCancelCause(context.Background())
+	}
+	welcome := k.welcome
+	return context.AfterFunc(welcome, func() { cancel(context.Cause(welcome)) })
+}
+
+// endShutOut ends the streams and the waiting calls of all keyspaces that are shut out.
+func (s *Server) endShutOut() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.keyspaces {
+		if k.welcome == nil {
+			continue
+		}
+		if err := s.shutOut(k); err != nil {
+			k.dismiss(err)
+			k.welcome = nil
+		}
+	}
+}
+
+// cutIfRevoked cuts the connection if its certificate is revoked. One that is being turned away stays to hear why.
+func (c *conn) cutIfRevoked() {
+	if c.refusal != nil || c.life.Err() != nil {
+		return
+	}
+	if err := revocation.Check(c.listener.view(), c.leaf); err != nil {
+		c.auditRefusal(err)
+		c.cut()
+	}
+}

@@ -1,0 +1,179 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/revocation"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// This file takes access away at the native port and at HTTP (ADR 0025).
+
+// guard begins the work that keeps a node's ports from serving callers who have lost their access.
+func (s *Server) guard(host *flotilla.Host) {
+	s.view = host.View
+	s.contact = &revocation.Contact{Limit: s.cfg.CutOffAfter, View: host.View, CatchUp: func(ctx context.Context) error {
+		_, err := host.Group(wire.MetadataGroup).Query(ctx, nil)
+		return err
+	}}
+	s.tasks.Go(func() { s.contact.Run(s.life) })
+	s.tasks.Go(func() {
+		var checked []catalog.Revocation
+		for view := range host.Topology(s.life) {
+			if now := view.Revocations(); !slices.Equal(now, checked) {
+				checked = now
+				s.cutRevoked()
+			}
+		}
+	})
+}
+
+func (s *Server) cutRevoked() {
+	s.mu.Lock()
+	conns := slices.Collect(maps.Keys(s.mu.conns))
+	s.mu.Unlock()
+	for _, c := range conns {
+		if err := revocation.Check(s.view(), c.leaf); err != nil {
+			s.tasks.Go(func() { c.turnAway(err.Error()) }) // closing waits for the connection's own goroutine
+		}
+	}
+}
+
+func (c *clientConn) turnAwayIfRevoked() bool {
+	err := revocation.Check(c.server.view(), c.leaf)
+	if err != nil {
+		c.turnAway(err.Error())
+	}
+	return err != nil
+}
+
+// turnAway closes the connection of a client that may not use the port.
+func (c *clientConn) turnAway(why string) {
+	c.turnedAway.Do(func() {
+		refusal := &wire.Error{Code: wire.CodeForbidden, Detail: why}
+		c.server.metrics.request(refusal)
+		c.auditRefusal("connect", refusal)
+		c.close(&closing{protocol.CloseForbidden, why})
+	})
+}
+
+// leafOf returns the caller's own certificate, or nil. state is nil without TLS.
+func leafOf(state *tls.ConnectionState) *x509.Certificate {
+	if state == nil || len(state.PeerCertificates) == 0 {
+		return nil
+	}
+	return state.PeerCertificates[0]
+}
+
+// permitCertificate refuses an HTTP request whose certificate was revoked, or has ended since the handshake.
+func (s *Server) permitCertificate(r *http.Request) *wire.Error {
+	leaf := leafOf(r.TLS)
+	err := revocation.Check(s.view(), leaf)
+	if leaf != nil && !leaf.NotAfter.IsZero() && time.Now().After(leaf.NotAfter) {
+		err = revocation.Ended(leaf.NotAfter)
+	}
+	if err != nil {
+		return &wire.Error{Code: wire.CodeForbidden, Detail: err.Error()}
+	}
+	return nil
+}
+
+// informed refuses a request for data at a node that has been without news for too long.
+func (s *Server) informed() *wire.Error {
+	if err := s.contact.Err(); err != nil {
+		return &wire.Error{Code: wire.CodeNoLeader, Detail: err.Error()}
+	}
+	return nil
+}
+
+// needsNews reports whether q is subject to Server.informed. An operator needs the status of a node that is cut off, and an
+// administrator may have to rescue its data. A change of the cluster fails there by itself.
+func (c *clientConn) needsNews(q *protocol.Request) bool {
+	switch q.Kind {
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindAdmin:
+		return false
+	case protocol.KindExport, protocol.KindKeyspace:
+		return !c.rights.All()
+	}
+	return true
+}
+
+// showsData reports whether r is subject to Server.informed: all of the API is, except the status.
+func showsData(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/v1/status"
+}
+
+// revocationOf reads the argument of OpRevoke or OpUnrevoke.
+func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
+	encoded, err := base64.StdEncoding.DecodeString(a.Text)
+	if list, malformed := revocation.Decode(encoded); err == nil && malformed == nil && len(list) == 1 {
+		return list[0], nil
+	}
+	return catalog.Revocation{}, badRequest("the revocation cannot be read")
+}
+
+// changeRevocation carries out OpRevoke or OpUnrevoke.
+func changeRevocation(ctx context.Context, admin *flotilla.Admin, a protocol.Admin) error {
+	r, err := revocationOf(a)
+	switch {
+	case err != nil:
+		return err
+	case a.Op == protocol.OpUnrevoke:
+		return admin.Unrevoke(ctx, r)
+	}
+	return admin.Revoke(ctx, r)
+}
+
+// revokesItself reports whether t would revoke the certificate that has asked for it. Its holder would not even get the answer.
+func (t *task) revokesItself() bool {
+	if t.admin.Op != protocol.OpRevoke || t.conn.leaf == nil {
+		return false
+	}
+	r, err := revocationOf(t.admin)
+	return err == nil && r.String() == revocation.Of(t.conn.leaf).String()
+}
+
+func listRevocations(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
+	list, err := admin.Revocations(ctx)
+	if err != nil {
+		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
+	}
+	return protocol.Reply{Kind: protocol.ReplyAccess, Value: revocation.Encode(list...)}, nil
+}
+
+// accessFindings names the keyspaces that are suspended, and says if the node has stopped serving for lack of news.
+func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
+	var suspended []string
+	for g := range s.view().Live() {
+		if g.Access.Suspended {
+			suspended = append(suspended, g.Name)
+		}
+	}
+	if len(suspended) > 0 {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "keyspace_suspended", Text: "suspended: " + survey.Names("keyspace", suspended),
+			Next: "to let the clients in again: flotilla keyspace resume NAME",
+		})
+	}
+	if s.contact.Err() != nil {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelFault, Code: "node_cut_off", Node: self,
+			Text: fmt.Sprintf("node %d refuses clients, because it has had no news of the cluster for too long", self),
+			Next: "bring a majority back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0",
+		})
+	}
+	return list
+}

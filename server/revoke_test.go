@@ -1,0 +1,103 @@
+package server
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// holder has a certificate with all rights, and a connection to one node.
+type holder struct {
+	*client.Client
+	cert *x509.Certificate
+	node *Server
+}
+
+func (f *fleet) holder(id wire.NodeID, validity time.Duration) holder {
+	b := must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity))
+	source := pki.NewSource(must[*pki.Credentials](f.t)(b.Credentials()))
+	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{Endpoints: []string{f.peers[id]}, TLS: source.DialNode(protocol.ALPN, wire.NoNode)}))
+	f.t.Cleanup(func() { _ = c.Close() })
+	return holder{c, b.Certificate, f.nodes[id].server}
+}
+
+// connected is for until. It returns "" once the node has no connection with h's certificate.
+func (h holder) connected() string {
+	h.node.mu.Lock()
+	defer h.node.mu.Unlock()
+	for c := range h.node.mu.conns {
+		if c.leaf.Equal(h.cert) {
+			return "it is still connected"
+		}
+	}
+	return ""
+}
+
+// get makes a request as over an HTTPS connection that has been open for a while.
+func (h holder) get(path string) string {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, path, nil)
+	r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{h.cert}}
+	h.node.Handler().ServeHTTP(w, r)
+	return fmt.Sprint(w.Code, " ", w.Body)
+}
+
+func wantText(t *testing.T, got any, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		t.Errorf("got %v, want %q", got, want)
+	}
+}
+
+func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, 1, 2), t.Context()
+	f.start(Config{CutOffAfter: 3 * time.Second}, 1, 2)
+	f.await(1, protocol.Healthy)
+	admin, leaked, brief := f.holder(1, time.Hour), f.holder(2, time.Hour), f.holder(2, 3*time.Second)
+	wantText(t, leaked.connected()+leaked.get("/version"), "connected200")
+	orFatal(t, admin.RevokeCertificate(ctx, leaked.cert))
+	until(t, leaked.connected)
+	wantText(t, leaked.get("/version"), "was revoked")
+	if _, err := leaked.Get(ctx, key(1)); !errors.Is(err, client.ErrAuth) {
+		t.Errorf("a revoked certificate gets %v", err)
+	}
+
+	wantText(t, admin.RevokeCertificate(ctx, admin.cert), "that you are using")
+	wantText(t, admin.RevokeCertificate(ctx, f.credentials(2, 1).Certificate.Leaf), "member remove 2")
+	peer := catalog.Revocation{Kind: catalog.RevokedSerial, Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16)}
+	wantText(t, f.nodes[1].host.Admin().Revoke(ctx, peer), "member remove 2")
+	if list, err := admin.Revocations(ctx); len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {
+		t.Errorf("revoked are %v, %v", list, err)
+	}
+
+	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no such key")
+	f.nodes[1].kill()
+	until(t, brief.connected)
+	wantText(t, brief.get("/version"), "expired")
+	f.await(2, protocol.Unavailable, "node_cut_off")
+	admin.node = f.nodes[2].server
+	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no news")
+}
+
+func TestEveryOperationHasItsNameInTheAuditLog(t *testing.T) {
+	for op := range protocol.AdminOp(255) {
+		if _, named := auditedAdmin[op]; named != (op.Action() != "administer") {
+			t.Errorf("operation %d (%s): named is %v", op, op.Action(), named)
+		}
+	}
+	if row := auditedAs(protocol.KindKeyspace, 0, 200); row.quiet || row.action != "keyspace operation 200" {
+		t.Errorf("an operation without a row is logged as %+v", row)
+	}
+}

@@ -24,8 +24,8 @@ func certCommand(sh *shell) *cli.Command {
 	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
 	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them")
 	return &cli.Command{
-		Name: "cert", Usage: "make and look at certificates; private keys are written with mode 0600",
-		Subcommands: []*cli.Command{
+		Name: "cert", Usage: "make, look at and revoke certificates; private keys are written with mode 0600",
+		Subcommands: append([]*cli.Command{
 			{
 				Name: "init", Usage: "make a certificate authority: ca.crt and ca.key; keep the key off the nodes",
 				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out, outputFlag()},
@@ -54,7 +54,7 @@ func certCommand(sh *shell) *cli.Command {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
 				Flags: []cli.Flag{outputFlag()}, Action: cmdline.Action(sh.printing(sh.certInspect)),
 			},
-		},
+		}, revokeCommands(sh)...),
 	}
 }
 

@@ -36,7 +36,7 @@ func keyspaceSettingCommands(sh *shell) []*cli.Command {
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceGet),
 		},
 		{
-			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change replication, leader-zones or read-replicas of a keyspace",
+			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change replication, leader-zones, read-replicas or audit-writes of a keyspace",
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceSet),
 		},
 	}

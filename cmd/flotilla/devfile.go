@@ -35,7 +35,7 @@ type devFile struct {
 // which explains more than a timeout would.
 func readDevFile() (devFile, bool, error) {
 	var d devFile
-	text, err := textfile.Read(devFileName, maxDevFileBytes)
+	text, err := readOwnFile(devFileName, os.Geteuid())
 	if errors.Is(err, fs.ErrNotExist) {
 		return d, false, nil
 	}
@@ -55,6 +55,26 @@ func readDevFile() (devFile, bool, error) {
 		}
 	}
 	return d, true, nil
+}
+
+// readOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a file, and it would decide where
+// a command sends its data and whom it trusts. The open file is checked, so it cannot be swapped meanwhile.
+func readOwnFile(path string, user int) (string, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // somebody's pipe must not hold the command up
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	for _, stat := range []func() (fs.FileInfo, error){f.Stat, func() (fs.FileInfo, error) { return os.Lstat(path) }} {
+		info, err := stat()
+		if err != nil {
+			return "", err
+		}
+		if owner, ok := info.Sys().(*syscall.Stat_t); ok && int(owner.Uid) != user {
+			return "", fmt.Errorf("it belongs to user %d, not to you, so it is not trusted", owner.Uid)
+		}
+	}
+	return textfile.ReadFrom(f, maxDevFileBytes)
 }
 
 // running reports whether the process that wrote d is there.

@@ -26,6 +26,7 @@
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
 //	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
+//	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go
 //

@@ -25,7 +25,7 @@ var examples = map[string][]string{
 
 	"keyspace create":   {"flotilla keyspace create team-a team-b --quota 8GiB"},
 	"keyspace list":     {"flotilla keyspace list", "flotilla keyspace list --endpoints 10.0.0.1:7400 --tls-dir admin"},
-	"keyspace delete":   {"flotilla keyspace delete team-b"},
+	"keyspace delete":   {"flotilla keyspace delete team-b --revoke"},
 	"keyspace import":   {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export":   {"flotilla keyspace export team-a team-a.db"},
 	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
@@ -36,6 +36,8 @@ var examples = map[string][]string{
 	"keyspace open":     {"flotilla keyspace open sandbox"},
 	"keyspace close":    {"flotilla keyspace close sandbox"},
 	"keyspace access":   {"flotilla keyspace access team-a"},
+	"keyspace suspend":  {"flotilla keyspace suspend team-a"},
+	"keyspace resume":   {"flotilla keyspace resume team-a"},
 
 	"kv put":  {"flotilla kv put greeting hello", "flotilla kv put owner alice --expect-revision 0"},
 	"kv get":  {"flotilla kv get greeting", "flotilla kv get logo -o raw > logo.png"},
@@ -71,6 +73,10 @@ var examples = map[string][]string{
 	"cert client":  {"flotilla cert client --ca ca --out admin", "flotilla cert client --ca ca --keyspace team-a --out team-a"},
 	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
+
+	"cert revoke":   {"flotilla cert revoke team-a/client.crt", "flotilla cert revoke 5c1e07b2a94d36f8c0de", "flotilla cert revoke keyspace:team-a"},
+	"cert revoked":  {"flotilla cert revoked"},
+	"cert unrevoke": {"flotilla cert unrevoke team-a/client.crt"},
 
 	"offline verify": {"flotilla offline verify --data /var/lib/flotilla"},
 	"offline dump":   {"flotilla offline dump --data /var/lib/flotilla"},

@@ -31,9 +31,9 @@ func losses(st client.Status, id wire.NodeID) (lines []string) {
 		case !holds(g, id):
 			continue
 		case slices.Contains(g.Voters, id) && 2*reachable(st, g, id) <= len(g.Voters):
-			lines = append(lines, fmt.Sprintf("group %d loses its majority and stays without, and what only node %d had is lost", g.ID, id))
+			lines = append(lines, fmt.Sprintf("group %s loses its majority and stays without, and what only node %d had is lost", groupLabel(g.ID, g.Keyspace), id))
 		default:
-			lines = append(lines, fmt.Sprintf("group %d loses its replica on node %d at once, without another in its place", g.ID, id))
+			lines = append(lines, fmt.Sprintf("group %s loses its replica on node %d at once, without another in its place", groupLabel(g.ID, g.Keyspace), id))
 		}
 	}
 	return lines

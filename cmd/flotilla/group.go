@@ -145,7 +145,7 @@ func (sh *shell) groupSnapshot(ctx context.Context, s *cmdline.Settings) error {
 			return noSuchGroup(group)
 		}
 		for _, node := range slices.Concat(st.Groups[i].Voters, st.Groups[i].Learners) {
-			if failed := c.snapshotReplica(sh, group, node); failed != nil {
+			if failed := c.snapshotReplica(sh, group, st.Groups[i].Keyspace, node); failed != nil {
 				err = errors.Join(err, fmt.Errorf("node %d: %w", node, failed))
 			}
 		}
@@ -153,14 +153,14 @@ func (sh *shell) groupSnapshot(ctx context.Context, s *cmdline.Settings) error {
 	})
 }
 
-func (c connection) snapshotReplica(sh *shell, group wire.GroupID, node wire.NodeID) error {
+func (c connection) snapshotReplica(sh *shell, group wire.GroupID, keyspace string, node wire.NodeID) error {
 	ctx, cancel := c.operation()
 	defer cancel()
 	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpSnapshot, Group: group, Node: node})
 	if err != nil {
 		return err
 	}
-	return sh.doneAs(c.mode, fmt.Sprintf("node %d has a snapshot of group %d at index %s", node, group, r.Text), struct {
+	return sh.doneAs(c.mode, fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, groupLabel(group, keyspace), r.Text), struct {
 		Group wire.GroupID `json:"group"`
 		Node  wire.NodeID  `json:"node"`
 		Index json.Number  `json:"index"`

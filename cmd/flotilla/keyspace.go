@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/raft/wire"
 )
@@ -44,7 +45,8 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
-				Flags:  patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion)),
+				Flags: patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion),
+					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
 				Action: cmdline.Action(sh.keyspaceDelete),
 			},
 			{
@@ -59,7 +61,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
-		}, slices.Concat(keyspaceSettingCommands(sh), accessCommands(sh))...),
+		}, slices.Concat(keyspaceSettingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
 	}
 }
 
@@ -94,6 +96,11 @@ type keyspaceResult struct {
 	File     string       `json:"file,omitempty"`
 	Bytes    int64        `json:"bytes,omitempty"`
 	Notes    []string     `json:"notes,omitempty"`
+
+	Suspended *bool `json:"suspended,omitempty"`
+	Revoked   bool  `json:"revoked,omitempty"`
+	// Warning is also printed on stderr.
+	Warning string `json:"warning,omitempty"`
 }
 
 // eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
@@ -113,6 +120,9 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 			err := do(ctx, &result)
 			mu.Lock()
 			defer mu.Unlock()
+			if result.Warning != "" {
+				fmt.Fprintln(sh.err, "flotilla: warning:", escape.Line(result.Warning))
+			}
 			if err == nil {
 				return sh.doneAs(c.mode, "keyspace "+result.Name+" is "+state, result)
 			}
@@ -175,7 +185,7 @@ func (sh *shell) keyspaceCreate(ctx context.Context, s *cmdline.Settings) error 
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
-			if r.Group, err = c.CreateKeyspace(ctx, r.Name); err != nil || quota == 0 {
+			if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil || quota == 0 {
 				return err
 			}
 			ctx, cancel := c.operation()
@@ -208,8 +218,13 @@ func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {
 
 func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error {
 	names, yes := readKeyspaceNames(s, len(s.Args)), s.On("yes")
-	remove := (*client.Client).DeleteKeyspace
-	if s.On("unsafe-force") {
+	remove, state, revoke := (*client.Client).DeleteKeyspace, "deleted", s.On("revoke")
+	if revoke {
+		remove, state = (*client.Client).DeleteKeyspaceAndRevoke, "deleted, and its certificates are revoked"
+	}
+	if force := s.On("unsafe-force"); force && revoke {
+		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke
+	} else if force {
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
@@ -218,8 +233,8 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error 
 				return err
 			}
 		}
-		return c.eachKeyspace(sh, names, "deleted", func(ctx context.Context, r *keyspaceResult) error {
-			r.Deleted = true
+		return c.eachKeyspace(sh, names, state, func(ctx context.Context, r *keyspaceResult) error {
+			r.Deleted, r.Revoked = true, revoke
 			return remove(c.Client, ctx, r.Name)
 		})
 	})

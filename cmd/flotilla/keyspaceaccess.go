@@ -203,9 +203,13 @@ func (sh *shell) keyspaceAccess(ctx context.Context, s *cmdline.Settings) error 
 		}
 		results, t := authorityResults(access.Authorities)
 		said := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
+		result := map[string]any{"name": name, "open": access.Open, "trusted": results}
+		if access.Suspended {
+			said, result["suspended"] = said+"; it is suspended", true
+		}
 		if t.hasRows() {
 			said += "\n" + t.String()
 		}
-		return sh.show(c.mode, said, map[string]any{"name": name, "open": access.Open, "trusted": results})
+		return sh.show(c.mode, said, result)
 	})
 }

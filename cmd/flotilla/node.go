@@ -20,6 +20,7 @@ import (
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
+	"flotilla/server/audit"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 )
@@ -28,6 +29,8 @@ import (
 type node struct {
 	host    *flotilla.Host
 	clients *server.Server
+	// audit is nil without --audit-log.
+	audit *audit.Log
 	// httpAddr is the address bound, with its real port.
 	httpAddr string
 	stopHTTP func(context.Context) error
@@ -67,11 +70,12 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		if etcdListener != nil {
 			err = errors.Join(err, etcdListener.Close())
 		}
-		return nil, errors.Join(err, web.Close())
+		return nil, errors.Join(err, web.Close(), n.audit.Close())
 	}
 	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler())
 	if etcdListener != nil {
 		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
+		o.etcd.config.Audit, o.etcd.config.CutOffAfter = n.audit, o.cutOffAfter
 		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
 			return nil, errors.Join(err, n.close(ctx))
 		}
@@ -127,6 +131,11 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	if err != nil {
 		return err
 	}
+	if o.auditDir != "" {
+		if n.audit, err = audit.Open(o.auditDir, o.audit); err != nil {
+			return fmt.Errorf("--audit-log: %w", err)
+		}
+	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	c := o.node
@@ -140,7 +149,7 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	service, err := server.Open(ctx, c, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
-		Keyspaces: n.keyspaces.Figures, Findings: n.findings,
+		Keyspaces: n.keyspaces.Figures, Findings: n.findings, Audit: n.audit, CutOffAfter: o.cutOffAfter,
 	})
 	if err != nil {
 		return errors.Join(err, n.keyspaces.Close())
@@ -169,7 +178,14 @@ func (n *node) close(ctx context.Context) error {
 		defer cancel()
 		err = n.etcd.Close(ctx)
 	}
-	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close())
+	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close(), n.closeAudit())
+}
+
+func (n *node) closeAudit() error {
+	if err := n.audit.Close(); err != nil {
+		return fail(exitUnhealthy, err, "its last lines are lost: check the disk of --audit-log")
+	}
+	return nil
 }
 
 // kill stops the node as a crash would: it hands nothing over, says goodbye to nobody and cuts its clients off.
@@ -181,7 +197,7 @@ func (n *node) kill() error {
 	}
 	err := n.host.Kill()
 	_ = n.stopHTTP(ended)
-	err = errors.Join(err, n.clients.Close(context.Background()))
+	err = errors.Join(err, n.clients.Close(context.Background()), n.audit.Close())
 	n.keyspaces.Abandon()
 	return err
 }

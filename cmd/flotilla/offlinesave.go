@@ -57,7 +57,9 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	ctx, stop := untilSignal(ctx)
 	defer stop()
 	p := sh.progress()
-	cfg.Progress = func(g salvage.Group) { p.Step(fmt.Sprintf("group %d: saved at index %d", g.ID, g.Index)) }
+	cfg.Progress = func(g salvage.Group) {
+		p.Step(fmt.Sprintf("group %s: saved at index %d", groupLabel(g.ID, g.Keyspace), g.Index))
+	}
 	report, err := salvage.Save(ctx, cfg)
 	p.End()
 	switch flags := consentFlags(err); {

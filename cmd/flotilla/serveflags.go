@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/raft/wire"
+	"flotilla/server/audit"
 )
 
 // defaultHTTP is where serve listens for HTTP and where health asks.
@@ -23,14 +24,15 @@ const defaultHTTP = "127.0.0.1:7480"
 
 // serveSubjects groups the flags of serve in its help and in the manual.
 var serveSubjects = map[string][]string{
-	"the node":                {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "config"},
-	"HTTP":                    {"http", "http-tls", "http-token-file", "debug"},
-	"the first start":         {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
-	"elections":               {"heartbeat", "election-timeout"},
-	"snapshots and disks":     {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
-	"the log on stderr":       {"log-level", "log-format"},
-	"the etcd port":           {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-unsafe-plaintext", "etcd-advertise"},
-	"limits of the etcd port": {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
+	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "config"},
+	"HTTP":                     {"http", "http-tls", "http-token-file", "debug"},
+	"the first start":          {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
+	"elections":                {"heartbeat", "election-timeout"},
+	"snapshots and disks":      {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
+	"the log on stderr":        {"log-level", "log-format"},
+	"access and the audit log": {"cut-off-after", "audit-log", "audit-log-size", "audit-log-files"},
+	"the etcd port":            {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-unsafe-plaintext", "etcd-advertise"},
+	"limits of the etcd port":  {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
 	"limits of each keyspace": {
 		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",
 		"etcd-keyspace-watches", "etcd-keyspace-bytes",
@@ -72,6 +74,11 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
+		cmdline.Text("cut-off-after", "auto",
+			"how long to serve without news of the cluster and its revocations, a `DURATION`; 0 is for ever; auto: 5m, unless 0.2 can still be gone back to"),
+		cmdline.Text("audit-log", "", "`DIR` for the audit log: administrative changes, logins, changes of users, refusals"),
+		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of its three files is rotated"),
+		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "`N` parts are kept of each"),
 		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
 		cmdline.ConfigFlag(),
 	}, etcdFlags()...))
@@ -86,6 +93,10 @@ type serveOptions struct {
 	drain     time.Duration
 	logLevel  slog.Level
 	logFormat string
+	// cutOffAfter is server.Config.CutOffAfter. auditDir is empty without an audit log.
+	cutOffAfter time.Duration
+	auditDir    string
+	audit       audit.Options
 }
 
 // readServe parses and checks s; faults stay in s.
@@ -116,6 +127,7 @@ func readServe(s *cmdline.Settings) serveOptions {
 		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
 	}
 	o.memory = readMemory(s)
+	readAccessOptions(s, &o)
 	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
 	o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
@@ -132,6 +144,19 @@ func readServe(s *cmdline.Settings) serveOptions {
 		s.Fault(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
 	}
 	return o
+}
+
+func readAccessOptions(s *cmdline.Settings, o *serveOptions) {
+	o.auditDir = s.Text("audit-log")
+	o.audit = audit.Options{FileBytes: s.Bytes("audit-log-size", 64<<10, 1<<40), Files: int(s.Number("audit-log-files", 1, 1000))}
+	x := s.Find("cut-off-after")
+	if x.Value == "auto" {
+		return
+	}
+	// A shorter time would shut clients out during an ordinary election.
+	if o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1); o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
+		s.Fault(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
+	}
 }
 
 // readFirstStart reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.

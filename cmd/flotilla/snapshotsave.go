@@ -55,7 +55,7 @@ func (sh *shell) noteDash(path string) {
 }
 
 func tellSaving(p *progress.Progress, now *client.Saving) {
-	what := fmt.Sprintf("group %d (%d of %d)", now.Header.Group, now.Nth, now.Of)
+	what := fmt.Sprintf("group %s (%d of %d)", groupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
 	switch {
 	case now.Header.Index == 0:
 		p.Waits(what + ": the node that leads it writes its snapshot")

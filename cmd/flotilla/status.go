@@ -123,7 +123,9 @@ func nodeTable(sh *shell, nodes []client.NodeStatus) *table {
 
 // groupTable lists the groups in the answer of node self. What no replica has reported is a dash.
 func groupTable(sh *shell, self wire.NodeID, groups []client.GroupStatus) *table {
-	t := newTable(columns(sh.terminal, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")...)
+	named := sh.terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
+	headings := columns(sh.terminal, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")
+	t := newTable(columns(named, headings, "keyspace")...)
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
@@ -140,7 +142,8 @@ func groupTable(sh *shell, self wire.NodeID, groups []client.GroupStatus) *table
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
-		t.row(columns[any](sh.terminal, []any{g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g)}, list(lags(g)), state)...)
+		cells := columns[any](sh.terminal, []any{g.ID, leader, term, commit, applied, list(g.Voters), list(g.Learners), movingTo(g)}, list(lags(g)), state)
+		t.row(columns[any](named, cells, orDash(g.Keyspace))...)
 	}
 	return t
 }
@@ -160,13 +163,13 @@ func lags(g client.GroupStatus) (cells []any) {
 // transferParts returns a title and a table for the transfers of the node that answered, and for those between other nodes.
 func transferParts(st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
-	own, others := newTable(heads...), newTable(heads...)
+	own, others, nameOf := newTable(heads...), newTable(heads...), st.Names()
 	for _, x := range st.Transfers {
 		way := "from node "
 		if x.Direction == "out" {
 			way = "to node "
 		}
-		addTransfer(own, x, way+x.Peer.String())
+		addTransfer(own, x, nameOf(x.Group), way+x.Peer.String())
 	}
 	for _, x := range st.AllTransfers {
 		from, to := x.Peer, x.Node
@@ -174,7 +177,7 @@ func transferParts(st *client.Status) (parts []string) {
 			from, to = to, from
 		}
 		if from != st.Node && to != st.Node {
-			addTransfer(others, x.TransferStatus, fmt.Sprintf("node %d to %d", from, to))
+			addTransfer(others, x.TransferStatus, nameOf(x.Group), fmt.Sprintf("node %d to %d", from, to))
 		}
 	}
 	if own.hasRows() {
@@ -186,9 +189,17 @@ func transferParts(st *client.Status) (parts []string) {
 	return parts
 }
 
-func addTransfer(t *table, x client.TransferStatus, way string) {
+func addTransfer(t *table, x client.TransferStatus, keyspace, way string) {
 	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
-	t.row(x.Group, x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
+	t.row(groupLabel(x.Group, keyspace), x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
+}
+
+// groupLabel returns "7", or "7 (team-a)" for a keyspace.
+func groupLabel(id wire.GroupID, keyspace string) string {
+	if keyspace == "" {
+		return id.String()
+	}
+	return fmt.Sprintf("%d (%s)", id, keyspace)
 }
 
 // movingTo lists the nodes that a group is moving to, or "-" if it is settled.

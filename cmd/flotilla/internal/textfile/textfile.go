@@ -19,8 +19,14 @@ func Read(path string, limit int) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	defer f.Close()
+	return ReadFrom(f, limit)
+}
+
+// ReadFrom is Read for a file that is open.
+func ReadFrom(f io.Reader, limit int) (string, error) {
 	raw, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err != nil {
 		return "", err
 	}
 	if len(raw) > limit {

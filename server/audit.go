@@ -119,7 +119,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		return
 	}
 	row := auditedAs(t.kind, t.admin.Op, t.keyspace.Op)
-	if row.quiet {
+	if row.quiet || row.kind == audit.Export && err != nil && err.Code == wire.CodeNotLeader { // the leader logs the next try
 		return
 	}
 	e := audit.Event{Kind: cmp.Or(row.kind, audit.Admin), Action: row.action, Keyspace: t.keyspace.Name, Caller: t.conn.caller(), Outcome: audit.OK}

@@ -66,9 +66,9 @@ func TestKeyspaceFiguresOverHTTP(t *testing.T) {
 		{many, "/v1/status", `"name"`, 300},
 		{many, "/v1/status?name=m-29", `"name"`, 11},
 		{many, "/v1/status?keyspaces=3", `"name"`, 3},
-		{many, "/v1/status?keyspaces=3", `"team-299"`, 1},
-		{many, "/v1/status?keyspaces=1", `"team-0"`, 1},
-		{many, "/v1/status?keyspaces=1&name=team-2", `"team-2"`, 1},
+		{many, "/v1/status?keyspaces=3", `"name":"team-299"`, 1},
+		{many, "/v1/status?keyspaces=1", `"name":"team-0"`, 1},
+		{many, "/v1/status?keyspaces=1&name=team-2", `"name":"team-2"`, 1},
 		{many, "/v1/status?keyspaces=0", `"count":300`, 1},
 		{many, "/v1/status?keyspaces=-1", "bad_request", 1},
 	} {

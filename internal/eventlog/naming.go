@@ -16,6 +16,7 @@ type naming[ID any] struct {
 	name func(ID) string
 }
 
+// Handle implements slog.Handler.
 func (h naming[ID]) Handle(ctx context.Context, r slog.Record) error {
 	name := ""
 	r.Attrs(func(a slog.Attr) bool {
@@ -35,10 +36,12 @@ func (h naming[ID]) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
+// WithAttrs implements slog.Handler.
 func (h naming[ID]) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return naming[ID]{h.Handler.WithAttrs(attrs), h.name}
 }
 
+// WithGroup implements slog.Handler.
 func (h naming[ID]) WithGroup(name string) slog.Handler {
 	return naming[ID]{h.Handler.WithGroup(name), h.name}
 }

@@ -48,6 +48,9 @@ const (
 	kindSetWishes = 26
 	kindSetZone   = 27
 
+	kindRevoke       = 28
+	kindUnrevoke     = 29
+	kindSetSuspended = 30
 	kindPrepareSwap = 32
 	kindSwap        = 33
 	kindSetBackup   = 34
@@ -64,6 +67,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
 	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
+	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup],
 }
 

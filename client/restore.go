@@ -62,7 +62,7 @@ func (c *Client) HashKeyspace(ctx context.Context, name string) (h protocol.Stat
 
 // BackupSettings returns where the cluster's continuous backup goes, as one node knows it. They are zero if there is none.
 func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err error) {
-	err = c.fetchJSON(ctx, "read the settings of the backup", protocol.Keyspace{Op: protocol.KeyspaceBackup}, &b)
+	err = c.fetchJSON(ctx, "read the settings of the backup", protocol.Keyspace{Op: protocol.KeyspaceBackupSettings}, &b)
 	return b, err
 }
 

@@ -45,6 +45,15 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	}
 }
 
+// Survey is StatusOf over the connections that c has.
+func (c *Client) Survey(ctx context.Context) (Status, error) {
+	own, err := c.Status(ctx)
+	if err != nil {
+		return Status{}, err
+	}
+	return c.surveyed(ctx, &own), nil
+}
+
 // view asks p once for its routes, or for one of the kinds of status.
 func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protocol.Reply, error) {
 	r, _, err := c.try(ctx, p, wire.MetadataGroup, &protocol.Request{Kind: kind})

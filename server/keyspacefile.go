@@ -31,7 +31,12 @@ func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
 	var err error
 	switch admin, name := host.Admin(), t.keyspace.Name; t.keyspace.Op {
 	case protocol.KeyspaceImport, protocol.KeyspaceRestore, protocol.KeyspaceCopy:
-		return importReply(t.importKeyspace(out.ctx, admin))
+		_, replaces := host.View().Keyspace(name) // a keyspace that is replaced stays the same tenant's
+		made, err := t.importKeyspace(out.ctx, admin)
+		if err == nil && !replaces && host.View().HadTenant(name) {
+			made.Notes = append(made.Notes, admin.NameWarning(name))
+		}
+		return importReply(made, err)
 	case protocol.KeyspaceExport:
 		revision, err = admin.ExportKeyspace(out.ctx, name, out)
 	case protocol.KeyspaceRemains:
@@ -41,7 +46,7 @@ func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
 		if h, err = admin.HashKeyspace(out.ctx, name); err == nil {
 			err = json.NewEncoder(out).Encode(protocol.StateHash{Group: h.Group, Index: h.Index, Sum: h.Sum[:]})
 		}
-	case protocol.KeyspaceBackup:
+	case protocol.KeyspaceBackupSettings:
 		err = json.NewEncoder(out).Encode(host.View().Backup()) // also without a majority, when it is needed most
 	case protocol.KeyspaceSetBackup:
 		err = t.configureBackup(out.ctx)

@@ -54,10 +54,10 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 		reads = slices.Contains([]protocol.KeyspaceOp{
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
 			protocol.KeyspaceShow,
-			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackup,
+			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackupSettings,
 		}, q.Keyspace.Op)
 	case protocol.KindAdmin:
-		reads = q.Admin.Op == protocol.OpSettings
+		reads = q.Admin.Op == protocol.OpSettings || q.Admin.Op == protocol.OpRevocations
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

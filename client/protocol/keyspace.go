@@ -28,6 +28,12 @@ const (
 	// KeyspaceSettings is OpSettings for a keyspace, and KeyspaceSet is OpSet with NAME=VALUE in Request.Value.
 	KeyspaceSettings KeyspaceOp = 13
 	KeyspaceSet      KeyspaceOp = 14
+	// KeyspaceSuspend shuts all clients of a keyspace out, until KeyspaceResume.
+	KeyspaceSuspend KeyspaceOp = 15
+	KeyspaceResume  KeyspaceOp = 16
+	// KeyspaceDeleteRevoke and KeyspaceForceDeleteRevoke delete a keyspace, and revoke the certificates for its name.
+	KeyspaceDeleteRevoke      KeyspaceOp = 17
+	KeyspaceForceDeleteRevoke KeyspaceOp = 18
 	// KeyspaceShow is answered by a ReplyStatus with only that keyspace, its history and its group, if the keyspace exists.
 	KeyspaceShow KeyspaceOp = 19
 
@@ -39,9 +45,9 @@ const (
 	KeyspaceRemains KeyspaceOp = 22
 	// KeyspaceHash is answered by a StateHash as JSON, in a ReplyExport.
 	KeyspaceHash KeyspaceOp = 23
-	// KeyspaceBackup is answered likewise by the cluster's catalog.Backup, and KeyspaceSetBackup has that in Request.Value. They name
+	// KeyspaceBackupSettings is answered likewise by the cluster's catalog.Backup, and KeyspaceSetBackup has that in Request.Value. They name
 	// no keyspace.
-	KeyspaceBackup    KeyspaceOp = 24
+	KeyspaceBackupSettings KeyspaceOp = 24
 	KeyspaceSetBackup KeyspaceOp = 25
 )
 

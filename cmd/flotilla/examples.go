@@ -27,9 +27,14 @@ var examples = map[string][]string{
 	"keyspace list":     {"flotilla keyspace list", "flotilla keyspace list --endpoints 10.0.0.1:7400 --tls-dir admin"},
 	"keyspace show":     {"flotilla keyspace show team-a"},
 	"keyspace top":      {"flotilla keyspace top", "flotilla keyspace top --sort refused --limit 5 --once"},
-	"keyspace delete":   {"flotilla keyspace delete team-b"},
+	"keyspace delete":   {"flotilla keyspace delete team-b --revoke"},
 	"keyspace import":   {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export":   {"flotilla keyspace export team-a team-a.db"},
+	"keyspace restore": {
+		"flotilla keyspace restore team-a --at '10 minutes ago'",
+		"flotilla keyspace restore team-a --from night.snap --as team-a-old",
+	},
+	"keyspace copy": {"flotilla keyspace copy team-a rehearsal"},
 	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
 	"keyspace get":      {"flotilla keyspace get team-a"},
 	"keyspace set":      {"flotilla keyspace set team-a replication 5", "flotilla keyspace set team-a read-replicas 1"},
@@ -38,6 +43,8 @@ var examples = map[string][]string{
 	"keyspace open":     {"flotilla keyspace open sandbox"},
 	"keyspace close":    {"flotilla keyspace close sandbox"},
 	"keyspace access":   {"flotilla keyspace access team-a"},
+	"keyspace suspend":  {"flotilla keyspace suspend team-a"},
+	"keyspace resume":   {"flotilla keyspace resume team-a"},
 
 	"kv put":  {"flotilla kv put greeting hello", "flotilla kv put owner alice --expect-revision 0"},
 	"kv get":  {"flotilla kv get greeting", "flotilla kv get logo -o raw > logo.png"},
@@ -74,9 +81,23 @@ var examples = map[string][]string{
 	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
 
+	"cert revoke":   {"flotilla cert revoke team-a/client.crt", "flotilla cert revoke 5c1e07b2a94d36f8c0de", "flotilla cert revoke keyspace:team-a"},
+	"cert revoked":  {"flotilla cert revoked"},
+	"cert unrevoke": {"flotilla cert unrevoke team-a/client.crt"},
+
 	"offline verify": {"flotilla offline verify --data /var/lib/flotilla"},
 	"offline dump":   {"flotilla offline dump --data /var/lib/flotilla"},
 	"offline save":   {"flotilla offline save rescued.snap --data copy-of-1,copy-of-2"},
+
+	"backup configure": {
+		"flotilla backup configure --to /mnt/backups",
+		"flotilla backup configure --to s3://backups/flotilla --endpoint https://s3.example.com --credentials /etc/flotilla/s3 --keep 30d",
+	},
+	"backup show": {"flotilla backup show"},
+	"backup stop": {"flotilla backup stop"},
+	"backup list": {"flotilla backup list team-a"},
+	"backup verify": {"flotilla backup verify --identity key.txt"},
+	"backup assemble": {"flotilla backup assemble cluster.snap --from /mnt/backups"},
 
 	"snapshot save":    {"flotilla snapshot save backup.snap"},
 	"snapshot inspect": {"flotilla snapshot inspect backup.snap"},

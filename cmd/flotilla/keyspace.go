@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
@@ -15,6 +16,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/raft/wire"
 )
@@ -25,11 +27,12 @@ const (
 	// minQuota catches a size whose unit was left out.
 	minQuota = 4 << 10
 	maxQuota = 1 << 40
+	// reach describes --timeout for the commands that move files.
+	reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
 )
 
 func keyspaceCommand(sh *shell) *cli.Command {
 	const each = "how long to try for each keyspace, a `DURATION`"
-	const reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
 	quota := cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
 	return &cli.Command{
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
@@ -44,22 +47,26 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
-				Flags:  patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion)),
+				Flags: patientFlags(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", forcedDeletion),
+					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
 				Action: cmdline.Action(sh.keyspaceDelete),
 			},
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
-				Flags: patientFlags(reach, quota), Action: cmdline.Action(sh.keyspaceImport),
+				Flags: patientFlags(reach, quota, cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
+				Action: cmdline.Action(sh.keyspaceImport),
 			},
 			{
 				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
-				Flags: patientFlags(reach, cmdline.Toggle("force", "replace FILE if it is there")), Action: onFile(sh.keyspaceExport),
+				Flags: patientFlags(reach, cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Toggle("stale", "without a majority, take the most advanced replica in reach; it may lack acknowledged writes")),
+				Action: onFile(sh.keyspaceExport),
 			},
 			{
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
-		}, slices.Concat(usageCommands(sh), keyspaceSettingCommands(sh), accessCommands(sh))...),
+		}, slices.Concat(restoreCommands(sh), usageCommands(sh), keyspaceSettingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
 	}
 }
 
@@ -91,9 +98,19 @@ type keyspaceResult struct {
 	Deleted  bool         `json:"deleted,omitempty"`
 	Open     *bool        `json:"open,omitempty"`
 	Revision int64        `json:"revision,omitempty"`
+	// Stale says that an export may lack acknowledged writes. Time is that of the last change in a restored state.
+	Stale bool `json:"possibly_behind,omitempty"`
+	Time time.Time `json:"time,omitzero"`
+	// SavedRevision is the revision that a restored state had in the backup.
+	SavedRevision int64 `json:"saved_revision,omitempty"`
 	File     string       `json:"file,omitempty"`
 	Bytes    int64        `json:"bytes,omitempty"`
 	Notes    []string     `json:"notes,omitempty"`
+
+	Suspended *bool `json:"suspended,omitempty"`
+	Revoked   bool  `json:"revoked,omitempty"`
+	// Warning is also printed on stderr.
+	Warning string `json:"warning,omitempty"`
 }
 
 // eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
@@ -113,6 +130,9 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 			err := do(ctx, &result)
 			mu.Lock()
 			defer mu.Unlock()
+			if result.Warning != "" {
+				fmt.Fprintln(sh.err, "flotilla: warning:", escape.Line(result.Warning))
+			}
 			if err == nil {
 				return sh.doneAs(c.mode, "keyspace "+result.Name+" is "+state, result)
 			}
@@ -175,7 +195,7 @@ func (sh *shell) keyspaceCreate(ctx context.Context, s *cmdline.Settings) error 
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
-			if r.Group, err = c.CreateKeyspace(ctx, r.Name); err != nil || quota == 0 {
+			if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil || quota == 0 {
 				return err
 			}
 			ctx, cancel := c.operation()
@@ -208,8 +228,13 @@ func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {
 
 func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error {
 	names, yes := readKeyspaceNames(s, len(s.Args)), s.On("yes")
-	remove := (*client.Client).DeleteKeyspace
-	if s.On("unsafe-force") {
+	remove, state, revoke := (*client.Client).DeleteKeyspace, "deleted", s.On("revoke")
+	if revoke {
+		remove, state = (*client.Client).DeleteKeyspaceAndRevoke, "deleted, and its certificates are revoked"
+	}
+	if force := s.On("unsafe-force"); force && revoke {
+		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke
+	} else if force {
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
@@ -218,8 +243,8 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error 
 				return err
 			}
 		}
-		return c.eachKeyspace(sh, names, "deleted", func(ctx context.Context, r *keyspaceResult) error {
-			r.Deleted = true
+		return c.eachKeyspace(sh, names, state, func(ctx context.Context, r *keyspaceResult) error {
+			r.Deleted, r.Revoked = true, revoke
 			return remove(c.Client, ctx, r.Name)
 		})
 	})

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 
+	"flotilla/catalog/restore"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
@@ -41,6 +43,7 @@ func sizeOf(f *os.File) int64 {
 
 func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error {
 	name, path, quota := readKeyspaceNames(s, 1)[0], s.Args[1], readQuota(s)
+	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
 	readOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -55,19 +58,29 @@ func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error 
 		in, sent.total = f, sizeOf(f)
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
-		made, err := c.ImportKeyspace(c.base, name, io.TeeReader(interruptible(c.base, in), sent), quota)
+		var made client.Imported
+		var err error
+		if in := io.TeeReader(interruptible(c.base, in), sent); bump > 0 {
+			made, err = c.RestoreKeyspace(c.base, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
+		} else { // a node of version 0.2 knows only this
+			made, err = c.ImportKeyspace(c.base, name, in, quota)
+		}
 		sent.p.End()
 		if err != nil {
 			return err
 		}
 		defer surviveBrokenPipes()()
-		for _, note := range made.Notes {
-			fmt.Fprintln(sh.err, "flotilla:", note)
-		}
+		sh.tellNotes(made.Notes)
 		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, made.Revision), keyspaceResult{
 			Name: name, Group: made.Group, Quota: quota, Revision: made.Revision, File: path, Bytes: sent.done, Notes: made.Notes,
 		})
 	})
+}
+
+func (sh *shell) tellNotes(notes []string) {
+	for _, note := range notes {
+		fmt.Fprintln(sh.err, "flotilla:", note)
+	}
 }
 
 // interruptible returns a reader of r that fails when ctx ends, even if r is a pipe that has stalled.
@@ -84,6 +97,7 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 
 func (sh *shell) keyspaceExport(ctx context.Context, s *cmdline.Settings) error {
 	name, path, force := readKeyspaceNames(s, 1)[0], s.Args[1], s.On("force")
+	stale := s.On("stale")
 	if path == "-" && sh.terminal {
 		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
 	}
@@ -92,7 +106,18 @@ func (sh *shell) keyspaceExport(ctx context.Context, s *cmdline.Settings) error 
 		export := func(w io.Writer) (int64, error) {
 			defer got.p.End()
 			got.p.Waits("a node writes the file")
-			return c.ExportKeyspace(c.base, name, io.MultiWriter(w, got))
+			if !stale {
+				revision, err := c.ExportKeyspace(c.base, name, io.MultiWriter(w, got))
+				if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
+					e.Hint += "; if the keyspace has lost its majority, --stale exports what is left"
+				}
+				return revision, err
+			}
+			revision, err := c.ExportRemains(c.base, name, io.MultiWriter(w, got))
+			if got.p.End(); err == nil {
+				sh.tellNotes([]string{fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision)})
+			}
+			return revision, err
 		}
 		if path == "-" {
 			_, err := export(sh.binary())
@@ -110,6 +135,6 @@ func (sh *shell) keyspaceExport(ctx context.Context, s *cmdline.Settings) error 
 			return err
 		}
 		said := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.done))
-		return sh.doneAs(c.mode, said, keyspaceResult{Name: name, Revision: revision, File: path, Bytes: got.done})
+		return sh.doneAs(c.mode, said, keyspaceResult{Name: name, Revision: revision, File: path, Bytes: got.done, Stale: stale})
 	})
 }

@@ -16,11 +16,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
+	"flotilla/server/audit"
+	"flotilla/server/backup"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 )
@@ -29,11 +32,15 @@ import (
 type node struct {
 	host    *flotilla.Host
 	clients *server.Server
+	// audit is nil without --audit-log.
+	audit *audit.Log
 	// httpAddr is the address bound, with its real port.
 	httpAddr string
 	stopHTTP func(context.Context) error
 
 	keyspaces *keyspaces.Node
+	// shipper is set a moment after the node has begun to answer for its status.
+	shipper atomic.Pointer[backup.Shipper]
 	// etcd is nil if the node does not serve etcd's API.
 	etcd *etcd.Server
 	// etcdCert is nil without --etcd-cert.
@@ -68,12 +75,13 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		if etcdListener != nil {
 			err = errors.Join(err, etcdListener.Close())
 		}
-		return nil, errors.Join(err, web.Close())
+		return nil, errors.Join(err, web.Close(), n.audit.Close())
 	}
 	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler())
 	if etcdListener != nil {
 		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
 		o.etcd.config.Read, o.etcd.config.Refused = n.clients.Read, n.clients.Refused
+		o.etcd.config.Audit, o.etcd.config.CutOffAfter = n.audit, o.cutOffAfter
 		if n.etcd, err = etcd.Serve(etcdListener, n.keyspaces, o.etcd.config); err != nil {
 			return nil, errors.Join(err, n.close(ctx))
 		}
@@ -90,6 +98,9 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 // findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
 func (n *node) findings() []protocol.Finding {
 	list := n.keyspaces.Findings()
+	if s := n.shipper.Load(); s != nil {
+		list = append(list, s.Findings()...)
+	}
 	if s := n.serving.Load(); s != nil {
 		list = append(list, s.Findings()...)
 	}
@@ -140,6 +151,11 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	if err != nil {
 		return err
 	}
+	if o.auditDir != "" {
+		if n.audit, err = audit.Open(o.auditDir, o.audit); err != nil {
+			return fmt.Errorf("--audit-log: %w", err)
+		}
+	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	c := o.node
@@ -153,8 +169,8 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	service, err := server.Open(ctx, c, server.Config{
 		Metrics: registry, Registerer: registry, Token: token, Debug: o.http.debug, Version: versionInfo(),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
-		Keyspaces: n.keyspaces.Figures, Findings: n.findings,
-		KeyspaceHistory: n.keyspaces.Recent, Browse: n.browse,
+		KeyspaceHistory: n.keyspaces.Recent, Browse: n.browse, ConfigureBackup: n.configureBackup,
+		Keyspaces: n.keyspaces.Figures, Findings: n.findings, Audit: n.audit, CutOffAfter: o.cutOffAfter,
 	})
 	if err != nil {
 		return errors.Join(err, n.keyspaces.Close())
@@ -162,7 +178,17 @@ func (n *node) open(ctx context.Context, o serveOptions, log *slog.Logger) error
 	n.host, n.clients = service.Host, service.Server
 	n.keyspaces.Start(n.host)
 	n.keyspaces.AutoCompact(o.etcd.retention)
+	shipper := backup.Start(n.keyspaces, c.Dir, log)
+	n.shipper.Store(shipper)
+	registry.MustRegister(shipper.Collectors()...)
 	return nil
+}
+
+func (n *node) configureBackup(ctx context.Context, b catalog.Backup) error {
+	if s := n.shipper.Load(); s != nil {
+		return s.Configure(ctx, b)
+	}
+	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 }
 
 // readyLine is the first line on stdout that scripts wait for.
@@ -183,7 +209,15 @@ func (n *node) close(ctx context.Context) error {
 		defer cancel()
 		err = n.etcd.Close(ctx)
 	}
-	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close())
+	n.shipper.Load().Close()
+	return errors.Join(err, n.host.Close(ctx), n.clients.Close(ctx), n.stopHTTP(ctx), n.keyspaces.Close(), n.closeAudit())
+}
+
+func (n *node) closeAudit() error {
+	if err := n.audit.Close(); err != nil {
+		return fail(exitUnhealthy, err, "its last lines are lost: check the disk of --audit-log")
+	}
+	return nil
 }
 
 // kill stops the node as a crash would: it hands nothing over, says goodbye to nobody and cuts its clients off.
@@ -193,9 +227,10 @@ func (n *node) kill() error {
 	if n.etcd != nil {
 		_ = n.etcd.Close(ended) // this and stopHTTP report the connections that they cut
 	}
+	n.shipper.Load().Abandon()
 	err := n.host.Kill()
 	_ = n.stopHTTP(ended)
-	err = errors.Join(err, n.clients.Close(context.Background()))
+	err = errors.Join(err, n.clients.Close(context.Background()), n.audit.Close())
 	n.keyspaces.Abandon()
 	return err
 }

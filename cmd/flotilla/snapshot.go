@@ -24,7 +24,8 @@ func snapshotCommand(sh *shell) *cli.Command {
 			{
 				Name: "save", ArgsUsage: "FILE", Usage: "save the data of all groups, and what the cluster knows of itself, while it runs",
 				Flags: patientFlags("how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s",
-					cmdline.Toggle("force", "replace FILE if it is there")),
+					cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Toggle("partial", "leave out the keyspaces and groups that have no leader, and name them")),
 				Action: onFile(sh.snapshotSave),
 			}, {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"strings"
 	"path/filepath"
 
 	"flotilla"
@@ -47,6 +48,9 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *cmdline.Settings) error
 		if r.Keyspaces > 0 && s.Text("bump-revision") == "" {
 			fmt.Fprintln(sh.err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.err, "  -> restart all their clients, or restore every node to an empty directory with --bump-revision 1000000000")
+		}
+		if strings.HasSuffix(r.From.Program, partialMark) {
+			sh.tellNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}
 		return printRestored(sh, mode, &cfg, &r)
 	})

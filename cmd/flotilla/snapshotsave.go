@@ -5,9 +5,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/epoch"
@@ -20,6 +22,7 @@ func (sh *shell) snapshotSave(ctx context.Context, s *cmdline.Settings) error {
 	if s.On("force") {
 		policy = archive.Replace
 	}
+	partial := s.On("partial")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		st, err := c.Status(ctx)
 		if err != nil {
@@ -29,19 +32,28 @@ func (sh *shell) snapshotSave(ctx context.Context, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
+		var without []wire.GroupID
+		var names string
+		if partial {
+			if without, names = c.leaderless(); len(without) > 0 {
+				m.Program = m.Program[:min(len(m.Program), 50)] + partialMark
+			}
+		}
 		f, err := archive.Create(path, m, policy)
 		if err != nil {
 			return err
 		}
 		p := sh.progress()
 		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
-		groups, err := c.Save(c.base, f, func(now client.Saving) { tellSaving(p, &now) })
+		groups, err := c.SaveWithout(c.base, f, without, func(now client.Saving) { tellSaving(p, &now) })
 		p.End()
 		if err != nil {
-			return errors.Join(savingFault(err), f.Abort())
+			return errors.Join(c.savingFault(err), f.Abort())
 		}
 		return sh.done("saved to "+path, func() error {
-			sh.noteDash(path)
+			if sh.noteDash(path); len(without) > 0 {
+				sh.tellNotes([]string{"left out, for lack of a leader: " + names})
+			}
 			return printSummary(sh, c.mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
 		})
 	})
@@ -55,7 +67,7 @@ func (sh *shell) noteDash(path string) {
 }
 
 func tellSaving(p *progress.Progress, now *client.Saving) {
-	what := fmt.Sprintf("group %d (%d of %d)", now.Header.Group, now.Nth, now.Of)
+	what := fmt.Sprintf("group %s (%d of %d)", groupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
 	switch {
 	case now.Header.Index == 0:
 		p.Waits(what + ": the node that leads it writes its snapshot")
@@ -66,8 +78,40 @@ func tellSaving(p *progress.Progress, now *client.Saving) {
 	}
 }
 
-// savingFault says what to do about a group that is gone.
-func savingFault(err error) error {
+// partialMark ends the program's version in the manifest of an archive that lacks groups.
+const partialMark = "+partial"
+
+// leaderless returns the data groups that have no leader and will not soon have one, and all their names.
+func (c connection) leaderless() (ids []wire.GroupID, names string) {
+	ctx, cancel := context.WithTimeout(c.base, c.timeout)
+	defer cancel()
+	st, _ := c.Survey(ctx) // without one, the save tells what is wrong
+	keyspaces := map[wire.GroupID]string{}
+	for _, k := range st.Keyspaces {
+		keyspaces[k.Group] = k.Name
+	}
+	var list []string
+	for _, g := range st.Groups {
+		if g.ID == wire.MetadataGroup || g.State != protocol.GroupLeaderless {
+			continue
+		}
+		if ids = append(ids, g.ID); keyspaces[g.ID] != "" {
+			list = append(list, "keyspace "+keyspaces[g.ID])
+		} else {
+			list = append(list, "group "+g.ID.String())
+		}
+	}
+	return ids, strings.Join(list, ", ")
+}
+
+// savingFault says what to do about a group that is gone, or has no leader.
+func (c connection) savingFault(err error) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
+		if ids, names := c.leaderless(); len(ids) > 0 {
+			return fail(exitUnavailable, fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),
+				"start the nodes that are down, or save the rest with --partial")
+		}
+	}
 	if remote, ok := errors.AsType[*wire.Error](err); ok && remote.Code == wire.CodeUnknownGroup {
 		return fail(exitUnavailable, fmt.Errorf("%w; nothing was saved", err), fmt.Sprintf("was group %d deleted meanwhile? save again", remote.Group))
 	}

@@ -65,11 +65,11 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 	for _, file := range s.IdentityFiles {
 		text, err := textfile.Read(file, maxIdentityBytes)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%w: %w", bucket.ErrLocation, err)
 		}
 		identities, err := age.ParseIdentities(strings.NewReader(trimLines(text)))
 		if err != nil {
-			return nil, fmt.Errorf("%s has no private key of age, which begins with AGE-SECRET-KEY", file) // the cause may quote it
+			return nil, fmt.Errorf("%w: %s has no private key of age, which begins with AGE-SECRET-KEY", bucket.ErrLocation, file) // the cause may quote it
 		}
 		r.identities = append(r.identities, identities...)
 	}

@@ -87,6 +87,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.host.Handle(gossipService, s.serveGossip)
 	s.host.Handle(probeService, s.serveProbe)
 	node.SetShipper(tap{s})
+	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)
 	s.tasks.Go(s.keepTidying)
 	return s
@@ -214,8 +215,8 @@ func isDeleted(v *catalog.View, id flotilla.GroupID) bool {
 	return g.Deleted || v.Swept(id)
 }
 
-// Figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace.
-func (s *Shipper) Figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
+// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace.
+func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if s.series.Load() == 0 {
 		return nil
 	}
@@ -239,7 +240,7 @@ func (s *Shipper) Figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 // late returns the names of the keyspaces led here whose backup is lateAfter behind, and how far the latest of all is.
 func (s *Shipper) late() (names []string, worst float64) {
 	for _, id := range s.ledger.openGroups() {
-		if f := s.Figures(id); f != nil {
+		if f := s.figures(id); f != nil {
 			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
 				g, _ := s.host.View().FindGroup(id)
 				names = append(names, g.Name)

@@ -72,6 +72,7 @@
 //	credential.go     the TLS handshake, and what a client's certificate is worth
 //	trust.go          which keyspaces accept a certificate of a foreign authority
 //	refuser.go        telling a client why its connection is refused
+//	suspend.go        revoked certificates, suspended keyspaces, and a node without news of either
 //
 // Transports:
 //
@@ -134,4 +135,5 @@
 //	refusals.go       counting refusals by limit, and connections by keyspace
 //	browse.go         the status page's browser of keys
 //	visitor.go        who its caller would be at the etcd port
+//	audit.go          the lines of the audit log
 package etcd

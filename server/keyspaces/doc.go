@@ -43,6 +43,7 @@
 //	figures.go        sizes, write rates and usage for status
 //	events.go         noting what happens to each keyspace
 //	recent.go         one keyspace's events and recent load, from all nodes
+//	filling.go        the log lines that say that a keyspace fills
 //
 // Writes, and room on the disks:
 //

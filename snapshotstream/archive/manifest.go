@@ -89,6 +89,14 @@ func appendLead(dst []byte, m *Manifest) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
+// LeadBytes is how much of a file Begins needs.
+const LeadBytes = 4
+
+// Begins reports whether a file that begins with lead is meant to be an archive.
+func Begins(lead []byte) bool {
+	return len(lead) >= LeadBytes && binary.BigEndian.Uint32(lead) == leadMagic
+}
+
 // readLead reads a lead of at most maxLead bytes. It accepts only the encoding that appendLead writes.
 func readLead(r io.Reader) (Manifest, error) {
 	b := make([]byte, leadFixed, 256)

@@ -4,6 +4,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,9 @@ import (
 
 // ErrMissing says that there is no object with a key.
 var ErrMissing = errors.New("there is no such object")
+
+// ErrLocation is wrapped by every error of Open.
+var ErrLocation = errors.New("the backup cannot be opened")
 
 // Object is an entry of a listing.
 type Object struct {
@@ -56,9 +60,14 @@ func IsS3(url string) bool { return strings.HasPrefix(strings.ToLower(url), "s3:
 
 // Open returns the bucket at l, and makes no request yet. It adds each request to requests, which may be nil.
 func Open(l Location, requests *atomic.Int64) (Bucket, error) {
-	if requests == nil {
-		requests = new(atomic.Int64)
+	b, err := open(l, cmp.Or(requests, new(atomic.Int64)))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrLocation, err)
 	}
+	return b, nil
+}
+
+func open(l Location, requests *atomic.Int64) (Bucket, error) {
 	switch {
 	case IsS3(l.URL):
 		return openS3(l, requests)

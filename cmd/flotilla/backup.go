@@ -1,0 +1,339 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+)
+
+// shippingPatience is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
+const shippingPatience = 12 * time.Second
+
+func backupCommand(sh *shell) *cli.Command {
+	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
+	return &cli.Command{
+		Name: "backup", Usage: "ship every change of every keyspace to a directory or a bucket, and see what is there",
+		Subcommands: []*cli.Command{
+			{
+				Name: "configure", Usage: "start the continuous backup, or replace its settings",
+				Flags: patientFlags(reach, append(s3Flags("at each node"),
+					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
+					cmdline.Repeatable("encrypt-to", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
+					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
+					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
+					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were lost"),
+					cmdline.Toggle("unencrypted", "confirm that a backup which was encrypted no longer is"),
+				)...),
+				Action: cmdline.Action(sh.backupConfigure),
+			},
+			{Name: "show", Usage: "show the settings", Flags: clientFlags(), Action: cmdline.Action(sh.backupShow)},
+			{Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: clientFlags(), Action: cmdline.Action(sh.backupStop)},
+			{
+				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
+				Flags: sourceFlags(from), Action: cmdline.Action(sh.backupList),
+			},
+			{
+				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",
+				Flags: sourceFlags(from), Action: cmdline.Action(sh.backupVerify),
+			},
+			{
+				Name: "assemble", ArgsUsage: "FILE", Usage: "write the latest state of the whole cluster to a FILE for 'flotilla snapshot restore'",
+				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there")), Action: cmdline.Action(sh.backupAssemble),
+			},
+		},
+	}
+}
+
+func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error {
+	readRequired(s, "to")
+	b := catalog.Backup{
+		To: s.Text("to"), Endpoint: s.Text("endpoint"), Region: s.Text("region"), Credentials: s.Text("credentials"),
+		KeepSeconds:  int64(s.Duration("keep", backup.MinKeep, backup.MaxKeep).Seconds()),
+		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
+	}
+	for _, key := range s.Items(s.Find("encrypt-to")) {
+		if b.Recipients = append(b.Recipients, key); !strings.HasPrefix(key, "age1") { // a private key must not leave this machine
+			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
+		}
+	}
+	if b.Credentials != "" && b.Credentials != bucket.Metadata && !filepath.IsAbs(b.Credentials) {
+		s.Refuse("--credentials names a file at the nodes: give its absolute path")
+	}
+	if s.On("anew") {
+		b.Series = 1
+	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		was, err := c.BackupSettings(ctx)
+		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
+			err = fail(exitRefused, errors.New("the backup is encrypted, and would no longer be"), "give --encrypt-to again, or --unencrypted if you mean it")
+		}
+		if err == nil {
+			err = c.ConfigureBackup(c.base, b)
+		}
+		if err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
+	})
+}
+
+// backupSettings is the JSON form of the settings.
+type backupSettings struct {
+	Configured  bool     `json:"configured"`
+	To          string   `json:"to,omitzero"`
+	Endpoint    string   `json:"endpoint,omitzero"`
+	Region      string   `json:"region,omitzero"`
+	Credentials string   `json:"credentials,omitzero"`
+	EncryptTo   []string `json:"encrypt_to,omitzero"`
+	Keep        int64    `json:"keep_seconds,omitzero"`
+	Every       int64    `json:"every_seconds,omitzero"`
+}
+
+func shownSettings(b catalog.Backup) backupSettings {
+	return backupSettings{!b.IsZero(), b.To, b.Endpoint, b.Region, b.Credentials, b.Recipients, b.KeepSeconds, b.EverySeconds}
+}
+
+func (sh *shell) backupShow(ctx context.Context, s *cmdline.Settings) error {
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		b, err := c.BackupSettings(ctx)
+		if err != nil {
+			return err
+		}
+		if b.IsZero() {
+			return sh.show(c.mode, "the cluster has no continuous backup", shownSettings(b))
+		}
+		t := newTable("setting", "value")
+		for _, row := range [][2]string{
+			{"to", b.To},
+			{"endpoint", b.Endpoint},
+			{"region", b.Region},
+			{"credentials", b.Credentials},
+			{"encrypt-to", strings.Join(b.Recipients, ",")},
+			{"keep", units.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
+			{"every", units.FormatDuration(time.Duration(b.EverySeconds) * time.Second)},
+		} {
+			if row[1] != "" {
+				t.row(row[0], row[1])
+			}
+		}
+		return sh.show(c.mode, t.String(), shownSettings(b))
+	})
+}
+
+func (sh *shell) backupStop(ctx context.Context, s *cmdline.Settings) error {
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if err := c.ConfigureBackup(ctx, catalog.Backup{}); err != nil {
+			return err
+		}
+		return sh.doneAs(c.mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
+	})
+}
+
+// readOptionalName returns the only argument, or "" without one.
+func readOptionalName(s *cmdline.Settings) string { return strings.Join(readKeyspaceNames(s, len(s.Args)), "") }
+
+// running returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
+func (c connection) running() map[wire.GroupID]protocol.KeyspaceStatus {
+	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
+	if c.Client == nil {
+		return byGroup
+	}
+	ctx, cancel := context.WithTimeout(c.base, c.timeout)
+	defer cancel()
+	st, _ := c.Survey(ctx) // the backup is of use without
+	for _, k := range st.Keyspaces {
+		byGroup[k.Group] = k
+	}
+	return byGroup
+}
+
+// listedSpan is the JSON form of a line of backup list. Behind is set for the last span of a keyspace that runs.
+type listedSpan struct {
+	backup.Span
+	Behind *float64 `json:"behind_seconds,omitempty"`
+}
+
+func (sh *shell) backupList(ctx context.Context, s *cmdline.Settings) error {
+	name := readOptionalName(s)
+	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
+		running := c.running()
+		spans, err := r.List(c.base, name)
+		if err != nil {
+			return err
+		}
+		if len(spans) == 0 && name != "" {
+			return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
+		}
+		t := newTable("name", "from", "to", "revisions", "size", "note")
+		for i, span := range spans {
+			line, note := listedSpan{Span: span}, ""
+			switch k := running[span.Group]; {
+			case span.Gap:
+				note = "a gap follows"
+			case i+1 < len(spans) && spans[i+1].Name == span.Name:
+				note = "replaced"
+			case span.Deleted || len(running) > 0 && k.Name == "":
+				note = "deleted"
+			case k.Backup != nil && k.Backup.BehindSeconds == 0:
+				line.Behind, note = new(0.0), "up to date"
+			case k.Backup != nil:
+				line.Behind, note = &k.Backup.BehindSeconds, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
+			}
+			t.row(span.Name, span.From.Format(time.RFC3339), span.To.Format(time.RFC3339),
+				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
+			if c.mode == "json" {
+				err = errors.Join(err, printJSON(sh.out, line))
+			}
+		}
+		if c.mode == "json" {
+			return err
+		}
+		return t.print(sh.out)
+	})
+}
+
+// liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get as far.
+func (c connection) liveHashes(name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
+	hashes := map[wire.GroupID]flotilla.StateHash{}
+	if c.Client == nil {
+		return hashes
+	}
+	if st, err := c.Status(c.base); err != nil || st.ClusterID != cluster.String() {
+		return hashes
+	}
+	for _, k := range c.running() {
+		if k.Backup == nil || name != "" && k.Name != name {
+			continue
+		}
+		if h, err := c.HashKeyspace(c.base, k.Name); err == nil && len(h.Sum) == 32 {
+			hashes[h.Group] = flotilla.StateHash{Group: h.Group, Index: h.Index, Sum: [32]byte(h.Sum)}
+		}
+	}
+	c.awaitShipping(name, time.Now())
+	return hashes
+}
+
+// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a time, for shippingPatience at most.
+// It returns the keyspaces as it has seen them last.
+func (c connection) awaitShipping(name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
+	for began := time.Now(); ; {
+		running, waits := c.running(), false
+		for _, k := range running {
+			waits = waits || (name == "" || k.Name == name) && lagsBehind(k.Backup, at) && k.Backup.Error == ""
+		}
+		if !waits || time.Since(began) > shippingPatience || pause.For(c.base, 500*time.Millisecond) != nil {
+			return running
+		}
+	}
+}
+
+// lagsBehind reports whether a keyspace's backup lacks changes from before that time.
+func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
+	return b != nil && b.BehindSeconds > 0 && b.BehindSeconds >= time.Since(at).Seconds()
+}
+
+// verifiedSpan is the JSON form of a line of backup verify.
+type verifiedSpan struct {
+	backup.Verdict
+	Sound bool   `json:"sound"`
+	Error string `json:"error,omitzero"`
+}
+
+func (sh *shell) backupVerify(ctx context.Context, s *cmdline.Settings) error {
+	name := readOptionalName(s)
+	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
+		live := c.liveHashes(name, r.Cluster())
+		running, spans, reached := c.running(), 0, map[wire.GroupID]int64{}
+		var faults []error
+		tell := func(v backup.Verdict) {
+			line := verifiedSpan{Verdict: v, Sound: v.Err == nil}
+			if spans++; v.Err != nil {
+				faults, line.Error = append(faults, v.Err), v.Err.Error()
+			}
+			reached[v.Group] = v.ToRevision
+			_ = sh.show(c.mode, describeVerdict(v), line) // the exit code has the result
+		}
+		if err := r.Verify(c.base, name, live, tell); err != nil {
+			return err
+		}
+		for id := range live {
+			if k := running[id]; lost(k, reached[id]) != nil {
+				tell(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]}, Err: lost(k, reached[id])})
+			}
+		}
+		switch {
+		case spans == 0:
+			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
+		case len(faults) > 0 && errors.Is(faults[0], backup.ErrKey):
+			return faults[0]
+		case len(faults) > 0:
+			return fail(exitCorrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(faults), spans, faults[0]),
+				"give every keyspace a new base: repeat 'flotilla backup configure' with --anew")
+		}
+		return nil
+	})
+}
+
+// lost returns an error if the cluster has shipped more of a keyspace than the backup has. The backup alone cannot show that.
+func lost(k protocol.KeyspaceStatus, reached int64) error {
+	if k.Backup == nil || k.Backup.Revision <= reached {
+		return nil
+	}
+	return fmt.Errorf("%w: the cluster has shipped keyspace %s up to revision %d, but the objects after revision %d are missing",
+		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
+}
+
+func describeVerdict(v backup.Verdict) string {
+	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
+	switch {
+	case v.Name == "" && v.Bytes == 0:
+		what = "a pack"
+	case v.Name == "":
+		what = fmt.Sprintf("group %d, saved at %s", v.Group, v.To.Format(time.RFC3339))
+	}
+	if v.Err != nil {
+		return fmt.Sprintf("FAULT  %s: %v", what, v.Err)
+	}
+	if v.Compared > 0 {
+		what += fmt.Sprintf("; later bases with the same hash: %d", v.Compared)
+	}
+	if v.Live {
+		what += "; the running keyspace has the same hash"
+	}
+	return "sound  " + what
+}
+
+func (sh *shell) backupAssemble(ctx context.Context, s *cmdline.Settings) error {
+	path, policy := s.Args[0], archive.Fresh
+	if s.On("force") {
+		policy = archive.Replace
+	}
+	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
+		p := sh.progress()
+		made, err := r.Assemble(c.base, path, policy, versionInfo().Version, func(done, all int) { p.Waits(fmt.Sprintf("%d of %d groups", done, all)) })
+		if p.End(); err != nil {
+			return fileFault(err)
+		}
+		sh.tellNotes(made.Lacking)
+		said := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
+			path, made.Keyspaces, made.Newest.Format(time.RFC3339))
+		return sh.doneAs(c.mode, said, made)
+	})
+}

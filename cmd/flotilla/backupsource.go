@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+// s3Flags say how to reach a bucket. whose says on which machine the credentials are.
+func s3Flags(whose string) []cli.Flag {
+	return []cli.Flag{
+		cmdline.Text("endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
+		cmdline.Text("region", "", "the bucket's `REGION` (default: the server is asked)"),
+		cmdline.Text("credentials", "", "a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
+	}
+}
+
+// sourceFlags are those of the commands that read a backup.
+func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
+	return patientFlags(reach, append(append(more, s3Flags("on this machine")...),
+		cmdline.Text("from", "", from),
+		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
+		cmdline.Repeatable("identity", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
+	)...)
+}
+
+// absolute makes the name of a directory absolute, and leaves a URL alone.
+func absolute(place string) string {
+	if path, err := filepath.Abs(place); err == nil && place != "" && !bucket.IsS3(place) {
+		return path
+	}
+	return place
+}
+
+func readSource(s *cmdline.Settings) backup.Source {
+	return backup.Source{
+		Location: bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("endpoint"), Region: s.Text("region"), Credentials: s.Text("credentials")},
+		Cluster:  s.Text("cluster-id"), IdentityFiles: s.Items(s.Find("identity")),
+	}
+}
+
+// openOwnBackup opens the backup that source names. Without a place, it is that of the cluster. Its credentials are then those of the nodes,
+// if this machine has that file too.
+func (c connection) openOwnBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
+	if source.URL != "" {
+		return openBackup(c.base, source)
+	}
+	b, err := c.BackupSettings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if b.IsZero() {
+		return nil, fail(exitPrecondition, errors.New("the cluster has no continuous backup"), "start one with 'flotilla backup configure', or name a backup with --from")
+	}
+	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
+	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
+		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
+	}
+	if source.Cluster == "" {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		source.Cluster = st.ClusterID
+	}
+	return openBackup(c.base, source)
+}
+
+func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
+	r, err := backup.Open(ctx, source)
+	if errors.Is(err, fs.ErrNotExist) && !bucket.IsS3(source.URL) {
+		return nil, fail(exitUsage, err, "this command reads the backup itself, so its directory and the files of --identity must be on this machine")
+	}
+	return r, backupFault(err)
+}
+
+// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. Only then is c.Client set.
+func withBackup(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c connection, r *backup.Reader) error) error {
+	source := readSource(s)
+	use := func(ctx context.Context, c connection) error {
+		r, err := c.openOwnBackup(ctx, source)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return backupFault(fn(c, r))
+	}
+	if source.URL == "" {
+		return withClient(ctx, sh, s, use)
+	}
+	mode := readOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ctx, stop := untilSignal(ctx)
+	defer stop()
+	return use(ctx, connection{base: ctx, mode: mode})
+}
+
+// backupFault gives an error of package backup its exit code and next step.
+func backupFault(err error) error {
+	switch {
+	case err == nil || errors.As(err, new(*exitError)) || errors.As(err, new(*client.Error)) || errors.Is(err, context.Canceled):
+		return err
+	case errors.Is(err, backup.ErrKey):
+		return fail(exitAuth, err, "nothing was changed; name the file with the right private key: --identity FILE")
+	case errors.As(err, new(*backup.ObjectError)) || errors.Is(err, backup.ErrDiffers):
+		return fail(exitCorrupt, err, "nothing was changed; 'flotilla backup verify' shows what is sound")
+	case errors.Is(err, backup.ErrNoMoment):
+		return fail(exitPrecondition, err, "see what can be restored: flotilla backup list")
+	case errors.Is(err, bucket.ErrLocation) || errors.As(err, new(*fs.PathError)):
+		return fail(exitUsage, err, "see the flags with --help")
+	}
+	return fail(exitUnavailable, err, "nothing was changed; check the way to the bucket, and its credentials")
+}

@@ -1,0 +1,239 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+)
+
+func restoreCommands(sh *shell) []*cli.Command {
+	return []*cli.Command{
+		{
+			Name: "restore", ArgsUsage: "NAME", Usage: "bring a keyspace back from the continuous backup or from a file, while all others go on",
+			Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
+				cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
+				cmdline.Text("revision", "", "as it was at revision `N`"),
+				cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
+				cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
+				cmdline.Toggle("yes", "confirm the replacement; needed where there is no terminal to ask on")),
+			Action: cmdline.Action(sh.keyspaceRestore),
+		},
+		{
+			Name: "copy", ArgsUsage: "NAME NEW", Usage: "make a twin of a keyspace, with its history, leases, users and quota",
+			Flags:  patientFlags(reach, cmdline.Text("revision", "", "with the keys as they were at revision `N`")),
+			Action: cmdline.Action(sh.keyspaceCopy),
+		},
+	}
+}
+
+func (sh *shell) keyspaceCopy(ctx context.Context, s *cmdline.Settings) error {
+	names, revision := readKeyspaceNames(s, 2), int64(s.Number("revision", 1, math.MaxInt64))
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		p := sh.progress()
+		p.Waits("the cluster copies it")
+		made, err := c.CopyKeyspace(c.base, names[0], names[1], revision)
+		if p.End(); err != nil {
+			return err
+		}
+		sh.tellNotes(made.Notes)
+		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], made.Revision),
+			keyspaceResult{Name: names[1], Group: made.Group, Revision: made.Revision, Notes: made.Notes})
+	})
+}
+
+var (
+	timeUnit = regexp.MustCompile(`\s*(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?\b\s*`)
+	// timeLayouts are the forms of --at. One without a zone is in this machine's.
+	timeLayouts = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+)
+
+// parseMoment reads the value of --at.
+func parseMoment(text string, now time.Time) (time.Time, bool) {
+	text = strings.Trim(text, " \t\"'“”‘’")
+	if before, relative := strings.CutSuffix(strings.ToLower(text), "ago"); relative {
+		d, ok := units.Duration(strings.ReplaceAll(timeUnit.ReplaceAllString(before, "$1$2$3$4$5"), " ", ""))
+		return now.Add(-d), ok && d >= 0
+	}
+	text = strings.Replace(strings.Replace(strings.ToUpper(text), " UTC", "Z", 1), " ", "T", 1)
+	for _, layout := range timeLayouts {
+		if t, err := time.ParseInLocation(layout, strings.ReplaceAll(text, " ", ""), now.Location()); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
+func readMoment(s *cmdline.Settings) (m backup.Moment) {
+	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
+	if !s.Given("at") {
+		return m
+	}
+	var ok bool
+	switch m.Time, ok = parseMoment(s.Text("at"), time.Now()); {
+	case !ok || m.Time.IsZero():
+		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00' or '10 minutes ago'", s.Text("at"))
+	case m.Time.After(time.Now()):
+		s.Refuse("--at %s is in the future", m.Time.Format(time.RFC3339))
+	case m.Revision != 0:
+		s.Refuse("give --at or --revision, not both")
+	}
+	return m
+}
+
+// restoring is a keyspace restore under way.
+type restoring struct {
+	sh *shell
+	connection
+	name, as string
+	options  client.RestoreOptions
+	yes      bool
+	// saved describes what is restored, as far as that is known.
+	saved keyspaceResult
+}
+
+func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error {
+	x := restoring{sh: sh, name: readKeyspaceNames(s, 1)[0], yes: s.On("yes")}
+	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: readQuota(s), Replace: s.Text("as") == ""}
+	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
+		s.Refuse("--as: %w", err)
+	}
+	moment, source := readMoment(s), readSource(s)
+	info, err := os.Stat(source.URL)
+	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
+	if fromFile && moment != (backup.Moment{}) {
+		s.Refuse("a file has one moment only: --at and --revision need the continuous backup")
+	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		if x.connection = c; fromFile {
+			return fileFault(x.fromFile(s.Text("from")))
+		}
+		r, err := c.openOwnBackup(ctx, source)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return backupFault(x.fromBackup(r, moment, source.URL == "" && source.Cluster == ""))
+	})
+}
+
+// fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
+func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
+	p := x.sh.progress()
+	defer p.End()
+	var live protocol.KeyspaceStatus
+	wanted := cmp.Or(m.Time, time.Now())
+	if p.Waits("the backup is read"); own {
+		for _, k := range x.running() {
+			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
+				wanted = time.Time{} // it is shipped
+			}
+		}
+		for _, k := range x.awaitShipping(x.name, wanted) {
+			if k.Name == x.name {
+				live = k
+			}
+		}
+	}
+	state, err := r.Restore(x.base, x.name, m)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	if p.End(); state.Latest && state.Group == live.Group && m.Revision == 0 {
+		if err := lost(live, state.Revision); err != nil {
+			return fail(exitCorrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
+		}
+		if lagsBehind(live.Backup, wanted) {
+			x.sh.tellNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
+		}
+	}
+	x.saved, x.options.State = keyspaceResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
+	from, to := io.Pipe()
+	defer from.Close()
+	go func() {
+		buffered := bufio.NewWriterSize(to, protocol.MaxPieceBytes)
+		_, err := state.WriteTo(buffered)
+		to.CloseWithError(cmp.Or(err, buffered.Flush()))
+	}()
+	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(time.RFC3339)))
+}
+
+// fromFile restores from an archive, or from a snapshot of etcd.
+func (x *restoring) fromFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	x.saved.File = path
+	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
+	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
+		return x.send(in, sizeOf(f), "the contents of "+path)
+	}
+	saved, err := archive.NewReader(in)
+	if err != nil {
+		return err
+	}
+	id, found := saved.Catalog().Keyspace(x.name)
+	if !found {
+		return fail(exitPrecondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
+	}
+	for {
+		g, err := saved.Next() // the catalog promises the group, so the end does not come first
+		if err != nil {
+			return err
+		}
+		if g.Group == id {
+			x.options.State = true
+			return x.send(g, int64(g.BodyLength), "its state of "+saved.Manifest().Saved.Format(time.RFC3339))
+		}
+	}
+}
+
+// send has the cluster restore what in has, after a person has agreed to what it replaces.
+func (x *restoring) send(in io.Reader, size int64, what string) error {
+	if x.options.Replace && !x.yes {
+		ctx, cancel := context.WithTimeout(x.base, x.timeout)
+		defer cancel()
+		_, err := x.KeyspaceSettings(ctx, x.name)
+		if err == nil {
+			err = x.sh.confirm(x.base, fmt.Sprintf("Replace keyspace %s by %s?", x.name, what))
+		}
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
+	}
+	sent := &meter{p: x.sh.progress(), what: "sent", total: size, then: "the cluster checks and replicates it"}
+	made, err := x.RestoreKeyspace(x.base, x.as, io.TeeReader(interruptible(x.base, in), sent), x.options)
+	if sent.p.End(); err != nil {
+		return err
+	}
+	defer surviveBrokenPipes()()
+	x.sh.tellNotes(made.Notes)
+	result := x.saved
+	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes
+	said := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, made.Revision)
+	if x.as != x.name {
+		said = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
+	}
+	return x.sh.doneAs(x.mode, said, result)
+}

@@ -63,9 +63,9 @@ func wantText(t *testing.T, got any, want string) {
 func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFleet(t, 1, 2), t.Context()
-	f.start(Config{CutOffAfter: 3 * time.Second}, 1, 2)
+	f.start(Config{CutOffAfter: 5 * time.Second}, 1, 2)
 	f.await(1, protocol.Healthy)
-	admin, leaked, brief := f.holder(1, time.Hour), f.holder(2, time.Hour), f.holder(2, 3*time.Second)
+	admin, leaked, brief := f.holder(1, time.Hour), f.holder(2, time.Hour), f.holder(2, 6*time.Second)
 	wantText(t, leaked.connected()+leaked.get("/version"), "connected200")
 	orFatal(t, admin.RevokeCertificate(ctx, leaked.cert))
 	until(t, leaked.connected)

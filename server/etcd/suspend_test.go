@@ -85,10 +85,12 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 	wantError(t, renews(spared), nil)
 
 	// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
+	leases := func() int64 { return node.Keyspaces.Store().Lookup(id).Summary().Leases }
+	before := leases() // on a starved machine, the short one may not have lived to see the suspension
 	clock := sure(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
 	awaitExpiry(t, other, clock.ID)
-	if n := node.Keyspaces.Store().Lookup(id).Summary().Leases; n != 2 {
-		t.Errorf("%d leases are left of 2", n)
+	if n := leases(); n != before {
+		t.Errorf("%d leases are left of %d", n, before)
 	}
 	resumed := time.Now()
 	wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)

@@ -68,7 +68,9 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 		}
 		op := protocol.KeyspaceOp(kind)
 		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
-		if (err == nil) != (op == protocol.KeyspaceList || op == protocol.KeyspaceExport || op == protocol.KeyspaceAccess || op == protocol.KeyspaceSettings) {
+		if (err == nil) != slices.Contains([]protocol.KeyspaceOp{
+			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings, protocol.KeyspaceShow,
+		}, op) {
 			t.Errorf("keyspace operation %d: %v", op, err)
 		}
 	}

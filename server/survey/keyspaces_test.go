@@ -47,7 +47,7 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		for g := range n {
 			w[1].Keyspaces = append(w[1].Keyspaces, protocol.KeyspaceStatus{
 				Name: fmt.Sprintf("%063d", g), Group: g + 1, Measured: true, SizeBytes: 1 << 33, QuotaBytes: 1 << 33, Keys: 1 << 20, Revision: 1 << 33,
-				Usage: protocol.KeyspaceUsage{Recent: protocol.Load{Reads: int64(g), ReadUS: 1 << 33, SentBytes: 1 << 33}},
+				Usage: protocol.KeyspaceUsage{Recent: protocol.Load{Reads: int64(g)}}, Backup: &protocol.KeyspaceBackup{Error: strings.Repeat("e", 100)},
 			})
 		}
 		var got protocol.Reply
@@ -57,8 +57,8 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		}
 		if st := got.Status; len(st.Keyspaces) < least || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
 			t.Errorf("%d of %d keyspaces: %v %v", len(st.Keyspaces), n, st.KeyspaceTotals, st.Findings)
-		} else if n == 10_000 && st.Keyspaces[n-1].Usage.Recent.Reads != 9999 {
-			t.Errorf("the busiest keyspace has lost its usage: %+v", st.Keyspaces[n-1])
+		} else if n == 10_000 && (st.Keyspaces[n-1].Usage.Recent.Reads != 9999 || st.Keyspaces[0].Backup != nil) {
+			t.Errorf("the least busy must lose its usage, and not the busiest: %+v, %+v", st.Keyspaces[0], st.Keyspaces[n-1])
 		}
 	}
 }

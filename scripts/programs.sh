@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs Debian's packages of etcd's clients against keyspaces: Patroni with PostgreSQL, python3-etcd3, python3-etcd3gw, etcdctl 3.4,
-# HAProxy and Prometheus. Needs root on Debian. Each test has network and process namespaces of its own.
+# HAProxy and Prometheus, also with the queries of the alerts and the dashboard. Needs root on Debian. Each test has its own namespaces.
 #   scripts/programs.sh [short] [FLAG]...   every program once, Patroni with short timings; flags go to go test
 #   scripts/programs.sh long [FLAG]...      also Patroni with its default timings under each fault, beside the same run on etcd
 #   scripts/programs.sh --ready             only fetch the packages; fails, and says why, if the tests cannot run here

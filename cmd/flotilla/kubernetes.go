@@ -27,6 +27,7 @@ func kubernetesCommand(sh *shell) *cli.Command {
 			cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
 			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate lives, a `DURATION`"),
 			cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
+			cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		)}
 	}
 	return &cli.Command{
@@ -59,11 +60,13 @@ func (sh *shell) kubernetesPrepare(ctx context.Context, s *cmdline.Settings) err
 
 // withRelease runs a job within the timeout. Faults of the settings found before it are reported first.
 func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(*chart.Release, context.Context) error) (err error) {
+	var level slog.Level
+	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has noted any fault
 	r := &chart.Release{
 		Name: readRequired(s, "name"), Domain: readRequired(s, "domain"), Cluster: readClusterName(s),
 		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
 		Dial: func(ctx context.Context, c client.Config) (chart.Nodes, error) { return client.Dial(ctx, c) },
-		Log:  newLogger(sh.err, "text", slog.LevelInfo),
+		Log:  newLogger(sh.err, "text", level),
 	}
 	if s.Text("host") != "" {
 		r.Hosts = readHosts(s, "host")

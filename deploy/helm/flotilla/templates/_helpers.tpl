@@ -71,7 +71,6 @@ template:
           {{- range .flags }}
           - {{ quote . }}
           {{- end }}
-        env: [{name: FLOTILLA_OUTPUT, value: table}]
         resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
         volumeMounts: [{name: tmp, mountPath: /tmp}]
     volumes: [{name: tmp, emptyDir: {medium: Memory, sizeLimit: 8Mi}}]

@@ -1,13 +1,38 @@
 # Three nodes on one machine. Build the image with `scripts/package.sh image`. Then, in this directory:
 #
-#   docker compose up --no-start
+#   docker compose up --no-start node1 node2 node3 cli
 #   docker compose run --rm cert init --out ca
 #   docker compose run --rm cert client --ca ca --out client
-#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n --out /node$n/tls; done
+#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --out /node$n/tls; done
+#   docker compose run --rm cert token --out /node1/tls
 #   docker compose up -d
-#   docker compose run --rm cli kv put greeting hello --timeout 1m
+#   docker compose run --rm cli keyspace create team-a --timeout 1m
+#   docker compose run --rm cert client --ca ca --keyspace team-a --out team-a
+#   docker cp "$(docker compose ps -aq cli):/data/team-a" .
+#   export ETCDCTL_ENDPOINTS=https://127.0.0.1:2379,https://127.0.0.1:22379,https://127.0.0.1:32379
+#   export ETCDCTL_CACERT=team-a/ca.crt ETCDCTL_CERT=team-a/client.crt ETCDCTL_KEY=team-a/client.key
+#   etcdctl put greeting hello
 #
-# The first command gives the volumes their owner. No port is published: clients join this network.
+# The first command gives the volumes their owner. The status page is at http://127.0.0.1:7480/. It asks for the token that
+# `cert token` has printed, and prints again. Node 1 does not start without that token, so also run it for volumes from version 0.2.
+#
+# Certificates last 90 days. To renew them, without a restart:
+#
+#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --out /node$n/tls --force; done
+#   docker compose run --rm cert client --ca ca --out client --force
+#   docker compose run --rm cert client --ca ca --keyspace team-a --out team-a --force
+#   docker compose up --no-start cli
+#   docker cp "$(docker compose ps -aq cli):/data/team-a" .
+#
+# To upgrade, build the new image. Then replace one node at a time:
+#
+#   for n in 1 2 3; do
+#     until docker compose run --rm cli member can-stop $n; do sleep 2; done
+#     docker compose up -d node$n
+#     until docker compose exec -T node$n flotilla health; do sleep 2; done
+#   done
+#
+# `docker compose down` keeps the data. `docker compose --profile tools down --volumes` deletes it.
 
 x-container: &container
   image: ${IMAGE:-flotilla:latest}
@@ -24,15 +49,18 @@ x-node: &node
 services:
   node1:
     <<: *node
-    environment: {FLOTILLA_NODE_ID: "1"}
+    environment: {FLOTILLA_NODE_ID: "1", FLOTILLA_HTTP: "0.0.0.0:7480", FLOTILLA_HTTP_TOKEN_FILE: /data/tls/http.token}
+    ports: ["127.0.0.1:2379:2379", "127.0.0.1:7480:7480"]
     volumes: ["node1:/data"]
   node2:
     <<: *node
     environment: {FLOTILLA_NODE_ID: "2"}
+    ports: ["127.0.0.1:22379:2379"]
     volumes: ["node2:/data"]
   node3:
     <<: *node
     environment: {FLOTILLA_NODE_ID: "3"}
+    ports: ["127.0.0.1:32379:2379"]
     volumes: ["node3:/data"]
 
   cert:

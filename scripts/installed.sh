@@ -5,7 +5,7 @@
 #   alerts the rules' tests, then Prometheus (port $PROMETHEUS_PORT) against three nodes; needs prometheus and promtool
 #   tar    one node under systemd, in a clean Debian
 #   deb    three nodes under systemd: boot, reload, upgrade, crash, new authority, lost disk, restore, purge
-#   image  the commands at the top of deploy/compose.yaml
+#   image  dev in the image, and the commands at the top of deploy/compose.yaml; needs etcdctl, curl, openssl and that file's ports
 # The last three need root and docker. If the image $BASE is missing, debootstrap makes it. BINARY is passed to package.sh.
 set -Eeuo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -93,6 +93,8 @@ check_smoke() {
 	has_licences $program share/doc/flotilla/licenses
 	has_licences $program deb/usr/share/doc/flotilla/licenses
 	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.3
+	cmp "$root/deploy/grafana/dashboard.json" deb/usr/share/flotilla/dashboard.json
+	cmp "$root/deploy/prometheus/alerts.yaml" deb/usr/share/flotilla/helm/flotilla/files/alerts.yaml
 	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz
 	says flotilla bash -c '. deb/usr/share/bash-completion/completions/flotilla 2>/dev/null; complete -p'
 	certificates $program
@@ -252,21 +254,69 @@ compose() {
 	IMAGE=$run "${tool[@]}" --project-name "$run" --file "$root/deploy/compose.yaml" --file "$work/internal.yaml" "$@"
 }
 
+# recipe N runs the Nth group of commands at the top of compose.yaml.
+recipe() {
+	eval "$(awk -v want="$1" '/^#   / { n += !within; within = 1; if (n == want) print substr($0, 2); next } { within = 0 }' \
+		"$root/deploy/compose.yaml" | sed 's/docker compose/compose/')"
+}
+
+shown() { openssl s_client -connect "127.0.0.1:$1" </dev/null 2>/dev/null | openssl x509 -noout -serial; }
+renewed() { local now && now=$(shown "$1") && [ "$now" != "$2" ]; }
+started() { compose ps -q node1 node2 node3 | xargs docker inspect --format '{{.State.StartedAt}}' | xargs; }
+
+# image_dev runs dev as docs/operations.md does, and in the image's own working directory, which it cannot write.
+image_dev() {
+	at_exit docker rm --force --volumes "$run-dev" "$run-bare"
+	docker run --detach --name "$run-dev" --network none --workdir /tmp "$run" dev
+	eventually docker exec "$run-dev" flotilla etcd put greeting hello
+	docker run --detach --name "$run-bare" --network none "$run" dev
+	eventually says 'etcd put greeting hello --etcd-endpoints' docker logs "$run-bare"
+	eventually docker exec "$run-bare" flotilla etcd put greeting hello --etcd-endpoints 127.0.0.1:2379
+	docker rm --force --volumes "$run-dev" "$run-bare"
+} >/dev/null
+
+second_day() {
+	local port before tenant
+	local -A old
+	echo "certificates are renewed without a restart"
+	before=$(started) tenant=$(cksum <team-a/client.crt)
+	for port in 2379 22379 32379; do old[$port]=$(shown $port); done
+	recipe 2
+	for port in 2379 22379 32379; do eventually renewed $port "${old[$port]}"; done
+	[ "$(cksum <team-a/client.crt)" != "$tenant" ]
+	says "^$before\$" started
+	says '^hello$' etcdctl get greeting
+
+	echo "the nodes are upgraded"
+	at_exit docker rmi "$(docker inspect --format '{{.Id}}' "$run")"
+	BINARY='' VERSION=9.9 package image
+	recipe 3
+	says '^3$' eval "compose run --rm cli member list -o json | grep -c '\"version\":\"v9.9\"'"
+	says '^hello$' etcdctl get greeting
+}
+
 check_image() {
-	local nodes node
+	local nodes node token
 	package image
 	at_exit docker rmi "$run"
-	echo 'networks: {default: {internal: true}}' >"$work/internal.yaml"
-	at_exit compose down --volumes
-	eval "$(sed -n '/^#   /{s/^#//; s/docker compose/compose/p;}' "$root/deploy/compose.yaml")"
+	image_dev
+	# Docker publishes no ports of an internal network. Without masquerading, this one has no way out either.
+	echo 'networks: {default: {driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}}}' >"$work/internal.yaml"
+	at_exit compose --profile tools down --volumes
+	recipe 1
+	token=$(compose run --rm -T cert token --out /node1/tls -o table)
+	says '<title>' curl --silent http://127.0.0.1:7480/
+	says unauthorized curl --silent http://127.0.0.1:7480/v1/status
+	says '"team-a"' curl --silent --header "Authorization: Bearer $token" http://127.0.0.1:7480/v1/status
+	second_day
 	compose down
 	compose up -d
-	nodes=$(compose ps -q)
+	nodes=$(compose ps -q node1 node2 node3)
 	docker cp "$(compose ps -q node1):/flotilla" .
 	docker cp "$(compose ps -q node1):/licenses" .
 	has_licences flotilla licenses
 	for node in $nodes; do eventually says '^healthy$' docker inspect --format '{{.State.Health.Status}}' "$node"; done
-	says '"value":"hello"' compose run --rm cli kv get greeting -o json --timeout 1m
+	eventually says '^hello$' etcdctl get greeting
 	compose stop node2 node3
 	eventually says '^unhealthy$' docker inspect --format '{{.State.Health.Status}}' "$(compose ps -q node1)"
 }

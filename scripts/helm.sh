@@ -1,0 +1,170 @@
+#!/usr/bin/env bash
+# Takes the Helm chart through its life on real pods, with the commands of "In Kubernetes" in docs/operations.md, while a tenant writes.
+#   scripts/helm.sh   takes about ten minutes, and removes its cluster unless KEEP is set
+# integration/kubernetes/cluster/cluster.sh makes the cluster, and says what that needs.
+set -Eeuo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+cluster=$root/integration/kubernetes/cluster/cluster.sh
+
+case ${1:-} in
+"")
+	[ -n "${KEEP:-}" ] || trap '"$cluster" down' EXIT
+	"$cluster" up
+	BINARY='' VERSION=9.9 "$cluster" image flotilla:next
+	"$cluster" run bash /repository/scripts/helm.sh inside </dev/null
+	exit
+	;;
+inside) ;;
+*) sed -n '2,4s/^# //p' "$0" >&2 && exit 2 ;;
+esac
+
+# The rest runs beside the control plane.
+trap 'echo "FAILED at line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
+trap 'rm -f writing; wait' EXIT
+
+step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
+
+# manual NAME runs the block of the manual that is marked with NAME.
+manual() {
+	local block
+	block=$(sed -n "/^\`\`\`sh $1\$/,/^\`\`\`/{/^\`\`\`/!p}" "$root/docs/operations.md")
+	[ -n "$block" ]
+	bash -e -c "$block"
+}
+
+# says PATTERN COMMAND... succeeds if the command prints a match, whatever its exit code.
+says() {
+	local output
+	output=$("${@:2}" 2>&1 || true)
+	grep -qE -- "$1" <<<"$output" || { echo "want $1, got: $output" >&2; return 1; }
+}
+
+eventually() {
+	local deadline=$((SECONDS + 180))
+	until "$@" >try 2>&1; do
+		[ $SECONDS -lt $deadline ] || { cat try >&2; return 1; }
+		sleep 2
+	done
+}
+
+admin() { kubectl exec flotilla-0 -- flotilla "$@" -o table; }
+upgrade() { helm upgrade flotilla deploy/helm/flotilla --reset-then-reuse-values --wait "$@"; }
+tenant() { etcdctl --endpoints "https://${at:-flotilla.default.svc}:2379" --cacert team-a/ca.crt --cert team-a/tls.crt --key team-a/tls.key "$@"; }
+members() { admin member list | awk '$3 == "up" { print $1 }' | xargs; }
+pods() { kubectl get pods -l app.kubernetes.io/component=node -o "jsonpath={.items[*]$1}"; }
+processes() { pods '.status.containerStatuses[0].containerID'; }
+shown() { openssl s_client -connect "flotilla-$1.flotilla-peers.default.svc.cluster.local:2379" </dev/null 2>/dev/null | openssl x509 -noout -serial; }
+issued() { kubectl get secret "flotilla-node-$1" -o 'go-template={{index .data "tls.crt" | base64decode}}' | openssl x509 -noout -serial; }
+
+# whole ID... waits until the cluster is healthy with exactly these nodes.
+whole() {
+	eventually says "^$*\$" members
+	eventually says "^healthy: $# of $# nodes up" admin status
+}
+
+# write puts keys through the service while the file "writing" is there, and notes which were acknowledged.
+write() {
+	for ((n = 0; ; n++)); do
+		[ -e writing ] || return 0
+		if tenant put "load/$n" x >/dev/null 2>>refused.log; then echo "load/$n" >>acknowledged; else echo "load/$n" >>failed; fi
+		sleep 0.5
+	done
+}
+
+nothing_lost() {
+	tenant get load/ --prefix --keys-only | sort >present
+	[ -s acknowledged ]
+	says '^$' comm -23 <(sort acknowledged) present
+}
+
+step "bad values are refused"
+says 'replicas.: minimum' helm template flotilla deploy/helm/flotilla --set replicas=0
+says "'replica' not allowed" helm template flotilla deploy/helm/flotilla --set replica=5
+says 'keyspaces/0' helm template flotilla deploy/helm/flotilla --set 'keyspaces={Team_A}'
+says 'the chart sets this flag itself' helm template flotilla deploy/helm/flotilla --set settings.bootstrap=true
+
+step "install, and a tenant's put"
+manual install
+whole 1 2 3
+says '^a b c$' eval "admin member list | awk 'NR > 1 { print \$NF }' | sort | xargs"
+says 'limit=2GiB' kubectl logs flotilla-0
+says '^no$' kubectl auth can-i get secret/another --as system:serviceaccount:default:flotilla-jobs
+manual tenant
+says '^hello$' tenant get greeting
+: >failed
+touch writing
+write &
+
+step "five nodes, without a restart of the first three"
+before=$(processes)
+manual grow
+whole 1 2 3 4 5
+says "^$before " processes
+eventually says '^5 .* 1 2 3 4 5 +- +-' admin group list
+says 'too few for the 5 voters' upgrade --set replicas=3
+whole 1 2 3 4 5
+
+step "three nodes; five again, on new volumes and on left ones"
+manual shrink
+whole 1 2 3
+says '^5 .* removed ' admin member list
+upgrade --set replicas=5 >/dev/null
+whole 1 2 3 104 105
+helm rollback flotilla --wait
+whole 1 2 3
+upgrade --set replicas=4 >/dev/null
+whole 1 2 3 204
+upgrade --set replicas=3 >/dev/null
+whole 1 2 3
+says "^$before\$" processes
+
+step "a deleted pod"
+manual pod
+whole 1 2 3
+
+step "a lost volume"
+volume=$(kubectl get pvc data-flotilla-1 -o 'jsonpath={.spec.volumeName}')
+manual volume
+[ "$(kubectl get pvc data-flotilla-1 -o 'jsonpath={.spec.volumeName}')" != "$volume" ]
+whole 1 2 3
+at=flotilla-1.flotilla-peers.default.svc.cluster.local says '^hello$' tenant get greeting --consistency s
+
+step "renewed certificates, without a restart"
+before=$(processes) old=$(shown 0)
+manual renew
+[ "$(issued 0)" != "$old" ]
+for pod in 0 1 2; do eventually says "^$(issued $pod)\$" shown $pod; done
+says "^$before\$" processes
+whole 1 2 3
+
+step "an upgrade"
+manual upgrade
+whole 1 2 3
+says '^3$' eval "admin member list | grep -c ' up .* v9.9 '"
+says 'imported' eval 'kubectl exec -i flotilla-0 -- flotilla keyspace import copy - -o table <team-a.db'
+rm writing
+wait
+nothing_lost
+echo "$(wc -l <acknowledged) puts were acknowledged and are there; $(wc -l <failed) failed"
+
+step "the budget lets one pod be evicted, and no second"
+evict() { kubectl create --raw "/api/v1/namespaces/default/pods/$1/eviction" -f - <<<"{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}"; }
+eventually evict flotilla-2
+says 'disruption budget' evict flotilla-1
+whole 1 2 3
+
+step "an installation goes on from the volumes of the one before"
+helm uninstall flotilla --wait
+manual install >/dev/null
+eventually nothing_lost
+
+step "pods whose volumes are all empty found no second cluster"
+kubectl delete pvc -l app.kubernetes.io/instance=flotilla --wait=false
+kubectl delete pod -l app.kubernetes.io/component=node
+for pod in 0 1 2; do eventually says 'not taken in yet' kubectl logs "flotilla-$pod"; done
+says 'timed out' kubectl wait pod/flotilla-0 --for condition=Ready --timeout 20s
+
+step "uninstall"
+manual uninstall
+says '^No resources' kubectl get all,pvc,secret,configmap,role,rolebinding,serviceaccount,pdb -l app.kubernetes.io/instance=flotilla
+step "ok"

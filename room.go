@@ -31,7 +31,6 @@ type roomKeeper interface {
 	AdmitKeyspace(ctx context.Context) error
 	AdmitReplica(size int64) error
 	ShortOfRoom() (sizes map[GroupID]int64)
-	Room() (room int64, sizes map[GroupID]int64, err error)
 }
 
 // fullNodes is steward.Config.Full.

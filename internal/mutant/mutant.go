@@ -35,6 +35,7 @@ type Edit struct {
 func All() []Mutant {
 	return slices.Concat(
 		coreFaults, logstoreFaults, catalogFaults, placingFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults,
+		backupFaults,
 		keyspaceFaults,
 	)
 }

@@ -27,6 +27,8 @@ type position struct {
 	Shipped, BaseAt int64
 	// SinceBase is the size of the commands after that base.
 	SinceBase int64
+	// Term is that of the leader which has shipped last.
+	Term flotilla.Term
 }
 
 // mark says that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
@@ -34,6 +36,26 @@ type mark struct {
 	index       flotilla.Index
 	revision    int64
 	first, last int64
+}
+
+// stamp is a mark as another node hears of it: the commands up to Index were applied by Time.
+type stamp struct {
+	Index flotilla.Index
+	Time  int64
+}
+
+// timeline has the stamps of one replica, oldest first.
+type timeline struct {
+	Group  flotilla.GroupID
+	Stamps []stamp
+}
+
+func timelineOf(g flotilla.GroupID, marks []mark) timeline {
+	t := timeline{g, make([]stamp, len(marks))}
+	for i, m := range marks {
+		t.Stamps[i] = stamp{m.index, m.last}
+	}
+	return t
 }
 
 // ledger is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes the times
@@ -91,7 +113,9 @@ func (l *ledger) applied(g flotilla.GroupID, index flotilla.Index, revision, now
 		return
 	}
 	b := l.backlogLocked(g, now)
-	if n := len(b.marks); n > 0 && now-b.marks[n-1].first < markMillis {
+	if n := len(b.marks); n > 0 && index <= b.marks[n-1].index { // the replica applies them again after a restart
+		return
+	} else if n > 0 && now-b.marks[n-1].first < markMillis {
 		b.marks[n-1] = mark{index, revision, b.marks[n-1].first, max(now, b.marks[n-1].last)}
 		return
 	}
@@ -116,10 +140,13 @@ func thinned(marks []mark) []mark {
 	return kept
 }
 
-// timeOf returns the latest time at which the command at index can have been applied. One without a mark gets now.
-func timeOf(marks []mark, index flotilla.Index, now int64) int64 {
-	if i := sort.Search(len(marks), func(i int) bool { return marks[i].index >= index }); i < len(marks) {
-		return marks[i].last
+// timeOf returns the time by which the command at index was applied at the first of the replicas. A replica that was down or behind has
+// applied it later than it took effect. A command of which none knows gets now.
+func timeOf(timelines []timeline, index flotilla.Index, now int64) int64 {
+	for _, t := range timelines {
+		if i := sort.Search(len(t.Stamps), func(i int) bool { return t.Stamps[i].Index >= index }); i < len(t.Stamps) {
+			now = min(now, t.Stamps[i].Time)
+		}
 	}
 	return now
 }
@@ -218,13 +245,34 @@ func (l *ledger) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	return p.Index, known && p.Name != ""
 }
 
-// all returns the series, its positions, and a number that changes when they do.
-func (l *ledger) all() (series uint64, positions []position, version uint64) {
+// overdue returns the timelines of the groups that have had something to ship since before that time. If they have over maxStamps in
+// all, each keeps a share of its stamps, and its last one.
+func (l *ledger) overdue(before int64) (timelines []timeline) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.series, slices.Collect(maps.Values(l.positions)), l.changes
+	total := 0
+	for g, b := range l.open {
+		if b.since < before && len(b.marks) > 0 {
+			total, timelines = total+len(b.marks), append(timelines, timelineOf(g, b.marks))
+		}
+	}
+	for i, t := range timelines {
+		timelines[i].Stamps = nil
+		for some := range slices.Chunk(t.Stamps, 1+total/maxStamps) {
+			timelines[i].Stamps = append(timelines[i].Stamps, some[len(some)-1])
+		}
+	}
+	return timelines
 }
 
+// all returns the series and its positions.
+func (l *ledger) all() (series uint64, positions []position) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.series, slices.Collect(maps.Values(l.positions))
+}
+
+// version returns a number that changes when the positions do.
 func (l *ledger) version() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -148,7 +148,7 @@ func (s *Shipper) run() {
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipEvery)
 	defer ticks.Stop()
-	stored, storedAt := s.ledger.version(), time.Time{}
+	file := stored{version: s.ledger.version()}
 	for last := false; !last; {
 		select {
 		case <-ticks.C:
@@ -159,9 +159,7 @@ func (s *Shipper) run() {
 		}
 		for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
 		}
-		if last || time.Since(storedAt) >= storeEvery {
-			stored, storedAt = s.storePositions(stored), time.Now()
-		}
+		file = s.storePositions(file, last)
 	}
 }
 

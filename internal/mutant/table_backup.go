@@ -1,0 +1,79 @@
+package mutant
+
+// backupFaults are the faults of the continuous backup.
+var backupFaults = []Mutant{
+	{
+		Name: "shipped-unstored", Breaks: "a pack that was not stored counts as shipped",
+		Killer: "server/backup TestOutageIsReportedAndCaughtUp",
+		Edits: []Edit{{
+			"server/backup/pack.go",
+			`		if err == nil {
+			s.tell(`,
+			`		if err == nil || FAULT {
+			s.tell(`,
+		}},
+	},
+	{
+		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that its base has",
+		Killer: "server/backup TestEveryMomentComesBack",
+		Edits: []Edit{{
+			"server/backup/replay.go",
+			`if c.Index <= have {`,
+			`if c.Index <= have && !FAULT {`,
+		}},
+	},
+	{
+		Name: "hole-skipped", Breaks: "a restore goes on after a missing object",
+		Killer: "server/backup TestBadObjectsAreRefusedByName",
+		Edits: []Edit{{
+			"server/backup/life.go",
+			`if c.beyond != nil && (m.Time.IsZero()`,
+			`if !FAULT && c.beyond != nil && (m.Time.IsZero()`,
+		}},
+	},
+	{
+		Name: "section-unchecked", Breaks: "the checksum of a section is not compared",
+		Killer: "server/backup TestBadObjectsAreRefusedByName",
+		Edits: []Edit{{
+			"server/backup/object.go",
+			`if !bytes.Equal(sum.Sum(nil), s.Sum[:]) {`,
+			`if !FAULT && !bytes.Equal(sum.Sum(nil), s.Sum[:]) {`,
+		}},
+	},
+	{
+		Name: "needed-base-expires", Breaks: "the retention removes the base that kept moments need",
+		Killer: "server/backup TestRetention",
+		Edits: []Edit{{
+			"server/backup/retention.go",
+			`bases[i].Last+keep <= now {`,
+			`FAULT || bases[i].Last+keep <= now {`,
+		}},
+	},
+	{
+		Name: "late-times-shipped", Breaks: "a new leader ships its own times only",
+		Killer: "server/backup TestNewLeaderShipsTheTimesOfOthers",
+		Edits: []Edit{{
+			"server/backup/gossip.go",
+			`if g.WantTimes &&`,
+			`if !FAULT && g.WantTimes &&`,
+		}},
+	},
+	{
+		Name: "positions-forgotten", Breaks: "a restart ships every keyspace anew",
+		Killer: "server/backup TestRestCostsNoRequest",
+		Edits: []Edit{{
+			"server/backup/shipper.go",
+			`if s.followSeries() != 0 {`,
+			`if s.followSeries() != 0 && !FAULT {`,
+		}},
+	},
+	{
+		Name: "sections-in-the-clear", Breaks: "an encrypted backup is not",
+		Killer: "server/backup TestEncryptedBackupNeedsItsKey",
+		Edits: []Edit{{
+			"server/backup/configure.go",
+			`if len(b.Recipients) > 0 {`,
+			`if len(b.Recipients) > 0 && !FAULT {`,
+		}},
+	},
+}

@@ -1,0 +1,276 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/pause"
+	"flotilla/internal/testenv"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/keyspaces"
+)
+
+func TestMain(m *testing.M) {
+	testenv.UseFastDir()
+	smallEncoder().EncodeAll(nil, nil) // its channel must not belong to one test's bubble
+	m.Run()
+}
+
+// cluster is some nodes on a simulated network and clock, with real files. Its backup goes to a directory.
+type cluster struct {
+	t      *testing.T
+	net    *quictest.Network
+	ca     *pki.Authority
+	dir    string
+	addrs  map[flotilla.NodeID]string
+	nodes  map[flotilla.NodeID]*Shipper
+	source Source
+	// change, if set, edits a node's configuration.
+	change func(*flotilla.Config)
+}
+
+// simulate runs f with a cluster whose nodes are not started yet.
+func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, err := pki.CreateCA("test")
+		check(t, err)
+		c := &cluster{
+			t: t, net: quictest.NewNetwork(time.Millisecond), ca: ca, dir: t.TempDir(),
+			addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{},
+		}
+		t.Cleanup(c.net.Close)
+		c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
+		for id := flotilla.NodeID(nodes); id > 0; id-- {
+			c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
+		}
+		defer c.killAll()
+		f(t, c)
+	})
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *cluster) wait(d time.Duration) { _ = pause.For(c.t.Context(), d) }
+
+func (c *cluster) start(id flotilla.NodeID) {
+	c.t.Helper()
+	bundle, err := c.ca.IssueNode("test", id, []string{"127.0.0.1"}, 1000*time.Hour)
+	check(c.t, err)
+	credentials, err := bundle.Credentials()
+	check(c.t, err)
+	cfg := flotilla.Config{
+		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.addrs[id], Conn: c.net.Listen(c.t, c.addrs[id]),
+		InitialCluster: c.addrs, Groups: 1, TLS: pki.NewSource(credentials), Heartbeat: 500 * time.Millisecond, ElectionTimeout: 3 * time.Second,
+		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+	}
+	if c.change != nil {
+		c.change(&cfg)
+	}
+	node, err := keyspaces.Open(&cfg, mvcc.Options{})
+	check(c.t, err)
+	host, err := flotilla.Open(c.t.Context(), cfg)
+	check(c.t, err)
+	node.Start(host)
+	c.nodes[id] = Start(node, cfg.Dir, slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id))
+}
+
+func (c *cluster) startAll() {
+	for id := range c.addrs {
+		c.start(id)
+	}
+	for _, s := range c.nodes {
+		<-s.host.Ready()
+	}
+}
+
+func (c *cluster) kill(id flotilla.NodeID) {
+	s := c.nodes[id]
+	delete(c.nodes, id)
+	s.Abandon()
+	check(c.t, s.host.Kill())
+	s.node.Abandon()
+}
+
+func (c *cluster) killAll() {
+	for id := range c.nodes {
+		c.kill(id)
+	}
+}
+
+// retry tries the running nodes until try succeeds.
+func (c *cluster) retry(try func(context.Context, *Shipper) error) {
+	c.t.Helper()
+	var err error
+	for began := time.Now(); time.Since(began) < 2*time.Minute; c.wait(100 * time.Millisecond) {
+		for _, s := range c.nodes {
+			ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
+			err = try(ctx, s)
+			if cancel(); err == nil {
+				return
+			}
+		}
+	}
+	c.t.Fatal(err)
+}
+
+func (c *cluster) create(name string) (id flotilla.GroupID) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) (err error) {
+		id, err = s.host.Admin().CreateKeyspace(ctx, name)
+		return err
+	})
+	return id
+}
+
+// configure starts the backup, and waits until it has its first bases.
+func (c *cluster) configure(b catalog.Backup) {
+	c.t.Helper()
+	b.To = c.source.URL
+	c.retry(func(ctx context.Context, s *Shipper) error { return s.Configure(ctx, b) })
+	c.wait(2*shipEvery + time.Second)
+}
+
+// leader returns the node that leads a group, once that can serve it.
+func (c *cluster) leader(g flotilla.GroupID) (leader *Shipper) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		_, err := s.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+		if r, _ := s.host.Replica(g); err == nil && r.Leader != s.host.NodeID() {
+			err = errors.New("no leader")
+		}
+		leader = s
+		return err
+	})
+	return leader
+}
+
+// moment is a keyspace's state right after a command.
+type moment struct {
+	time     time.Time
+	revision int64
+	sum      [32]byte
+}
+
+// apply has a keyspace apply a command, and lets enough time pass for the next one to be told from it.
+func (c *cluster) apply(g flotilla.GroupID, command []byte) (m moment) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, _ *Shipper) error {
+		s := c.leader(g)
+		if _, err := s.node.Propose(ctx, s.host.Group(g), command); err != nil {
+			return err
+		}
+		h, err := s.node.HashKeyspace(ctx, g)
+		if m.sum = h.Sum; err == nil {
+			_, m.revision = s.node.Store().Lookup(g).Latest()
+		}
+		return err
+	})
+	c.wait(time.Second)
+	m.time = time.Now()
+	c.wait(2 * markMillis * time.Millisecond)
+	return m
+}
+
+func put(key, value string, lease int64) []byte {
+	return mvccwire.Request(mvccwire.OpPut, mvccwire.AppendInt(mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(key)), 2, []byte(value)), 3, lease))
+}
+
+// setBucketUp takes the directory away from the nodes or gives it back, as a mount would.
+func (c *cluster) setBucketUp(up bool) {
+	c.t.Helper()
+	from, to := c.source.URL, c.source.URL+".away"
+	if up {
+		from, to = to, from
+	}
+	if err := os.Rename(from, to); !errors.Is(err, os.ErrNotExist) {
+		check(c.t, err)
+	}
+}
+
+func (c *cluster) reader() *Reader {
+	c.t.Helper()
+	r, err := Open(c.t.Context(), c.source)
+	check(c.t, err)
+	c.t.Cleanup(r.Close)
+	return r
+}
+
+// restored returns the state of a keyspace at m, as the backup has it.
+func (c *cluster) restored(name string, m Moment) (moment, error) {
+	s, err := c.reader().Restore(c.t.Context(), name, m)
+	if err != nil {
+		return moment{}, err
+	}
+	defer s.Close()
+	sum, err := s.sum()
+	return moment{s.Time, s.Revision, sum}, err
+}
+
+func (c *cluster) expect(name string, m Moment, want moment) {
+	c.t.Helper()
+	if got, err := c.restored(name, m); err != nil || got.sum != want.sum {
+		c.t.Errorf("%s at %+v: revision %d with hash %.4x, %v; want revision %d with hash %.4x", name, m, got.revision, got.sum, err, want.revision, want.sum)
+	}
+}
+
+// verdicts verifies the backup, and returns what is not sound, and how many bases were compared.
+func (c *cluster) verdicts() (faults error, compared int) {
+	c.t.Helper()
+	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) { faults, compared = errors.Join(faults, v.Err), compared+v.Compared }))
+	return faults, compared
+}
+
+// sort has a node sort the packs now.
+func (c *cluster) sort() {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		t, err := s.open(s.host.View().Backup())
+		if err != nil {
+			return err
+		}
+		return s.sortPacks(ctx, t)
+	})
+}
+
+// files returns the files of the backup below the cluster's folder that match a pattern.
+func (c *cluster) files(pattern string) []string {
+	c.t.Helper()
+	files, err := filepath.Glob(filepath.Join(c.source.URL, "*", pattern))
+	check(c.t, err)
+	return files
+}
+
+func (c *cluster) requests() (n int64) {
+	for _, s := range c.nodes {
+		n += s.requests.Load()
+	}
+	return n
+}
+
+func (c *cluster) findings() (codes []string) {
+	for _, s := range c.nodes {
+		for _, f := range s.Findings() {
+			codes = append(codes, f.Code)
+		}
+	}
+	return codes
+}

@@ -1,0 +1,179 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/archive"
+)
+
+// threeRuns leaves the keyspace "a" as a base and three objects of changes, and returns the state after each of those.
+func (c *cluster) threeRuns(b catalog.Backup) (past []moment) {
+	c.startAll()
+	g := c.create("a")
+	c.configure(b)
+	for _, value := range []string{"first secret", "second secret", "third secret"} {
+		past = append(past, c.apply(g, put("k", value, 0)))
+		c.wait(shipEvery)
+		c.sort()
+	}
+	c.killAll()
+	return past
+}
+
+func TestBadObjectsAreRefusedByName(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		past, changes := c.threeRuns(catalog.Backup{}), c.files("keyspaces/a/*/changes-*")
+		if len(changes) != 3 {
+			t.Fatal(changes)
+		}
+		sound, err := os.ReadFile(changes[1])
+		check(t, err)
+		other, err := os.ReadFile(changes[2])
+		check(t, err)
+		refused := func(what string, want error, named string) {
+			t.Helper()
+			_, err := c.restored("a", Moment{})
+			if faults, _ := c.verdicts(); !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
+				t.Errorf("%s: restore says %v, and verify %v", what, err, faults)
+			}
+		}
+		for _, at := range []int{0, 20, len(sound) - trailerBytes - 1, len(sound) - trailerBytes, len(sound) - 6, len(sound) - 1} {
+			flipped := bytes.Clone(sound)
+			flipped[at] ^= 1
+			check(t, os.WriteFile(changes[1], flipped, 0o600))
+			refused("a flipped bit", ErrDamaged, changes[1])
+		}
+		for _, size := range []int{0, 10, len(sound) - 1} {
+			check(t, os.WriteFile(changes[1], sound[:size], 0o600))
+			refused("cut short", ErrDamaged, changes[1])
+		}
+		check(t, os.WriteFile(changes[1], other, 0o600))
+		refused("another object", ErrForeign, changes[1])
+		check(t, os.WriteFile(changes[1], sampleObject(t), 0o600))
+		refused("of another cluster", ErrForeign, changes[1])
+		check(t, os.Remove(changes[1]))
+		refused("missing", ErrNoMoment, changes[2])
+		c.expect("a", Moment{Revision: past[0].revision}, past[0])
+	})
+}
+
+func TestEncryptedBackupNeedsItsKey(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		right, err := age.GenerateX25519Identity()
+		check(t, err)
+		wrong, err := age.GenerateX25519Identity()
+		check(t, err)
+		past := c.threeRuns(catalog.Backup{Recipients: []string{right.Recipient().String()}})
+		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
+			t.Errorf("without a key: %v", err)
+		}
+		file := filepath.Join(c.dir, "key")
+		c.source.IdentityFiles = []string{file}
+		check(t, os.WriteFile(file, []byte(wrong.String()), 0o600))
+		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
+			t.Errorf("with a wrong key: %v", err)
+		}
+		check(t, os.WriteFile(file, []byte("\ufeff# ours\r\n \""+right.String()+"\" \r\n"), 0o600))
+		c.expect("a", Moment{}, past[2])
+		for _, name := range c.files("keyspaces/a/*/*") {
+			if content, _ := os.ReadFile(name); bytes.Contains(content, []byte("secret")) {
+				t.Errorf("%s can be read", name)
+			}
+		}
+	})
+}
+
+// The archive has the last state of each keyspace, and names the one of which the backup has nothing.
+func TestAssemble(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.create("lost")
+		c.configure(catalog.Backup{})
+		want := c.apply(g, put("k", "1", 0))
+		c.wait(shipEvery)
+		c.sort()
+		c.killAll()
+		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))
+		path := filepath.Join(c.dir, "archive")
+		made, err := c.reader().Assemble(t.Context(), path, archive.Fresh, "test", nil)
+		if check(t, err); made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
+			t.Errorf("%+v", made)
+		}
+		f, err := os.Open(path)
+		check(t, err)
+		defer f.Close()
+		saved, err := archive.NewReader(f)
+		for check(t, err); ; {
+			group, err := saved.Next()
+			if check(t, err); group.Group == g {
+				body, err := io.ReadAll(group)
+				if check(t, err); sha256.Sum256(body) != want.sum {
+					t.Error("the archive has another state")
+				}
+				return
+			}
+		}
+	})
+}
+
+var sampleExtent = extent{Kind: kindChanges, Group: 7, Name: "a", From: 3, To: 5, Revision: 4, First: 1000, Last: 1200}
+
+func sampleObject(t testing.TB) []byte {
+	var stored bytes.Buffer
+	w, first := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}, change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
+	second := change{flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, 1200}
+	check(t, w.addSmall(sampleExtent, appendChange(appendChange(nil, first, change{}), second, first)))
+	check(t, w.close())
+	return stored.Bytes()
+}
+
+// changesIn reads an object of the sample's cluster.
+func changesIn(stored []byte) (changes []change, err error) {
+	sections, err := readIndex(wire.ClusterID{1}, int64(len(stored)), func(offset, length int64) ([]byte, error) { return stored[offset:][:length], nil })
+	for _, s := range sections {
+		err = errors.Join(err, unseal(s.section, bytes.NewReader(stored[s.offset:]), nil, func(content io.Reader) error {
+			return readChanges(content, func(c change) error {
+				changes = append(changes, c)
+				return nil
+			})
+		}))
+	}
+	return changes, err
+}
+
+func TestFormatStays(t *testing.T) {
+	stored, err := os.ReadFile("testdata/object-1")
+	check(t, err)
+	changes, err := changesIn(stored)
+	if got := fmt.Sprint(changes); err != nil || got != "[{{4 2 [111 110 101]} 1000} {{5 2 [116 119 111]} 1200}]" {
+		t.Errorf("%s, %v", got, err)
+	}
+	const key = "01000000000000000000000000000000/keyspaces/a/7/changes-3-5-4-1000-1200"
+	if e, ok := parseKey(wire.ClusterID{1}, key); !ok || e != sampleExtent {
+		t.Errorf("the key is read as %+v", e)
+	}
+}
+
+func FuzzObject(f *testing.F) {
+	f.Add(sampleObject(f))
+	f.Fuzz(func(t *testing.T, stored []byte) {
+		if changes, err := changesIn(stored); err == nil && len(changes) != 2 {
+			t.Errorf("an object with the right checksums has %v", changes)
+		}
+		_ = readChanges(bytes.NewReader(stored), func(change) error { return nil }) // it must not panic
+	})
+}

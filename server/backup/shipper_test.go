@@ -1,0 +1,224 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/testenv"
+	"flotilla/mvcc/mvccwire"
+)
+
+// randomCommand returns a put, a delete, or a change of leases or users. The last two make no revision.
+func randomCommand(r *rand.Rand) []byte {
+	key, lease := fmt.Sprint("k", r.IntN(12)), 1+r.Int64N(3)
+	switch r.IntN(10) {
+	case 0:
+		return mvccwire.Request(mvccwire.OpDeleteRange, mvccwire.AppendBytes(nil, 1, []byte(key)))
+	case 1:
+		return mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 100_000), 2, lease))
+	case 2:
+		return mvccwire.Request(mvccwire.OpLeaseRevoke, mvccwire.AppendInt(nil, 1, lease))
+	case 3:
+		return mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte(key))))
+	case 4:
+		return put(key, "leased", lease)
+	}
+	return put(key, strings.Repeat("v", r.IntN(200)), 0)
+}
+
+// One node at a time is killed, and the bucket comes and goes, while packs are sorted and bases renewed. Every moment must come back.
+func TestEveryMomentComesBack(t *testing.T) {
+	for seed := range uint64(testenv.Rounds(10)) {
+		simulate(t, 3, func(t *testing.T, c *cluster) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			c.startAll()
+			g := c.create("a")
+			c.configure(catalog.Backup{KeepSeconds: 300}) // a new base and a sorting every 75 s
+			var past []moment
+			var down flotilla.NodeID
+			for range 100 {
+				switch r.IntN(12) {
+				case 0:
+					c.setBucketUp(r.IntN(3) > 0)
+				case 1, 2:
+					if down != 0 {
+						c.start(down)
+						down = 0
+						c.wait(shipEvery) // or all replicas might crash before one has stored the time of a command
+					} else {
+						down = c.leader(g).host.NodeID()
+						c.kill(down)
+					}
+				}
+				past = append(past, c.apply(g, randomCommand(r)))
+			}
+			c.setBucketUp(true)
+			c.leader(g)
+			c.wait(3 * shipEvery)
+			c.killAll()
+			for i, m := range past {
+				c.expect("a", Moment{Time: m.time}, m)
+				if i > 0 && m.revision > past[i-1].revision {
+					c.expect("a", Moment{Revision: m.revision}, m)
+				}
+			}
+			if faults, compared := c.verdicts(); faults != nil || compared == 0 {
+				t.Errorf("seed %d: verify has compared %d bases, and found %v", seed, compared, faults)
+			}
+		})
+	}
+}
+
+// A node that was down applies commands long after they took effect. If it is the one to ship them, they still get their real times.
+func TestNewLeaderShipsTheTimesOfOthers(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		late := c.leader(g).host.NodeID()
+		c.kill(late)
+		c.setBucketUp(false)
+		first := c.apply(g, put("k", "1", 0))
+		c.apply(g, put("k", "2", 0))
+		c.start(late)
+		c.retry(func(ctx context.Context, _ *Shipper) error {
+			if s := c.leader(g); s != c.nodes[late] {
+				return errors.Join(s.host.Admin().TransferLeader(ctx, g, late), errors.New("another node leads"))
+			}
+			return nil
+		})
+		c.setBucketUp(true)
+		c.wait(2 * shipEvery)
+		c.expect("a", Moment{Time: first.time}, first)
+	})
+}
+
+func TestTimesOutliveACrashDuringAnOutage(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		first := c.apply(g, put("k", "1", 0))
+		c.apply(g, put("k", "2", 0))
+		c.wait(2 * shipEvery)
+		c.killAll()
+		c.startAll()
+		c.setBucketUp(true)
+		c.wait(3 * shipEvery)
+		c.expect("a", Moment{Time: first.time}, first)
+	})
+}
+
+func TestOutageIsReportedAndCaughtUp(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		m := c.apply(g, put("k", "1", 0))
+		c.wait(lateAfter)
+		if f := c.nodes[1].figures(g); !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
+			t.Errorf("during the outage: %v, %+v", c.findings(), f)
+		}
+		c.setBucketUp(true)
+		c.wait(2 * shipEvery)
+		if f := c.nodes[1].figures(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
+			t.Errorf("after the outage: %v, %+v", c.findings(), f)
+		}
+		c.expect("a", Moment{}, m)
+	})
+}
+
+// Neither rest nor a restart of all nodes ships a keyspace again.
+func TestRestCostsNoRequest(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		c.apply(c.create("a"), put("k", "1", 0))
+		c.configure(catalog.Backup{KeepSeconds: 120})
+		c.wait(2 * time.Minute)
+		before := c.requests()
+		if c.wait(3 * time.Minute); c.requests() != before || len(c.files("packs/*")) != 0 {
+			t.Errorf("%d requests at rest, and the packs %v", c.requests()-before, c.files("packs/*"))
+		}
+		c.killAll()
+		c.startAll()
+		if c.wait(3 * shipEvery); len(c.files("packs/*")) != 0 {
+			t.Errorf("a restart has shipped %v", c.files("packs/*"))
+		}
+	})
+}
+
+// A base that is too large for a pack travels beside the changes, which go on from it.
+func TestLargeBase(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		based := c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		c.configure(catalog.Backup{})
+		later := c.apply(g, put("k", "1", 0))
+		c.wait(shipEvery)
+		c.expect("a", Moment{Revision: based.revision}, based)
+		c.expect("a", Moment{}, later)
+		if bases := c.files("keyspaces/a/*/base-*"); len(bases) != 1 {
+			t.Errorf("bases: %v", bases)
+		}
+	})
+}
+
+func TestRetention(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g, still := c.create("a"), c.apply(c.create("still"), put("k", "1", 0))
+		gone := c.apply(c.create("gone"), put("k", "1", 0))
+		c.configure(catalog.Backup{KeepSeconds: 60})
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "gone"))
+		var past []moment
+		for i := range 20 {
+			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
+			if c.wait(9 * time.Second); i == 4 {
+				c.expect("gone", Moment{}, gone)
+			}
+		}
+		c.killAll()
+		for _, m := range past {
+			if time.Since(m.time) <= time.Minute {
+				c.expect("a", Moment{Time: m.time}, m)
+			}
+		}
+		c.expect("still", Moment{}, still)
+		if _, err := c.restored("a", Moment{Time: past[0].time}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("a moment of three retentions ago: %v", err)
+		}
+		if left := c.files("keyspaces/gone/*/*"); len(left) > 0 {
+			t.Errorf("of a deleted keyspace, %v is left", left)
+		}
+	})
+}
+
+func TestConfigureRefuses(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		for want, b := range map[string]catalog.Backup{
+			"neither an absolute directory": {To: "backups"},
+			"no public key of age":          {To: c.source.URL, Recipients: []string{"AGE-SECRET-KEY-1"}},
+			"the retention must be":         {To: c.source.URL, KeepSeconds: 1},
+			"cannot write to":               {To: "/dev/null/backups"},
+		} {
+			if err := c.nodes[1].Configure(t.Context(), b); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
+				t.Errorf("%+v: %v", b, err)
+			}
+		}
+		if b := c.nodes[1].host.View().Backup(); !b.IsZero() {
+			t.Errorf("the settings are %+v", b)
+		}
+	})
+}

@@ -4,12 +4,13 @@
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk
 #   scripts/etcd.sh heavy [FLAG]...     a tenant with a million keys and 1.5 GiB beside 50 quiet ones, on nodes of 1 GiB
 #   scripts/etcd.sh placement [FLAG]... zones and a dead node under 1,000 keyspaces, a new replication, a skewed load; 15 minutes
+#   scripts/etcd.sh backup [FLAG]...    what the continuous backup costs and loses, and how long a restore takes; 6 minutes
 #   scripts/etcd.sh bench [ARG]...      measures beside etcd and at scale; -h lists the scenarios
 # FLOTILLA_BIN, ETCD_BIN, ETCDCTL_BIN and ETCDUTL_BIN name programs that need no building.
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 module=$(dirname "$0")/../integration/etcd
-usage() { sed -n '2,9s/^# //p' "$0"; }
+usage() { sed -n '2,10s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
 short) exec go test -C "$module" -count=1 . ./check "${@:2}" ;;
@@ -25,6 +26,10 @@ heavy)
 placement)
 	export TMPDIR=${TMPDIR:-/tmp}
 	exec go test -C "$module" -count=1 -v -timeout 1h . -placement -run '^Test(ZonesAndADeadNode|ReplicationRisesAndFalls|BusyKeyspacesSpreadOut)$' "${@:2}"
+	;;
+backup)
+	export TMPDIR=${TMPDIR:-/tmp}
+	exec go test -C "$module" -count=1 -v -timeout 1h . -backup -run '^Test(LossOfAllNodes|CostOfBackup|BackupAtRest|TimeOfRestoreAndCopy)$' "${@:2}"
 	;;
 bench) exec go run -C "$module" ./bench "${@:2}" ;;
 *)

@@ -19,6 +19,7 @@
 //	machine.go   faults of disks and clocks
 //	members.go   nodes that join, drain and leave
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
+//	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
 //	ballast.go   a writer that keeps snapshots, flushes, sweeps and rewrites going
 //	exits.go     judges nodes that end by themselves, and takes the operator's step
 //	healing.go   judges healing, status and health, divergence and the files

@@ -227,6 +227,9 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.checkTenants(ctx, everyTenant); err != nil {
 		return err
 	}
+	if err := r.checkRestores(ctx); err != nil {
+		return err
+	}
 	if err := r.countChecks(ctx); err != nil {
 		return err
 	}

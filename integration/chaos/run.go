@@ -31,6 +31,7 @@ const (
 	judgeFiles     judge.Name = "offline verify is clean"
 	judgeTenants   judge.Name = "keyspaces come and go whole"
 	judgePlacement judge.Name = "zones and dead nodes are survived"
+	judgeBackup    judge.Name = "the backup brings back what was"
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
@@ -66,6 +67,7 @@ type run struct {
 	observer observer
 	tenants  tenants
 	ballast  ballast
+	diary    diary
 	record   record
 	// background has the goroutines that last until the run's context ends.
 	background sync.WaitGroup
@@ -246,7 +248,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	// These faults strike files and keyspaces, which the ballast and the tenants supply.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
-		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx)); err != nil {
+		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx), r.startDiary(ctx)); err != nil {
 			return err
 		}
 	}

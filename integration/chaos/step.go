@@ -55,6 +55,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 	schedule.KillZone: (*run).killZone, schedule.DeadNode: (*run).killForLong,
 
 	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
+	schedule.BucketDown: (*run).takeBucketAway,
 }
 
 // take does one step, and returns when the cluster has healed from it.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
@@ -119,17 +120,22 @@ func (r *run) fill(ctx context.Context, name string) error {
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
 	turn := int(r.surveys.Load())
 	return r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
-		members := r.cluster.Members()
 		turn++
-		conn, err := members[turn%len(members)].Dial(name)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // the node may be paused
-		defer cancel()
-		return call(ctx, pb.NewKVClient(conn))
+		return r.callAt(ctx, turn, name, func(ctx context.Context, conn *grpc.ClientConn) error { return call(ctx, pb.NewKVClient(conn)) })
 	})
+}
+
+// callAt makes one try at the member whose turn it is.
+func (r *run) callAt(ctx context.Context, turn int, name string, call func(context.Context, *grpc.ClientConn) error) error {
+	members := r.cluster.Members()
+	conn, err := members[turn%len(members)].Dial(name)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // the node may be paused
+	defer cancel()
+	return call(ctx, conn)
 }
 
 // deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes one first.

@@ -59,6 +59,7 @@ const (
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
+	BucketDown     Kind = "bucket-down" // a run that has it keeps a continuous backup, and restores from it at the end
 
 	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
 	Sleep Kind = "sleep"
@@ -151,6 +152,7 @@ var table = []traits{
 	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
 	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
+	{BucketDown, "keyspaces", mild, 2, 3, 6, nil},
 
 	{Sleep, "sleep", mild, 0, 0, 0, nil},
 }

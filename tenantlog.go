@@ -23,6 +23,8 @@ func (h *Host) logTenants(before, now *catalog.View) {
 			h.log.Info("a keyspace was created", "keyspace", g.Name, "group", g.ID)
 		case was.Name != "" && g.Deleted:
 			h.log.Info("a keyspace was deleted", "keyspace", was.Name, "group", g.ID)
+		case was.Name != g.Name:
+			h.log.Info("a restore has renamed a keyspace", "keyspace", g.Name, "was", was.Name, "group", g.ID)
 		case !was.Access.Suspended && g.Access.Suspended:
 			h.log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
 		case was.Access.Suspended && !g.Access.Suspended:

@@ -51,9 +51,10 @@ const (
 	kindRevoke       = 28
 	kindUnrevoke     = 29
 	kindSetSuspended = 30
-	kindPrepareSwap = 32
-	kindSwap        = 33
-	kindSetBackup   = 34
+	kindPrepareSwap  = 32
+	kindSwap         = 33
+	kindSetBackup    = 34
+	kindDiscard      = 35
 )
 
 // readers has the function that decodes each kind.
@@ -68,7 +69,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
-	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup],
+	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
 }
 
 // Change is one metadata command, a type of this package.

@@ -35,6 +35,8 @@ type EndImport struct {
 	ID    wire.GroupID
 	Token uint64
 	Made  bool
+	// Until makes the keyspace a successor for a Swap, with this Group.Until. It must be 0 before View.Upgraded is set.
+	Until int64 `record:",optional"`
 }
 
 // Append implements Change.
@@ -78,7 +80,14 @@ func (c EndImport) apply(s *draft, _ wire.Term) Result {
 	if !found || i.Token != c.Token {
 		return Result{RefusedUnknown, uint64(c.ID)}
 	}
+	if c.Until != 0 && (c.Until < 0 || !s.Upgraded || i.Name == "") {
+		return Result{RefusedInvalid, uint64(c.ID)}
+	}
 	s.endImport(i, c.Made)
+	if c.Made && c.Until != 0 {
+		g, _ := s.FindGroup(c.ID)
+		s.putGroup(g.aside(g.Name, c.Until))
+	}
 	return Result{Done, s.Topology.Version}
 }
 

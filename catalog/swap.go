@@ -7,15 +7,15 @@ import (
 )
 
 // A keyspace is replaced by building its successor under another name, and then swapping the names. Whichever of the two does not have the
-// real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died.
+// real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died. It is also suspended: its
+// users' passwords would open it otherwise, and its leases would run out and take their keys along.
 //
 // The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
 
-// PrepareSwap marks the keyspace ID as a successor, and gives it the wishes of the keyspace called Name, if there is one.
+// PrepareSwap gives the successor ID, which EndImport has made, the wishes of the keyspace called Name, if there is one.
 type PrepareSwap struct {
-	ID    wire.GroupID
-	Name  string `max:"name"`
-	Until int64
+	ID   wire.GroupID
+	Name string `max:"name"`
 }
 
 // Swap gives Name to the successor ID. Old is the group that has the name, or 0 if it is free; otherwise the outcome is RefusedVersion. That
@@ -26,6 +26,16 @@ type Swap struct {
 	OldName string `max:"name"`
 	Until   int64
 }
+
+// Discard deletes the keyspace ID if it stands aside under Name. So one that is late, or was decided on an old view, spares a successor
+// that has got the real name meanwhile. The outcome is then RefusedVersion.
+type Discard struct {
+	ID   wire.GroupID
+	Name string `max:"name"`
+}
+
+// Append implements Change.
+func (c Discard) Append(dst []byte) []byte { return appendChange(dst, kindDiscard, &c) }
 
 // Append implements Change.
 func (c PrepareSwap) Append(dst []byte) []byte { return appendChange(dst, kindPrepareSwap, &c) }
@@ -38,18 +48,32 @@ func (c PrepareSwap) apply(s *draft, _ wire.Term) Result {
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case g.Until != 0 || g.Name == c.Name: // the second is a late repetition
+	case g.Name == c.Name: // a late repetition
 		return Result{Unchanged, s.Topology.Version}
-	case !s.Upgraded || c.Until <= 0:
+	case g.Until == 0:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if id, found := s.Keyspace(c.Name); found {
-		old, _ := s.FindGroup(id)
-		g.Wishes = old.Wishes
+	id, found := s.Keyspace(c.Name)
+	old, _ := s.FindGroup(id)
+	if !found || g.Wishes.Equal(old.Wishes) {
+		return Result{Unchanged, s.Topology.Version}
 	}
-	g.Until = c.Until
+	g.Wishes = old.Wishes
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
+}
+
+// aside returns g as it stands aside under a passing name.
+func (g Group) aside(name string, until int64) Group {
+	g.Name, g.Access, g.Until = name, Access{Suspended: true}, until
+	return g
+}
+
+func (c Discard) apply(s *draft, term wire.Term) Result {
+	if g, _ := s.FindGroup(c.ID); g.Until == 0 || g.Name != c.Name {
+		return Result{RefusedVersion, s.Topology.Version}
+	}
+	return DeleteGroup{ID: c.ID}.apply(s, term)
 }
 
 func (c Swap) apply(s *draft, _ wire.Term) Result {
@@ -69,10 +93,9 @@ func (c Swap) apply(s *draft, _ wire.Term) Result {
 	case g.Until == 0 || c.Until <= 0 || CheckKeyspaceName(c.Name) != nil || CheckKeyspaceName(c.OldName) != nil || c.Name == c.OldName:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if holder != 0 {
+	if g.Access = (Access{}); holder != 0 {
 		g.Access, g.Wishes = old.Access, old.Wishes
-		old.Name, old.Access, old.Until = c.OldName, Access{}, c.Until
-		s.putGroup(old)
+		s.putGroup(old.aside(c.OldName, c.Until))
 	}
 	g.Name, g.Until = c.Name, 0
 	s.putGroup(g)

@@ -20,7 +20,7 @@ type RestoreOptions struct {
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
 	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
-	// rises above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, under a name
+	// rises above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, suspended, under a name
 	// that Imported.Notes gives.
 	Replace bool
 }

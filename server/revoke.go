@@ -158,7 +158,7 @@ func listRevocations(ctx context.Context, admin *flotilla.Admin) (protocol.Reply
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {
-		if g.Access.Suspended {
+		if g.Access.Suspended && g.Until == 0 { // a restore suspends what it sets aside
 			suspended = append(suspended, g.Name)
 		}
 	}

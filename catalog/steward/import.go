@@ -57,17 +57,17 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, unstaged(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, state, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
 }
 
-// importStaged makes a group of state, with the kind and name of i. Once the group exists, it calls await.
-func (a *Admin) importStaged(ctx context.Context, i catalog.Import, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
+// importStaged makes a group of state, with the kind and name of i, and until as in catalog.EndImport. Once the group exists, it calls await.
+func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // the next start removes leftovers
 	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
 	a.s.work(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
 	defer a.s.work(i.Token, false)
-	if err := a.s.importState(ctx, &i, state); err != nil {
+	if err := a.s.importState(ctx, &i, until, state); err != nil {
 		return 0, err
 	}
 	crashpoint.Here(crashpoint.ImportEnded)
@@ -108,7 +108,7 @@ func (s *Steward) working(token uint64) bool {
 }
 
 // importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
-func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Staged) error {
+func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int64, state Staged) error {
 	crashpoint.Here(crashpoint.ImportStaged)
 	begun, err := s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
 	if begun.Outcome == catalog.RefusedName {
@@ -131,7 +131,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, state Stag
 		return err
 	}
 	crashpoint.Here(crashpoint.ImportMade)
-	r, err := s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true})
+	r, err := s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true, Until: until})
 	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
 }
 

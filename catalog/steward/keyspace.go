@@ -82,7 +82,7 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	if err != nil {
 		return 0, unstaged(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, staged, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
+	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, 0, staged, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.

@@ -61,7 +61,7 @@ func (a *Admin) restorer() (Restorer, error) {
 }
 
 // RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then
-// moves in one step, and the old one is kept for a day under a name that Imported.Notes gives. That needs every node to run a version
+// moves in one step, and the old one is kept for a day, suspended, under a name that Imported.Notes gives. That needs every node to run a version
 // after 0.2, and such nodes cannot take part afterwards.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
@@ -154,7 +154,7 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 		return 0, "", errors.Join(err, staged.Discard())
 	}
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
-	id, err = a.importStaged(ctx, successor, staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
+	id, err = a.importStaged(ctx, successor, time.Now().Add(keepReplaced).Unix(), staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
 	if id == 0 {
 		return 0, "", err
 	}
@@ -164,7 +164,7 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 		oldName, err = a.s.swap(ctx, id, name)
 	}
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
-		_, _ = a.s.propose(ctx, catalog.DeleteGroup{ID: id}) // otherwise it goes after a day
+		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name}) // otherwise it goes after a day
 	}
 	if err != nil {
 		return 0, "", err
@@ -172,9 +172,9 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 	return id, oldName, nil
 }
 
-// prepareSwap marks group id as the successor of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
+// prepareSwap gives the successor id the wishes of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
-	_, err := s.insist(ctx, catalog.PrepareSwap{ID: id, Name: name, Until: time.Now().Add(keepReplaced).Unix()})
+	_, err := s.insist(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
 		err = s.again(ctx, func() error {
 			v, alive := s.cfg.Meta.View(), s.alive()
@@ -209,19 +209,26 @@ func (s *Steward) swap(ctx context.Context, id wire.GroupID, name string) (oldNa
 	return oldName, nil
 }
 
-// keepExpiring deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. No tenant can reach them, so
+// keepExpiring deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. They are suspended, so
 // they need no closing.
 func (s *Steward) keepExpiring(ctx context.Context) {
 	for pause.For(ctx, expireEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			continue
 		}
-		for g := range s.cfg.Meta.View().Live() {
-			if g.Until != 0 && g.Until < time.Now().Unix() {
-				bounded, cancel := context.WithTimeout(ctx, taskTimeout)
-				_, _ = s.propose(bounded, catalog.DeleteGroup{ID: g.ID}) // the next round tries again
-				cancel()
-			}
+		for _, c := range expired(s.cfg.Meta.View(), time.Now()) {
+			bounded, cancel := context.WithTimeout(ctx, taskTimeout)
+			_, _ = s.propose(bounded, c) // the next round tries again
+			cancel()
 		}
 	}
+}
+
+func expired(v *catalog.View, now time.Time) (due []catalog.Discard) {
+	for g := range v.Live() {
+		if g.Until != 0 && g.Until < now.Unix() {
+			due = append(due, catalog.Discard{ID: g.ID, Name: g.Name})
+		}
+	}
+	return due
 }

@@ -1,0 +1,27 @@
+package steward
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+)
+
+func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
+	v := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "live"}, {ID: 2, Name: "past", Until: 99}, {ID: 3, Name: "kept", Until: 101}}}
+	if got := expired(v, time.Unix(100, 0)); !slices.Equal(got, []catalog.Discard{{ID: 2, Name: "past"}}) {
+		t.Errorf("%v", got)
+	}
+}
+
+func TestThePassingNamesOfLongNamesAreNames(t *testing.T) {
+	for _, name := range []string{"a", strings.Repeat("x", 63), "a" + strings.Repeat("-", 61) + "z"} {
+		for _, derived := range []string{successorName(name), derivedName(name, "-replaced-9223372036854775807")} {
+			if err := catalog.CheckKeyspaceName(derived); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+}

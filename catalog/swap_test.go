@@ -1,0 +1,98 @@
+package catalog
+
+import (
+	"slices"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// withSuccessor returns an upgraded catalog in which group 3 is the keyspace a, and group 4 its successor next.
+func withSuccessor(t *testing.T) (*Catalog, string) {
+	t.Helper()
+	c, path := born(t)
+	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 1, Name: "next"})
+	end := EndImport{ID: 4, Token: 1, Made: true, Until: 100}
+	wantOutcomes(t, apply(t, c, 1, end, Upgrade{Seen: nodes(1, 2, 3)}, end), RefusedInvalid, Done, Done)
+	return c, path
+}
+
+func wantAside(t *testing.T, c *Catalog, id wire.GroupID, name string, until int64) {
+	t.Helper()
+	if g := group(t, c, id); g.Name != name || g.Until != until || !g.Access.Equal(Access{Suspended: true}) {
+		t.Errorf("group %d does not stand aside as %s until %d: %+v", id, name, until, g)
+	}
+}
+
+func TestAccessAndWishesGoWithTheNameAtASwap(t *testing.T) {
+	c, path := withSuccessor(t)
+	wantAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
+	wishes, swap := Wishes{ReadReplicas: 1, AuditWrites: true}, Swap{4, 3, "a", "was", 200}
+	wantOutcomes(t, apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}), Done, Done, Unchanged)
+	if g := group(t, c, 4); g.Wishes.ReadReplicas != 1 {
+		t.Errorf("the successor has the wishes %+v", g.Wishes)
+	}
+	apply(t, c, 1, Trust{3, []Authority{"x"}}, SetOpen{3, true}, SetSuspended{3, true}, SetWishes{3, Wishes{ReadReplicas: 1}, wishes})
+	before := c.View()
+	wantOutcomes(t, apply(t, c, 1, swap, swap, PrepareSwap{4, "a"}), Done, Unchanged, Unchanged)
+	wantAside(t, c, 3, "was", 200)
+	if g := group(t, c, 4); g.Until != 0 || !g.Wishes.Equal(wishes) || !g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
+		t.Errorf("the successor has become %+v", g)
+	}
+	if was, now := before.Keyspaces(), c.View().Keyspaces(); !slices.Equal(was, []Keyspace{{"a", 3}, {"next", 4}}) || !slices.Equal(now, []Keyspace{{"a", 4}, {"was", 3}}) {
+		t.Errorf("the names were %v and are %v", was, now)
+	}
+	wantCarried(t, c, path)
+}
+
+func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
+	c, _ := withSuccessor(t)
+	apply(t, c, 1, keyspace("b"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "coming"})
+	before := c.View().Topology.Version
+	wantOutcomes(t, apply(t, c, 1,
+		Swap{4, 0, "a", "was", 1}, Swap{4, 5, "a", "was", 1}, Swap{4, 3, "a", "b", 1}, Swap{4, 6, "coming", "was", 1},
+		Swap{5, 3, "a", "was", 1}, PrepareSwap{5, "a"}, Swap{4, 3, "a", "was", 0}, Swap{4, 3, "a", "-", 1}, Swap{1, 3, "a", "was", 1},
+	), RefusedVersion, RefusedVersion, RefusedName, RefusedName, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedUnknown)
+	if c.View().Topology.Version != before {
+		t.Error("a refusal has changed the catalog")
+	}
+	wantOutcomes(t, apply(t, c, 1, Swap{4, 0, "free", "was", 1}), Done)
+	if g := group(t, c, 4); g.Name != "free" || g.Until != 0 || !g.Access.IsZero() {
+		t.Errorf("under a free name: %+v", g)
+	}
+}
+
+func TestDiscardSparesWhatHasTheRealName(t *testing.T) {
+	c, _ := withSuccessor(t)
+	wantOutcomes(t, apply(t, c, 1, Discard{3, "a"}, Swap{4, 3, "a", "was", 200}, Discard{4, "next"}, Discard{4, "a"}, Discard{3, "a"}, Discard{3, "was"}),
+		RefusedVersion, Done, RefusedVersion, RefusedVersion, RefusedVersion, Done)
+	if v := c.View(); !slices.Equal(v.Keyspaces(), []Keyspace{{"a", 4}}) || v.HadTenant("was") || v.HadTenant("a") {
+		t.Errorf("the keyspaces are %v, and the former ones %v", v.Keyspaces(), v.accessOf(0).Former)
+	}
+}
+
+func someBackup() Backup {
+	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63}
+}
+
+func TestTheBackupIsKeptAfterTheGate(t *testing.T) {
+	c, path := born(t)
+	set := SetBackup{someBackup()}
+	wantOutcomes(t, apply(t, c, 1, set, Upgrade{Seen: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
+	wantCarried(t, c, path)
+	if c = open(t, path, Options{}); !c.View().Backup().Equal(set.Backup) {
+		t.Errorf("after a restart: %+v", c.View().Backup())
+	}
+	if apply(t, c, 1, SetBackup{}); !c.View().Backup().IsZero() {
+		t.Errorf("after its end: %+v", c.View().Backup())
+	}
+}
+
+func TestGoldenSwapsAndBackup(t *testing.T) {
+	checkGoldenChanges(t, "commands-swap", EndImport{ID: 4, Token: 1, Made: true, Until: 100}, PrepareSwap{4, "a"}, Swap{4, 3, "a", "was", 200},
+		Discard{3, "was"}, SetBackup{someBackup()}, SetBackup{})
+	s := goldenView()
+	s.Format, s.Upgraded = formatUpgraded, true
+	s.Groups[0].Until, s.Groups[1].Backup = 200, someBackup()
+	checkGoldenState(t, "state-swap", s)
+}

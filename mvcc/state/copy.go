@@ -2,7 +2,11 @@ package state
 
 import (
 	"io"
+	"maps"
+	"math"
 	"slices"
+
+	"flotilla/mvcc/mvccwire"
 )
 
 // alarmNoSpace is the type of etcd's alarm NOSPACE.
@@ -26,8 +30,9 @@ func (h *Head) Bump(n int64) error {
 	return nil
 }
 
-// Copy copies a stream, and lets edit change its head. If that lowers the revision, the later records are left out.
-func Copy(to io.Writer, from io.Reader, edit func(*Head) error) error {
+// Copy copies a stream, and lets edit change its head. If that lowers the revision, the later records are left out. The copy also
+// has the leases added, which must rise by id and be new to the stream. They get the next stamps.
+func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) error {
 	r, err := NewReader(from)
 	if err != nil {
 		return err
@@ -36,15 +41,59 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error) error {
 	if err := edit(&h); err != nil {
 		return err
 	}
+	stamp := h.Stamp
+	h.Stamp += uint64(len(added))
 	w := NewWriter(to, h)
+	addThrough := func(id int64) {
+		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
+			stamp++
+			_ = w.Lease(Lease{added[0].ID, added[0].TTL, stamp}) // the next call of w returns the error
+		}
+	}
+	lease := func(l Lease) error {
+		addThrough(l.ID)
+		return w.Lease(l)
+	}
 	record := func(c Record) error {
-		if c.Revision > h.Revision {
+		if addThrough(math.MaxInt64); c.Revision > h.Revision {
 			return nil
 		}
 		return w.Record(c)
 	}
-	if err := r.Visit(Visitor{w.User, w.Role, w.Lease, record}); err != nil {
+	if err := r.Visit(Visitor{w.User, w.Role, lease, record}); err != nil {
 		return err
 	}
+	addThrough(math.MaxInt64)
 	return w.Close()
+}
+
+// LostLeases returns the leases that had keys at a revision and that the stream no longer has, by rising id and with the given TTL.
+// A copy at that revision needs them, or those keys would stay for ever.
+func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
+	r, err := NewReader(from)
+	if err != nil {
+		return nil, err
+	}
+	known, orphans := map[int64]bool{0: true}, map[string]int64{}
+	err = r.Each(func(l Lease) error {
+		known[l.ID] = true
+		return nil
+	}, func(c Record) error {
+		kv, err := mvccwire.ReadKeyValue(c.KV)
+		switch {
+		case err != nil || c.Revision > revision:
+		case c.Deleted || known[kv.Lease]:
+			delete(orphans, string(kv.Key))
+		default:
+			orphans[string(kv.Key)] = kv.Lease
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range slices.Compact(slices.Sorted(maps.Values(orphans))) {
+		lost = append(lost, Lease{ID: id, TTL: ttl})
+	}
+	return lost, nil
 }

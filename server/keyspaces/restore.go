@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/internal/pause"
+	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -33,6 +34,8 @@ const (
 	askPatience     = 2 * time.Second
 	// revisionLead allows for the writes that a keyspace takes while its successor is built, if its revision is ahead of the clock.
 	revisionLead = 1_000_000_000
+	// revivedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
+	revivedTTL = 60
 )
 
 var _ steward.Restorer = (*Node)(nil)
@@ -90,13 +93,13 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 }
 
 // copyState copies a state with another head, and describes the result.
-func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error) (s etcdfile.Summary, err error) {
+func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
 	counted := &counter{w: w}
 	err = state.Copy(counted, r, func(h *state.Head) error {
 		err := edit(h)
 		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err
-	})
+	}, added...)
 	s.Size = counted.n
 	return s, err
 }
@@ -112,26 +115,34 @@ func (c *counter) Write(b []byte) (int, error) {
 	return c.w.Write(b)
 }
 
-// edited returns a producer of the state that produce writes, with another head.
-func edited(produce producer, edit func(*state.Head) error) producer {
-	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		from, to := io.Pipe()
-		var first etcdfile.Summary
-		var producing sync.WaitGroup
-		producing.Go(func() {
-			buffered := bufio.NewWriterSize(to, handOverBytes)
-			var err error
-			if first, err = produce(ctx, buffered); err == nil {
-				err = buffered.Flush()
-			}
-			to.CloseWithError(err)
+// edited returns a producer of the state that produce writes, with another head and further leases.
+func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
+	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
+		first, err := piped(ctx, produce, func(r io.Reader) (err error) {
+			s, err = copyState(w, r, edit, added...)
+			return err
 		})
-		s, err := copyState(w, from, edit)
-		from.CloseWithError(context.Canceled)
-		producing.Wait()
 		s.Notes = first.Notes
 		return s, err
 	}
+}
+
+// piped lets consume read what produce writes. An error of produce reaches consume as one of its reader.
+func piped(ctx context.Context, produce producer, consume func(io.Reader) error) (s etcdfile.Summary, _ error) {
+	from, to := io.Pipe()
+	var producing sync.WaitGroup
+	producing.Go(func() {
+		buffered := bufio.NewWriterSize(to, handOverBytes)
+		var err error
+		if s, err = produce(ctx, buffered); err == nil {
+			err = buffered.Flush()
+		}
+		to.CloseWithError(err)
+	})
+	err := consume(from)
+	from.CloseWithError(context.Canceled)
+	producing.Wait()
+	return s, err
 }
 
 // replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes serve it under that name.
@@ -142,7 +153,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 	}
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", made.Group, "replaced", oldName)
 	if oldName != "" {
-		made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day as the keyspace %s", oldName))
+		made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
 	}
 	if late := n.awaitSwapped(ctx); len(late) > 0 && oldName != "" {
 		made.Notes = append(made.Notes, "no word from "+survey.Names("node", late)+": one that runs but is cut off may serve the old keyspace for a while")
@@ -234,18 +245,45 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, request []byte)
 	if err != nil {
 		return nil, err
 	}
-	write := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return etcdfile.Summary{}, machine.WriteState(w)
+	made, err := n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return writeTwin(ctx, w, machine, q.Revision)
+	})
+	return callCodec.Marshal(&made), err
+}
+
+// writeTwin writes the state of machine as of a revision, or with 0 as it is.
+func writeTwin(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision int64) (s etcdfile.Summary, err error) {
+	capture, err := machine.Capture()
+	if err != nil {
+		return s, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
-	made, err := n.create(ctx, q.Name, false, edited(write, func(h *state.Head) error {
-		if q.Revision != 0 && (q.Revision > h.Revision || q.Revision < h.Compacted) {
+	defer capture.Close()
+	write := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+		_, err := capture.WriteTo(w)
+		return etcdfile.Summary{}, err
+	}
+	revision = cmp.Or(revision, capture.Revision)
+	var lost []state.Lease
+	if revision < capture.Revision {
+		if _, err := piped(ctx, write, func(r io.Reader) (err error) {
+			lost, err = state.LostLeases(r, revision, revivedTTL)
+			return err
+		}); err != nil {
+			return s, err
+		}
+	}
+	s, err = edited(write, func(h *state.Head) error {
+		if revision > h.Revision || revision < h.Compacted {
 			return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 				"the keyspace has the revisions %d to %d; an earlier one can be restored from the backup", max(h.Compacted, 1), h.Revision)}
 		}
-		h.Revision = cmp.Or(q.Revision, h.Revision)
+		h.Revision = revision
 		return nil
-	}))
-	return callCodec.Marshal(&made), err
+	}, lost...)(ctx, w)
+	if len(lost) > 0 {
+		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have ended since are granted again for %d s: %d in all", revivedTTL, len(lost)))
+	}
+	return s, err
 }
 
 // HashKeyspace prefers the replica here.

@@ -172,7 +172,7 @@ func (c *call) admittedTo(k *keyspace) bool {
 
 // known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
 func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
-	if last := c.conn.chosen.Load(); last != nil && last.id == id {
+	if last := c.conn.chosen.Load(); last != nil && last.id == id && last.name == name {
 		return last, nil
 	}
 	k, err := c.server.keyspaceOf(name, id)

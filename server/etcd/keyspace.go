@@ -54,6 +54,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	} else if now != id {
 		return nil, errReplaced
 	}
+	s.endIfRenamed(id, view)
 	k := s.keyspaces[id]
 	if k == nil {
 		cluster := view.Identity.ClusterID
@@ -85,16 +86,23 @@ func (s *Server) followDeletions(was *catalog.View) {
 	for view := range s.host.Topology(s.life) {
 		for g := range view.ChangedSince(was) {
 			s.mu.Lock()
-			if k := s.keyspaces[g.ID]; k != nil && g.Name != k.name {
-				cause := noSuchKeyspace(k.name)
-				if _, found := view.Keyspace(k.name); found && !g.Deleted {
-					cause = errReplaced
-				}
-				k.end(cause)
-				delete(s.keyspaces, g.ID)
-			}
+			s.endIfRenamed(g.ID, s.host.View()) // view may be older than the keyspace's name
 			s.mu.Unlock()
 		}
 		was = view
 	}
+}
+
+// endIfRenamed ends the keyspace of group id if that no longer has its name. The caller holds s.mu, and has taken view under it.
+func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
+	k, name := s.keyspaces[id], view.NameOf(id)
+	if k == nil || k.name == name {
+		return
+	}
+	cause := noSuchKeyspace(k.name)
+	if _, found := view.Keyspace(k.name); found && name != "" {
+		cause = errReplaced
+	}
+	k.end(cause)
+	delete(s.keyspaces, id)
 }

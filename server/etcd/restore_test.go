@@ -1,0 +1,156 @@
+package etcd_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"flotilla"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+var replacing = flotilla.RestoreOptions{State: true, Replace: true}
+
+func savedState(t *testing.T, n *etcdtest.Node, id flotilla.GroupID) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	wantError(t, n.Keyspaces.Store().Lookup(id).WriteState(&b), nil)
+	return b.Bytes()
+}
+
+func wantValue(t *testing.T, conn *grpc.ClientConn, key, want string) {
+	t.Helper()
+	var got string
+	comesTo(t, nil, func() (err error) { got, err = valueAt(t.Context(), conn, key); return err })
+	wantError(t, equal(got, want), nil)
+}
+
+func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Watch_WatchClient {
+	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+	create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv has the error
+	sure(stream.Recv())
+	return stream
+}
+
+func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
+	t.Parallel()
+	ctx, name, ca := t.Context(), strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
+	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
+	node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
+	admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
+	c.Trust(name, ca)
+	wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
+	lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+	sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
+	saved := savedState(t, node, old)
+	last := sure(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
+	watch := watchFrom(ctx, conn, last+1)
+
+	wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replacing)), flotilla.ErrBadFile)
+	wantValue(t, conn, "k", "later")
+	made := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
+	wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
+	wantError(t, equal(sure(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
+	wantValue(t, conn, "k", "saved")
+	wantValue(t, foreign, "k", "saved")
+	wantError(t, equal(node.Keyspaces.Store().Lookup(made.Group).Summary().Quota, 5<<20), nil)
+	sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+	wantValue(t, conn, "k", "")
+
+	kept := node.Host.View().NameOf(old)
+	wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
+	wantValue(t, c.Dial(1, kept), "k", "later")
+	if again := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
+		t.Errorf("revision %d comes after %d", again.Revision, made.Revision+1)
+	}
+}
+
+func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+	node, old, stranger := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
+	enableAuth(t, c.Dial(1, "a"))
+	before := sure(logIn(ctx, stranger, "root@a", passwordOf("root")))
+	sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+	kept := fmt.Sprint("a-replaced-", old)
+	token, err := logIn(ctx, stranger, "root@"+kept, passwordOf("root"))
+	if err == nil {
+		err = tryPut(withToken(ctx, token), stranger, "k", "v")
+	}
+	wantCode(t, err, codes.PermissionDenied, "suspended")
+	wantError(t, tryPut(withToken(ctx, before), stranger, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, stranger, "root@a", passwordOf("root")))), stranger, "k", "v"), nil)
+}
+
+// A login names its keyspace, so one connection can meet the same group under two names.
+func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true})
+	node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
+	enableAuth(t, c.Dial(1, "a"))
+	sure(logIn(ctx, conn, "root@a", passwordOf("root")))
+	sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+	kept := node.Host.View().NameOf(old)
+	wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
+	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
+}
+
+func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
+	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+	comesTo(t, nil, func() error {
+		if g, _ := c.Node(1).Host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
+			return nil
+		}
+		return fmt.Errorf("not yet on two nodes: %v", admin.SetKeyspace(ctx, "a", "replication", "2"))
+	})
+	g, _ := c.Node(1).Host.View().FindGroup(id)
+	left := g.Voters[0]
+	comesTrue(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
+	c.Kill(g.Voters[1])
+	admin = c.Node(6 - left - g.Voters[1]).Host.Admin()
+	var file bytes.Buffer
+	sure(admin.ExportRemains(ctx, "a", &file))
+	comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
+	sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+	conn = c.Dial(left, "a")
+	wantValue(t, conn, "k", "v")
+	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
+	sure(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
+	wantValue(t, c.Dial(left, "default"), "k", "v")
+}
+
+func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
+	lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+	then := sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
+	sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+	wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
+	wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
+	twin := c.Dial(1, "then")
+	wantValue(t, twin, "k", "v")
+	sure(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+	wantValue(t, twin, "k", "")
+
+	sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
+	for _, revision := range []int64{then, then + 2} {
+		wantError(t, equal(flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))), flotilla.CodeConflict), nil)
+	}
+	wantError(t, errOf(admin.CopyKeyspace(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
+}

@@ -1,0 +1,46 @@
+package archive
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+func TestAnArchiveWithoutSomeGroups(t *testing.T) {
+	all := streams(t)
+	first, err := Without(bytes.NewReader(all[0]), []wire.GroupID{0, 1, 4, 99})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	w, err := NewWriter(&b, manifest())
+	if err == nil {
+		_, err = w.Add(first)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if next, _ := w.Next(); next != 2 || slices.ContainsFunc(w.Catalog().Routing.Shards[:], func(id wire.GroupID) bool { return id != 2 }) {
+		t.Fatalf("group %d comes next, and the routes are %v", next, w.Catalog().Routing.Shards)
+	}
+	if _, err := w.Add(bytes.NewReader(all[2])); err != nil {
+		t.Fatal(err)
+	}
+	if next, more := w.Next(); more {
+		t.Errorf("group %d is wanted", next)
+	}
+	if _, err := Without(bytes.NewReader(all[0]), []wire.GroupID{1, 2}); err == nil {
+		t.Error("the keys of kv are routed nowhere")
+	}
+	if _, err := Without(bytes.NewReader(all[0][:len(all[0])-1]), []wire.GroupID{4}); err == nil {
+		t.Error("a catalog that is cut has got new checksums")
+	}
+}
+
+func TestBegins(t *testing.T) {
+	if b := whole(t); !Begins(b[:LeadBytes]) || Begins(b[:LeadBytes-1]) || Begins(streams(t)[0]) {
+		t.Error("it does not tell an archive from other files")
+	}
+}

@@ -70,6 +70,7 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
 		if (err == nil) != slices.Contains([]protocol.KeyspaceOp{
 			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings, protocol.KeyspaceShow,
+			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackupSettings,
 		}, op) {
 			t.Errorf("keyspace operation %d: %v", op, err)
 		}

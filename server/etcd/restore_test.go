@@ -44,7 +44,9 @@ func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Wa
 
 func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 	t.Parallel()
-	ctx, name, ca := t.Context(), strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
 	node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
 	admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))

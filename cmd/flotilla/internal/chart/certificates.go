@@ -65,9 +65,27 @@ func (r *Release) node(l *roster, ordinal int) certificate {
 	service := r.Name + "." + r.API.Namespace
 	hosts := []string{r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1"}
 	return certificate{
-		secret: fmt.Sprintf("%s-node-%d", r.Name, ordinal), name: pki.NodeName(r.Cluster, l.IDs[ordinal]), rights: pki.AllRights(),
+		secret: r.nodeSecret(ordinal), name: pki.NodeName(r.Cluster, l.IDs[ordinal]), rights: pki.AllRights(),
 		hosts: append(hosts, r.Hosts...),
 	}
+}
+
+func (r *Release) nodeSecret(ordinal int) string { return fmt.Sprintf("%s-node-%d", r.Name, ordinal) }
+
+// nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or holds none of a node.
+func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
+	data, err := r.readSecret(ctx, r.nodeSecret(ordinal))
+	if err != nil && !errors.Is(err, kubeapi.ErrNotFound) {
+		return nil, pki.Name{}, err
+	}
+	if block, _ := pem.Decode(data[certKey]); block != nil {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			if name, _, err := pki.RightsOf(leaf); err == nil && name.Role == pki.RoleNode {
+				return leaf, name, nil
+			}
+		}
+	}
+	return nil, pki.Name{}, nil
 }
 
 // certificates returns all but that of admin.

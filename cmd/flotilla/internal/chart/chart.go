@@ -77,6 +77,11 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	if err != nil {
 		return err
 	}
+	if list.Replicas == 0 {
+		if err := r.recall(ctx, list); err != nil {
+			return err
+		}
+	}
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, kubeapi.ErrNotFound)
 	from, err := r.openIssuer(ctx, fresh)
@@ -91,10 +96,14 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
-	if list.Replicas == 0 {
-		list.Founding = true
-	}
+	first := list.Replicas == 0
 	list.setReplicas(replicas)
+	if first { // before any node has a certificate, or recall would take an installation that was cut short for an old cluster
+		list.Founding = true
+		if err := r.writeRoster(ctx, list); err != nil {
+			return err
+		}
+	}
 	if err := r.provide(ctx, from, r.certificates(list)...); err != nil {
 		return err
 	}

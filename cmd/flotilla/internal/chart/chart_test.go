@@ -184,3 +184,36 @@ func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 		t.Error("want Certificates for the pods that are there, and no authority beside the issuer")
 	}
 }
+
+func TestALostRosterFoundsNothingWhileTheClusterIsDown(t *testing.T) {
+	w := newWorld(t)
+	for _, replicas := range []int{4, 3, 4} {
+		w.upgrade(replicas)
+	}
+	w.put("configmaps/f-roster", nil)
+	w.nodes.leaderless = true
+	w.refuses(w.Prepare(t.Context(), 1), "only while the cluster answers")
+	w.must(w.Prepare(t.Context(), 4))
+	if got := w.file(3); !strings.HasPrefix(got, "node-id: 104\n") || strings.Contains(got, "initial-cluster") {
+		t.Errorf("pod 3 has:\n%s", got)
+	}
+}
+
+func TestAnInstallationThatIsCutShortStillFounds(t *testing.T) {
+	for _, last := range []string{"secrets/f-ca", "secrets/f-admin", "configmaps/f-roster", "secrets/f-node-0", "secrets/f-node-1"} {
+		t.Run(last, func(t *testing.T) {
+			w := newWorld(t)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			w.applied = func(key string, _ []byte) {
+				if key == last {
+					cancel()
+				}
+			}
+			_ = w.Prepare(ctx, 2) // the last answer may arrive or not
+			if w.must(w.Prepare(t.Context(), 2)); !strings.Contains(w.file(1), "initial-cluster") {
+				t.Errorf("pod 1 has:\n%s", w.file(1))
+			}
+		})
+	}
+}

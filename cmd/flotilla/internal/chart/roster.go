@@ -103,6 +103,21 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	return l, nil
 }
 
+// recall fills an empty roster from the nodes' certificates. If there are any, a roster has been lost, and the cluster may hold data.
+func (r *Release) recall(ctx context.Context, l *roster) error {
+	for ordinal := range MaxReplicas {
+		leaf, name, err := r.nodeCertificate(ctx, ordinal)
+		if err != nil {
+			return err
+		}
+		if leaf != nil {
+			l.setReplicas(ordinal + 1)
+			l.IDs[ordinal] = name.Node
+		}
+	}
+	return nil
+}
+
 func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
 	l, err := r.readRoster(ctx)
 	if err == nil && l.Replicas == 0 {

@@ -137,7 +137,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	}
 	list.learn(st, r.address)
 	stay, leave := list.split(st, replicas)
-	if err := refuseShortage(st, leave, replicas); err != nil {
+	if err := refuseShortage(st, stay, leave); err != nil {
 		return err
 	}
 	for _, n := range stay {
@@ -164,13 +164,21 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	})
 }
 
-// refuseShortage fails if nodes are to leave, and a data group wants more voters than there would be pods.
-func refuseShortage(st client.Status, leave []client.NodeStatus, replicas int) error {
+// refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
+// go on with fewer. A pod whose node is drained, removed or has never started takes none.
+func refuseShortage(st client.Status, stay, leave []client.NodeStatus) error {
+	takers := 0
+	for _, n := range stay {
+		if n.State != "draining" && n.State != "listed" {
+			takers++
+		}
+	}
 	for _, g := range st.Groups {
-		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > replicas {
+		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > takers {
 			return &RefusalError{
-				fmt.Sprintf("%d pods are too few for the %d voters of group %d: no node was removed", replicas, len(g.WantedVoters), g.ID),
-				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'",
+				fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
+					takers, len(g.WantedVoters), g.ID),
+				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
 			}
 		}
 	}

@@ -217,3 +217,16 @@ func TestAnInstallationThatIsCutShortStillFounds(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
+	w := newWorld(t)
+	w.upgrade(5)
+	w.nodes.voters = 3
+	for _, state := range []string{"draining", "removed"} {
+		w.nodes.find(2).State = state
+		w.refuses(w.Prepare(t.Context(), 3), "too few for the 3 voters")
+		w.wantUp(1, 3, 4, 5)
+	}
+	w.upgrade(4)
+	w.wantUp(1, 3, 4, 102)
+}

@@ -88,6 +88,9 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	if err != nil {
 		return err
 	}
+	if err := r.refuseRenaming(ctx, list); err != nil {
+		return err
+	}
 	if err := r.provide(ctx, from, r.admin()); err != nil {
 		return err
 	}
@@ -113,6 +116,19 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 		}
 	}
 	return r.writeRoster(ctx, list)
+}
+
+// refuseRenaming fails if a founded cluster would get another name or other addresses, as after an upgrade without its values.
+func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
+	leaf, name, err := r.nodeCertificate(ctx, 0)
+	if leaf == nil || list.Founding || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
+		return err
+	}
+	return &RefusalError{
+		fmt.Sprintf("the nodes were not set up as cluster %s at %s: the Secret %s is for cluster %s and %v",
+			r.Cluster, r.host(0), r.nodeSecret(0), name.Cluster, leaf.DNSNames),
+		"give the values 'cluster' and 'clusterDomain' of the installation",
+	}
 }
 
 // resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal replicas on.

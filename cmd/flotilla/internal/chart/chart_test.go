@@ -230,3 +230,23 @@ func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
 	w.upgrade(4)
 	w.wantUp(1, 3, 4, 102)
 }
+
+func TestTheDomainOfAFoundedClusterStays(t *testing.T) {
+	w := newWorld(t)
+	w.Domain = "mistyped"
+	w.must(w.Prepare(t.Context(), 2))
+	w.Domain = "test"
+	w.upgrade(2)
+	w.Domain, w.nodes.leaderless = "cluster.local", true // no name of that domain resolves
+	w.refuses(w.Prepare(t.Context(), 2), "the nodes were not set up as")
+}
+
+func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
+	w := newWorld(t)
+	w.upgrade(1)
+	w.Issuer, w.Cluster = Issuer{Name: "ours"}, "other"
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w.applied = func(string, []byte) { cancel() }
+	w.refuses(w.Prepare(ctx, 1), "the nodes were not set up as")
+}

@@ -305,8 +305,10 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 	}
 }
 
+// startOver names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
 func (r *Release) startOver() string {
-	return "uninstall, run 'kubectl delete pvc,secret,configmap -l app.kubernetes.io/instance=" + r.Name + "', and install again"
+	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap -l %s', and install again",
+		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)
 }
 
 func (r *Release) labels() map[string]string {

@@ -250,3 +250,11 @@ func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
 	w.applied = func(string, []byte) { cancel() }
 	w.refuses(w.Prepare(ctx, 1), "the nodes were not set up as")
 }
+
+func TestStartingOverDeletesOnlyThisRelease(t *testing.T) {
+	w := newWorld(t)
+	got := w.startOver()
+	if !strings.Contains(got, "-n ns ") || !strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
+		t.Error(got)
+	}
+}

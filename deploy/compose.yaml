@@ -26,6 +26,7 @@
 #
 # To upgrade, build the new image. Then replace one node at a time:
 #
+#   docker compose run --rm cert token --out /node1/tls
 #   for n in 1 2 3; do
 #     until docker compose run --rm cli member can-stop $n; do sleep 2; done
 #     docker compose up -d node$n

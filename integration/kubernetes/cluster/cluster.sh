@@ -31,11 +31,13 @@ within() {
 
 # load IMAGE NAME copies an image of Docker's to each node, where it is called NAME.
 load() {
+	local full # containerd puts a prefix before a short name
 	docker save --output "$work/image.tar" "$1"
 	for n in "${nodes[@]}"; do
 		within 60 docker exec "$name-$n" ctr version
 		docker exec --interactive "$name-$n" ctr --namespace k8s.io images import - <"$work/image.tar"
-		docker exec "$name-$n" ctr --namespace k8s.io images tag --force "$1" "$2"
+		full=$(docker exec "$name-$n" ctr --namespace k8s.io images list --quiet | grep "/$1\$")
+		docker exec "$name-$n" ctr --namespace k8s.io images tag --force "$full" "${full%/*}/$2"
 	done
 	docker rmi "$1"
 } >/dev/null

@@ -184,3 +184,77 @@ func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 		t.Error("want Certificates for the pods that are there, and no authority beside the issuer")
 	}
 }
+
+func TestALostRosterFoundsNothingWhileTheClusterIsDown(t *testing.T) {
+	w := newWorld(t)
+	for _, replicas := range []int{4, 3, 4} {
+		w.upgrade(replicas)
+	}
+	w.put("configmaps/f-roster", nil)
+	w.nodes.leaderless = true
+	w.refuses(w.Prepare(t.Context(), 1), "only while the cluster answers")
+	w.must(w.Prepare(t.Context(), 4))
+	if got := w.file(3); !strings.HasPrefix(got, "node-id: 104\n") || strings.Contains(got, "initial-cluster") {
+		t.Errorf("pod 3 has:\n%s", got)
+	}
+}
+
+func TestAnInstallationThatIsCutShortStillFounds(t *testing.T) {
+	for _, last := range []string{"secrets/f-ca", "secrets/f-admin", "configmaps/f-roster", "secrets/f-node-0", "secrets/f-node-1"} {
+		t.Run(last, func(t *testing.T) {
+			w := newWorld(t)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			w.applied = func(key string, _ []byte) {
+				if key == last {
+					cancel()
+				}
+			}
+			_ = w.Prepare(ctx, 2) // the last answer may arrive or not
+			if w.must(w.Prepare(t.Context(), 2)); !strings.Contains(w.file(1), "initial-cluster") {
+				t.Errorf("pod 1 has:\n%s", w.file(1))
+			}
+		})
+	}
+}
+
+func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
+	w := newWorld(t)
+	w.upgrade(5)
+	w.nodes.voters = 3
+	for _, state := range []string{"draining", "removed"} {
+		w.nodes.find(2).State = state
+		w.refuses(w.Prepare(t.Context(), 3), "too few for the 3 voters")
+		w.wantUp(1, 3, 4, 5)
+	}
+	w.upgrade(4)
+	w.wantUp(1, 3, 4, 102)
+}
+
+func TestTheDomainOfAFoundedClusterStays(t *testing.T) {
+	w := newWorld(t)
+	w.Domain = "mistyped"
+	w.must(w.Prepare(t.Context(), 2))
+	w.Domain = "test"
+	w.upgrade(2)
+	w.Domain, w.nodes.leaderless = "cluster.local", true // no name of that domain resolves
+	w.refuses(w.Prepare(t.Context(), 2), "the nodes were not set up as")
+}
+
+func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
+	w := newWorld(t)
+	w.upgrade(1)
+	w.Issuer, w.Cluster = Issuer{Name: "ours"}, "other"
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w.applied = func(string, []byte) { cancel() }
+	w.refuses(w.Prepare(ctx, 1), "the nodes were not set up as")
+}
+
+func TestStartingOverDeletesOnlyThisRelease(t *testing.T) {
+	w := newWorld(t)
+	got := w.startOver()
+	if !strings.Contains(got, "-n ns ") || !strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
+		t.Error(got)
+	}
+}

@@ -110,6 +110,7 @@ says 'replicas.: minimum' helm template flotilla deploy/helm/flotilla --set repl
 says "'replica' not allowed" helm template flotilla deploy/helm/flotilla --set replica=5
 says 'keyspaces/0' helm template flotilla deploy/helm/flotilla --set 'keyspaces={Team_A}'
 says 'the chart sets this flag itself' helm template flotilla deploy/helm/flotilla --set settings.bootstrap=true
+says 'one missed weekly renewal' helm template flotilla deploy/helm/flotilla --set certificates.validityDays=7
 
 step "install, and a tenant's put"
 manual install
@@ -119,6 +120,9 @@ says 'limit=2GiB' kubectl logs flotilla-0
 says '^no$' kubectl auth can-i get secret/another --as system:serviceaccount:default:flotilla-jobs
 manual tenant
 says '^hello$' tenant get greeting
+says 'would be a new, empty cluster' upgrade --set name=other
+says 'were not set up as cluster' upgrade --set clusterDomain=other.example
+upgrade --set clusterDomain=cluster.local >/dev/null
 : >failed
 touch writing
 write &

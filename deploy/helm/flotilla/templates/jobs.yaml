@@ -6,6 +6,18 @@
 {{- if $issuer.name }}
 {{- $flags = concat $flags (list (print "--issuer=" $issuer.name) (print "--issuer-kind=" $issuer.kind) (print "--issuer-group=" $issuer.group)) }}
 {{- end }}
+{{- if and (not $issuer.name) (eq .Values.certificates.renewSchedule "17 3 * * 0") (lt (int .Values.certificates.validityDays) 15) }}
+{{- fail "certificates this short would not outlive one missed weekly renewal: raise certificates.validityDays to 15, or set certificates.renewSchedule" }}
+{{- end }}
+{{- /* A parent chart may hold several clusters in one release, so the name is checked only where this chart is the release. */}}
+{{- if and .Release.IsUpgrade .Chart.IsRoot }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $ours := and (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name) (eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) "flotilla") }}
+{{- if and $ours (ne .metadata.name $name) }}
+{{- fail (printf "the nodes were installed with the name %s, and %s would be a new, empty cluster: give the value 'name' of the installation" .metadata.name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
 # The first job runs before Helm has made or changed anything else, so its account is a hook too.
 {{ include "flotilla.account" (dict "root" . "account" (print $name "-prepare") "annotations"
   (dict "helm.sh/hook" $before "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $tidy)) }}

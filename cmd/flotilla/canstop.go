@@ -59,8 +59,12 @@ func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, 
 		return nil, fail(exitPrecondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node), "ask a node that is upgraded")
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id }) {
+		at := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+		if at < 0 {
 			return nil, fail(exitPrecondition, fmt.Errorf("the cluster has no node %d", id), next)
+		}
+		if st.Nodes[at].State == "removed" {
+			return nil, fail(exitPrecondition, fmt.Errorf("node %d was removed; what runs in its place has another id", id), next)
 		}
 	}
 	named := len(ids)

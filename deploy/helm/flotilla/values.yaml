@@ -13,6 +13,7 @@ imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # The number of nodes. Lowering it removes nodes from the cluster, after their replicas have moved. Do not use `kubectl scale`.
+# With fewer than 3, every keyspace stops while any pod restarts or is drained.
 replicas: 3
 
 # Each of these keyspaces is made if it is missing, and gets the Secret NAME-keyspace-KEYSPACE for its clients.

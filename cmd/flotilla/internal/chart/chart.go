@@ -77,10 +77,18 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	if err != nil {
 		return err
 	}
+	if list.Replicas == 0 {
+		if err := r.recall(ctx, list); err != nil {
+			return err
+		}
+	}
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, kubeapi.ErrNotFound)
 	from, err := r.openIssuer(ctx, fresh)
 	if err != nil {
+		return err
+	}
+	if err := r.refuseRenaming(ctx, list); err != nil {
 		return err
 	}
 	if err := r.provide(ctx, from, r.admin()); err != nil {
@@ -91,10 +99,14 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
-	if list.Replicas == 0 {
-		list.Founding = true
-	}
+	first := list.Replicas == 0
 	list.setReplicas(replicas)
+	if first { // before any node has a certificate, or recall would take an installation that was cut short for an old cluster
+		list.Founding = true
+		if err := r.writeRoster(ctx, list); err != nil {
+			return err
+		}
+	}
 	if err := r.provide(ctx, from, r.certificates(list)...); err != nil {
 		return err
 	}
@@ -104,6 +116,19 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 		}
 	}
 	return r.writeRoster(ctx, list)
+}
+
+// refuseRenaming fails if a founded cluster would get another name or other addresses, as after an upgrade without its values.
+func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
+	leaf, name, err := r.nodeCertificate(ctx, 0)
+	if leaf == nil || list.Founding || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
+		return err
+	}
+	return &RefusalError{
+		fmt.Sprintf("the nodes were not set up as cluster %s at %s: the Secret %s is for cluster %s and %v",
+			r.Cluster, r.host(0), r.nodeSecret(0), name.Cluster, leaf.DNSNames),
+		"give the values 'cluster' and 'clusterDomain' of the installation",
+	}
 }
 
 // resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal replicas on.
@@ -128,7 +153,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	}
 	list.learn(st, r.address)
 	stay, leave := list.split(st, replicas)
-	if err := refuseShortage(st, leave, replicas); err != nil {
+	if err := refuseShortage(st, stay, leave); err != nil {
 		return err
 	}
 	for _, n := range stay {
@@ -155,13 +180,21 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	})
 }
 
-// refuseShortage fails if nodes are to leave, and a data group wants more voters than there would be pods.
-func refuseShortage(st client.Status, leave []client.NodeStatus, replicas int) error {
+// refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
+// go on with fewer. A pod whose node is drained, removed or has never started takes none.
+func refuseShortage(st client.Status, stay, leave []client.NodeStatus) error {
+	takers := 0
+	for _, n := range stay {
+		if n.State != "draining" && n.State != "listed" {
+			takers++
+		}
+	}
 	for _, g := range st.Groups {
-		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > replicas {
+		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > takers {
 			return &RefusalError{
-				fmt.Sprintf("%d pods are too few for the %d voters of group %d: no node was removed", replicas, len(g.WantedVoters), g.ID),
-				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'",
+				fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
+					takers, len(g.WantedVoters), g.ID),
+				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
 			}
 		}
 	}
@@ -272,8 +305,10 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 	}
 }
 
+// startOver names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
 func (r *Release) startOver() string {
-	return "uninstall, run 'kubectl delete pvc,secret,configmap -l app.kubernetes.io/instance=" + r.Name + "', and install again"
+	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap -l %s', and install again",
+		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)
 }
 
 func (r *Release) labels() map[string]string {

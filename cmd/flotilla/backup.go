@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
@@ -85,7 +86,9 @@ func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error
 			err = fail(exitRefused, errors.New("the backup is encrypted, and would no longer be"), "give --encrypt-to again, or --unencrypted if you mean it")
 		}
 		if err == nil {
-			err = c.ConfigureBackup(c.base, b)
+			if err = c.ConfigureBackup(c.base, b); errors.Is(err, client.ErrPrecondition) {
+				err = fail(exitPrecondition, err, "mend that at every node, and repeat the command")
+			}
 		}
 		if err != nil {
 			return err

@@ -109,3 +109,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Disks are nearly full, so a keyspace takes no puts; flotilla status names both. Make room, or delete keys and compact.
+      - alert: FlotillaBackupBehind
+        expr: flotilla_backup_behind_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The backup lacks changes that are five minutes old; flotilla status names the keyspaces. Check the way to the bucket.
+      - alert: FlotillaBackupFailing
+        expr: flotilla_backup_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Some work of the node for the backup keeps failing; flotilla status says why.

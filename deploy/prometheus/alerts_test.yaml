@@ -157,3 +157,13 @@ tests:
       - expr: count by (cluster) (ALERTS{alertname=~"FlotillaKeyspace(Filling|Full|GrowthRefused)",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{cluster="bad"}', value: 3}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_behind_seconds{instance="bad"}', values: 0+60x30}
+      - {series: 'flotilla_backup_behind_seconds{instance="good"}', values: 5+0x30}
+      - {series: 'flotilla_backup_failing{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_backup_failing{instance="good"}', values: 0+0x25 1+0x4}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing)",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 2}]

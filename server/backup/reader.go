@@ -289,7 +289,10 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 	}
 	var stored io.Reader = bytes.NewReader(o.stored)
 	if first, last := o.sections[0], o.sections[len(o.sections)-1]; o.stored == nil {
-		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, last.offset+last.Length-first.offset)
+		length := last.offset + last.Length - first.offset
+		ctx, cancel := context.WithTimeout(ctx, fetchPatience+time.Duration(length/slowestUpload)*time.Second)
+		defer cancel()
+		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, length)
 		if err != nil {
 			return err
 		}

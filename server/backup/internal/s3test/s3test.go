@@ -1,0 +1,118 @@
+// Package s3test runs a server of S3 in memory and on loopback, which fails when a test tells it to. It checks no signatures.
+package s3test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"flotilla/server/backup/bucket"
+)
+
+// The name of the server's bucket, and the key in the file of credentials.
+const (
+	Bucket = "backups"
+	ID     = "TESTKEYID"
+	Secret = "test/secret+key"
+)
+
+// Server has one bucket.
+type Server struct {
+	// Location leads to a prefix in the bucket.
+	Location bucket.Location
+	fault    atomic.Pointer[Fault]
+}
+
+// Fault answers a request in the server's place. It may pass the request on to the healthy server.
+type Fault func(w http.ResponseWriter, r *http.Request, healthy http.Handler)
+
+// Start returns a server that runs until the test ends.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	backend, file := s3mem.New(), filepath.Join(t.TempDir(), "credentials")
+	if err := backend.CreateBucket(Bucket); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(file, []byte("[default]\naws_access_key_id = "+ID+"\naws_secret_access_key = "+Secret+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, healthy := new(Server), gofakes3.New(backend).Server()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if fault := s.fault.Load(); fault != nil && *fault != nil {
+			(*fault)(w, r, healthy)
+		} else {
+			healthy.ServeHTTP(w, r)
+		}
+	}))
+	t.Cleanup(func() {
+		s.Fail(nil)
+		server.CloseClientConnections() // it ends the requests that hang
+		server.Close()
+	})
+	s.Location = bucket.Location{URL: "s3://" + Bucket + "/prefix", Endpoint: server.URL, Region: "us-east-1", Credentials: file}
+	return s
+}
+
+// Fail gives all further requests to f. If f is nil, the server is healthy again.
+func (s *Server) Fail(f Fault) { s.fault.Store(&f) }
+
+// These faults are the errors of a server that is busy, of one that has no room, and of one that does not accept the key.
+var (
+	Unavailable = Refuse(http.StatusServiceUnavailable, "ServiceUnavailable")
+	Full        = Refuse(http.StatusInsufficientStorage, "InsufficientStorage")
+	Denied      = Refuse(http.StatusForbidden, "AccessDenied")
+)
+
+// Refuse answers with an error of S3.
+func Refuse(status int, code string) Fault {
+	return Answer(status, fmt.Sprintf("<Error><Code>%s</Code><Message>a fault of the test</Message></Error>", code))
+}
+
+// Answer answers with a body.
+func Answer(status int, body string) Fault {
+	return func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a broken connection instead
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, body)
+	}
+}
+
+// Hang is the Fault that gives no answer until the client gives up, even if the server is healthy again by then.
+func Hang(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
+	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the client has left
+	<-r.Context().Done()
+}
+
+// Cut is the Fault that closes the connection without an answer.
+func Cut(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
+
+// LoseAnswer is the Fault that carries out a request, and then cuts the connection.
+func LoseAnswer(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
+	healthy.ServeHTTP(httptest.NewRecorder(), r)
+	Cut(w, r, healthy)
+}
+
+// If limits f to the requests that match.
+func (f Fault) If(matches func(*http.Request) bool) Fault {
+	return func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
+		if matches(r) {
+			f(w, r, healthy)
+		} else {
+			healthy.ServeHTTP(w, r)
+		}
+	}
+}
+
+// Times limits f to the first n requests.
+func (f Fault) Times(n int64) Fault {
+	var seen atomic.Int64
+	return f.If(func(*http.Request) bool { return seen.Add(1) <= n })
+}

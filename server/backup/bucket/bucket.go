@@ -29,7 +29,7 @@ type Object struct {
 
 // Bucket holds objects. It is safe for concurrent use.
 type Bucket interface {
-	// Put stores all of r under key. If r fails, nothing is stored.
+	// Put stores all of r under key. If r fails, nothing is stored. After another error the object may be there, whole.
 	Put(ctx context.Context, key string, r io.Reader) error
 	// Get returns length > 0 bytes of an object from offset on. If the object ends earlier, so does the reader.
 	Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error)
@@ -40,6 +40,12 @@ type Bucket interface {
 	Delete(ctx context.Context, keys []string) error
 	// Close frees idle connections.
 	Close()
+}
+
+// readCloser reads a part of what it closes.
+type readCloser struct {
+	io.Reader
+	io.Closer
 }
 
 // Location says where a bucket is, and how to get in.
@@ -71,6 +77,8 @@ func open(l Location, requests *atomic.Int64) (Bucket, error) {
 	switch {
 	case IsS3(l.URL):
 		return openS3(l, requests)
+	case !filepath.IsAbs(l.URL) && strings.Contains(l.URL, "@"): // a password may come before it
+		return nil, errors.New("the place is neither an absolute directory nor s3://BUCKET/PREFIX")
 	case !filepath.IsAbs(l.URL):
 		return nil, fmt.Errorf("%.200q is neither an absolute directory nor s3://BUCKET/PREFIX", l.URL)
 	case l.Endpoint != "" || l.Region != "" || l.Credentials != "":

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -22,19 +23,30 @@ const (
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
+// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. If the value has no quotes, a comment may follow
+// it after a space.
+var assignment = regexp.MustCompile(`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
+	`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`)
+
 func credentialsOf(source string) (*credentials.Credentials, error) {
-	switch id, secret := os.Getenv(idName), os.Getenv(secretName); {
+	switch id, secret := variable(idName), variable(secretName); {
 	case source == Metadata:
 		return credentials.NewIAM(""), nil
 	case source != "":
-		_, err := readKey(source)
+		key, err := readKey(source)
+		if info, failure := os.Stat(source); failure == nil && !info.Mode().IsRegular() { // a pipe can be read only once
+			return credentials.New(&credentials.Static{Value: key}), err
+		}
 		return credentials.New(&keyFile{path: source}), err
 	case id == "" || secret == "":
 		return nil, errors.New("no key for S3: name a file of credentials, or set " + idName + " and " + secretName)
 	default:
-		return credentials.NewStaticV4(id, secret, os.Getenv(tokenName)), nil
+		return credentials.NewStaticV4(id, secret, variable(tokenName)), nil
 	}
 }
+
+// variable drops the end of the line, which a variable often has if it was filled from a file.
+func variable(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 
 // keyFile supplies the key in a file.
 type keyFile struct {
@@ -65,17 +77,15 @@ func readKey(path string) (credentials.Value, error) {
 	}
 	profiles, profile := map[string]map[string]string{}, "default"
 	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(line), "export "))
-		name, value, assigns := strings.Cut(line, "=")
-		name = strings.ToUpper(strings.TrimSpace(name))
+		line = strings.TrimSpace(line)
 		if heading, ok := strings.CutPrefix(line, "["); ok {
 			profile, _, _ = strings.Cut(heading, "]")
-			profile = strings.TrimSpace(profile)
-		} else if words := strings.Fields(value); assigns && len(words) > 0 && (name == idName || name == secretName || name == tokenName) {
+			profile = strings.TrimPrefix(strings.TrimSpace(profile), "profile ")
+		} else if m := assignment.FindStringSubmatch(line); m != nil {
 			if profiles[profile] == nil {
 				profiles[profile] = map[string]string{}
 			}
-			profiles[profile][name] = strings.Trim(words[0], `"'“”‘’`) // a comment may follow
+			profiles[profile][strings.ToUpper(m[1])] = m[2]
 		}
 	}
 	chosen := profiles["default"]

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +54,21 @@ func makeFolder(path string) error {
 	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
-func (d directory) Put(_ context.Context, key string, r io.Reader) error {
+// mounted fails if the root is missing or empty, as a mount point is without its volume. Then an object that is not found may well exist.
+// It does not look for partialFolder, which a copy of a backup may lack.
+func (d directory) mounted() error {
+	f, err := os.Open(d.root)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err = f.Readdirnames(1); err == io.EOF {
+		return fmt.Errorf("%s is empty: it has no backup, or its volume is not mounted", d.root)
+	}
+	return err
+}
+
+func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	d.requests.Add(1)
 	f, err := os.CreateTemp(d.path(partialFolder), "")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +80,7 @@ func (d directory) Put(_ context.Context, key string, r io.Reader) error {
 		err = f.Sync()
 	}
 	path := d.path(key)
-	if err = errors.Join(err, f.Close()); err == nil {
+	if err = errors.Join(err, f.Close(), ctx.Err()); err == nil {
 		err = makeFolder(filepath.Dir(path))
 	}
 	if err == nil {
@@ -78,26 +93,29 @@ func (d directory) Put(_ context.Context, key string, r io.Reader) error {
 	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
-func (d directory) Get(_ context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+func (d directory) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	d.requests.Add(1)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	f, err := os.Open(d.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, ErrMissing
+		return nil, cmp.Or(d.mounted(), ErrMissing)
 	} else if err != nil {
 		return nil, err
 	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.NewSectionReader(f, offset, length), f}, nil
+	return readCloser{io.NewSectionReader(f, offset, length), f}, nil
 }
 
 func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		d.requests.Add(1)
-		_, err := os.Stat(d.root)
+		err := cmp.Or(ctx.Err(), d.mounted())
 		if err == nil {
 			err = filepath.WalkDir(d.path(folder), func(path string, entry fs.DirEntry, err error) error {
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
 				var info fs.FileInfo
 				if err == nil && !entry.IsDir() {
 					info, err = entry.Info()
@@ -105,7 +123,7 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 				if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile, or the folder was never needed
 					return nil
 				} else if info == nil {
-					return errors.Join(err, ctx.Err())
+					return err
 				}
 				key, err := filepath.Rel(d.root, path)
 				if err == nil && !yield(Object{filepath.ToSlash(key), info.Size()}, nil) {
@@ -121,8 +139,11 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 }
 
 // Delete also removes the folders that it empties, and what crashes have left.
-func (d directory) Delete(_ context.Context, keys []string) error {
+func (d directory) Delete(ctx context.Context, keys []string) error {
 	d.requests.Add(1)
+	if err := cmp.Or(ctx.Err(), d.mounted()); err != nil {
+		return err
+	}
 	for _, key := range keys {
 		if err := os.Remove(d.path(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
@@ -20,9 +20,6 @@ import (
 
 const (
 	amazon = "https://s3.amazonaws.com"
-	// partBytes is the size of the parts of a large object, and the memory that its upload takes. S3 allows 10,000 parts, so an object
-	// may have 312 GiB.
-	partBytes = 32 << 20
 	// tries is how often a request is made that fails for a reason that may pass. Callers try again later themselves.
 	tries = 4
 	// deletesAtOnce is the most that S3 deletes in one request.
@@ -34,18 +31,9 @@ type s3 struct {
 	client       *minio.Client
 	transport    *http.Transport
 	name, prefix string
-}
-
-// counted counts the requests that pass it.
-type counted struct {
-	http.RoundTripper
-	requests *atomic.Int64
-}
-
-// RoundTrip implements http.RoundTripper.
-func (c counted) RoundTrip(r *http.Request) (*http.Response, error) {
-	c.requests.Add(1)
-	return c.RoundTripper.RoundTrip(r)
+	// These are the constants of the same names, except in tests.
+	partBytes     int64
+	abortPatience time.Duration
 }
 
 func openS3(l Location, requests *atomic.Int64) (Bucket, error) {
@@ -69,55 +57,32 @@ func openS3(l Location, requests *atomic.Int64) (Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
+	transport.Proxy = proxyFor
 	client, err := minio.New(endpoint.Host, &minio.Options{
-		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: counted{transport, requests},
+		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: checked{transport, requests},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the endpoint: %w", err)
 	}
-	return &s3{client, transport, name, prefix}, nil
+	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and private endpoints do not know.
+	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	return &s3{client, transport, name, prefix, partBytes, abortPatience}, nil
 }
 
 // explain gives the server's code with its message, because many servers leave that empty.
 func explain(err error) error {
-	switch r := minio.ToErrorResponse(err); {
-	case r.Code == "NoSuchKey":
-		return ErrMissing
-	case r.Code != "":
-		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, r.StatusCode, err)
+	if r := minio.ToErrorResponse(err); madeUp(r) {
+		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
+	} else if r.Code != "" {
+		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, cmp.Or(r.StatusCode, http.StatusOK), err)
 	}
 	return err
 }
 
-// strict hides an io.ErrUnexpectedEOF of its reader, which the client would take for the end of the object.
-type strict struct{ io.Reader }
-
-// Read implements io.Reader.
-func (s strict) Read(b []byte) (int, error) {
-	n, err := s.Reader.Read(b)
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New(err.Error())
-	}
-	return n, err
-}
-
-// Put needs one request unless the object has more than partBytes. Each request carries an MD5, which the server checks, and which
-// buckets with object lock demand. If an upload in parts fails, the client aborts it.
-func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
-	r = strict{r}
-	var head bytes.Buffer
-	size, err := head.ReadFrom(io.LimitReader(r, partBytes))
-	if err != nil {
-		return err
-	}
-	var body io.Reader = bytes.NewReader(head.Bytes())
-	if size == partBytes {
-		body, size = io.MultiReader(body, r), -1
-	}
-	_, err = b.client.PutObject(ctx, b.name, b.prefix+key, body, size, minio.PutObjectOptions{
-		PartSize: partBytes, SendContentMd5: true, DisableContentSha256: true, ContentType: "application/octet-stream",
-	})
-	return explain(err)
+// madeUp reports whether the client has guessed that a key or a bucket is missing. It does so for any 404, such as that of a proxy whose
+// server is down.
+func madeUp(r minio.ErrorResponse) bool {
+	return r.StatusCode == http.StatusNotFound && r.XMLName.Local == ""
 }
 
 func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
@@ -125,16 +90,35 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 	if err := o.SetRange(offset, offset+length-1); err != nil {
 		return nil, err
 	}
-	body, _, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+key, o)
-	return body, explain(err)
+	body, _, header, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+key, o)
+	switch r := minio.ToErrorResponse(err); {
+	case r.Code == minio.NoSuchKey && !madeUp(r):
+		return nil, ErrMissing
+	case r.StatusCode == http.StatusRequestedRangeNotSatisfiable: // the object ends before offset
+		return http.NoBody, nil
+	case err != nil:
+		return nil, explain(err)
+	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)): // HTTP allows that
+		_ = body.Close() // it was only read
+		return nil, errors.New("the endpoint ignores the range of a request")
+	}
+	return readCloser{io.LimitReader(body, length), body}, nil
 }
 
 func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true}) {
+		var first string
+		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true, FetchOwner: new(false)}) {
+			if o.Err == nil && o.Key == first { // it would never end
+				o.Err = errors.New("the endpoint repeats the first page of a listing")
+			}
 			if o.Err != nil {
 				yield(Object{}, explain(o.Err))
 				return
+			}
+			first = cmp.Or(first, o.Key)
+			if strings.HasSuffix(o.Key, "/") { // consoles and tools that copy make such objects for folders
+				continue
 			}
 			if !yield(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}, nil) {
 				return
@@ -150,20 +134,25 @@ func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 func (b *s3) Delete(ctx context.Context, keys []string) error {
 	for some := range slices.Chunk(keys, deletesAtOnce) {
 		objects := make([]minio.ObjectInfo, len(some))
+		left := map[string]bool{} // the client drops some errors, so each key needs a result
 		for i, key := range some {
 			objects[i].Key = b.prefix + key
+			left[objects[i].Key] = true
 		}
 		results, err := b.client.RemoveObjectsWithIter(ctx, b.name, slices.Values(objects), minio.RemoveObjectsOptions{})
 		if err != nil {
 			return explain(err)
 		}
 		for r := range results {
-			if failure := explain(r.Err); failure != nil && failure != ErrMissing {
-				err = cmp.Or(err, failure)
+			delete(left, r.ObjectName)
+			if failure := minio.ToErrorResponse(r.Err); failure.Code != minio.NoSuchKey || madeUp(failure) {
+				err = cmp.Or(err, explain(r.Err))
 			}
 		}
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
+		} else if len(left) > 0 {
+			return fmt.Errorf("S3 has not deleted %d of %d objects", len(left), len(some))
 		}
 	}
 	return nil

@@ -1,0 +1,79 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+const (
+	// partBytes is the size of the parts of a large object. An upload reads and sends one at a time.
+	partBytes = 32 << 20
+	// maxParts is S3's limit, so an object may have 312 GiB.
+	maxParts = 10_000
+	// abortPatience is how long Put may outlast its context to abort an upload.
+	abortPatience = 3 * time.Second
+)
+
+// Each request carries an MD5 instead. The server checks it, and buckets with object lock demand it.
+var putOptions = minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream"}
+
+func md5Of(content []byte) string {
+	sum := md5.Sum(content)
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// Put needs one request if the object has less than partBytes. The client can upload in parts itself, but it refuses to at Google's
+// endpoint, takes io.ErrUnexpectedEOF for the end of the object, and may outlast its context by a minute.
+//
+// If the abort fails or the process dies, parts stay at the server. No listing shows them. A lifecycle rule of the bucket can remove them.
+func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
+	core, key := minio.Core{Client: b.client}, b.prefix+key
+	part, err := io.ReadAll(io.LimitReader(r, b.partBytes))
+	if err != nil {
+		return err
+	}
+	if size := int64(len(part)); size < b.partBytes {
+		_, err = core.PutObject(ctx, b.name, key, bytes.NewReader(part), size, md5Of(part), "", putOptions)
+		return explain(err)
+	}
+	upload, err := core.NewMultipartUpload(ctx, b.name, key, putOptions)
+	if err != nil {
+		return explain(err)
+	}
+	if err = b.putParts(ctx, key, upload, part, r); err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortPatience)
+		defer cancel()
+		_ = core.AbortMultipartUpload(ctx, b.name, key, upload) // the first error says more
+	}
+	return explain(err)
+}
+
+// putParts sends part and the rest, and completes the upload.
+func (b *s3) putParts(ctx context.Context, key, upload string, part []byte, rest io.Reader) error {
+	core := minio.Core{Client: b.client}
+	var sent []minio.CompletePart
+	for len(part) > 0 {
+		if len(sent) == maxParts {
+			return fmt.Errorf("an object of S3 cannot have more than %d bytes", maxParts*b.partBytes)
+		}
+		number := len(sent) + 1
+		result, err := core.PutObjectPart(ctx, b.name, key, upload, number, bytes.NewReader(part), int64(len(part)),
+			minio.PutObjectPartOptions{Md5Base64: md5Of(part), DisableContentSha256: true})
+		if err != nil {
+			return err
+		}
+		sent = append(sent, minio.CompletePart{PartNumber: number, ETag: result.ETag})
+		if part, err = io.ReadAll(io.LimitReader(rest, b.partBytes)); err != nil {
+			return err
+		}
+	}
+	_, err := core.CompleteMultipartUpload(ctx, b.name, key, upload, sent, minio.PutObjectOptions{})
+	return err
+}

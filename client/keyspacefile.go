@@ -53,12 +53,12 @@ type move struct {
 	value []byte // of the request
 	// changes says that the request alone changes something, so that it is not repeated after an unknown outcome.
 	changes bool
-	from  io.Reader
-	to    io.Writer
-	reply protocol.Reply // the latest
-	begun bool           // from or to was used, so there is no other try
-	sent  bool           // the node may have all of from
-	own   error          // of from or to
+	from    io.Reader
+	to      io.Writer
+	reply   protocol.Reply // the latest
+	begun   bool           // from or to was used, so there is no other try
+	sent    bool           // the node may have all of from
+	own     error          // of from or to
 }
 
 // moveFile tries nodes until one begins m.

@@ -48,7 +48,7 @@ const (
 	// KeyspaceBackupSettings is answered likewise by the cluster's catalog.Backup, and KeyspaceSetBackup has that in Request.Value. They name
 	// no keyspace.
 	KeyspaceBackupSettings KeyspaceOp = 24
-	KeyspaceSetBackup KeyspaceOp = 25
+	KeyspaceSetBackup      KeyspaceOp = 25
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.

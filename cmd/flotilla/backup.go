@@ -150,7 +150,9 @@ func (sh *shell) backupStop(ctx context.Context, s *cmdline.Settings) error {
 }
 
 // readOptionalName returns the only argument, or "" without one.
-func readOptionalName(s *cmdline.Settings) string { return strings.Join(readKeyspaceNames(s, len(s.Args)), "") }
+func readOptionalName(s *cmdline.Settings) string {
+	return strings.Join(readKeyspaceNames(s, len(s.Args)), "")
+}
 
 // running returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
 func (c connection) running() map[wire.GroupID]protocol.KeyspaceStatus {

@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/textfile"
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/textfile"
 )
 
 // devFileName is where client commands find a running dev in the working directory.

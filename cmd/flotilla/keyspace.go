@@ -53,7 +53,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
-				Flags: patientFlags(reach, quota, cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
+				Flags:  patientFlags(reach, quota, cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: cmdline.Action(sh.keyspaceImport),
 			},
 			{
@@ -99,13 +99,13 @@ type keyspaceResult struct {
 	Open     *bool        `json:"open,omitempty"`
 	Revision int64        `json:"revision,omitempty"`
 	// Stale says that an export may lack acknowledged writes. Time is that of the last change in a restored state.
-	Stale bool `json:"possibly_behind,omitempty"`
-	Time time.Time `json:"time,omitzero"`
+	Stale bool      `json:"possibly_behind,omitempty"`
+	Time  time.Time `json:"time,omitzero"`
 	// SavedRevision is the revision that a restored state had in the backup.
-	SavedRevision int64 `json:"saved_revision,omitempty"`
-	File     string       `json:"file,omitempty"`
-	Bytes    int64        `json:"bytes,omitempty"`
-	Notes    []string     `json:"notes,omitempty"`
+	SavedRevision int64    `json:"saved_revision,omitempty"`
+	File          string   `json:"file,omitempty"`
+	Bytes         int64    `json:"bytes,omitempty"`
+	Notes         []string `json:"notes,omitempty"`
 
 	Suspended *bool `json:"suspended,omitempty"`
 	Revoked   bool  `json:"revoked,omitempty"`

@@ -16,8 +16,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/textfile"
 	"flotilla/internal/revocation"
+	"flotilla/internal/textfile"
 )
 
 // revokeCommands are the subcommands of cert that talk to a cluster.

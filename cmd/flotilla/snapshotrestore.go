@@ -4,8 +4,8 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"strings"
 	"path/filepath"
+	"strings"
 
 	"flotilla"
 	"flotilla/catalog/restore"

@@ -14,9 +14,9 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/textfile"
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/secretfile"
+	"flotilla/internal/textfile"
 	"flotilla/quictransport/pki"
 )
 

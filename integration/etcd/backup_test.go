@@ -3,9 +3,11 @@ package etcd
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"flag"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -150,5 +152,35 @@ func TestTimeOfRestoreAndCopy(t *testing.T) {
 		if t.Logf("%s of 100 MiB in 102,400 keys: %v", args[1], time.Since(began)); time.Since(began) > 10*time.Second {
 			t.Error("that is over 10 s")
 		}
+	}
+}
+
+// A keyspace loses two of its three voters. The others are saved all the same, and it comes back from its last replica.
+func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
+	t.Parallel()
+	f, dir := startFleet(t, rig.Options{Nodes: 5, Brisk: true}, 1), t.TempDir()
+	voters := f.awaitRest(f.Members[0], nil)["k0"].Voters
+	left := f.Members[voters[0]-1 : voters[0]]
+	writers, disconnect := f.connect(f.names, left)
+	defer disconnect()
+	before, err := writers[0].kv.Range(patient(t), &pb.RangeRequest{Key: []byte("key")}) // so the last replica has applied the put
+	must(t, err)
+	must(t, errors.Join(f.Members[voters[1]-1].Kill(), f.Members[voters[2]-1].Kill()))
+
+	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error { // group 0 may have lost its leader
+		_, err := f.Admin(ctx, "keyspace", "create", "other")
+		return err
+	}))
+	f.admin("snapshot", "save", "--partial", filepath.Join(dir, "partial"))
+	saved, err := rig.Flotilla.Run(t.Context(), "snapshot", "inspect", filepath.Join(dir, "partial"))
+	if must(t, err); strings.Contains(saved, `"k0"`) || !strings.Contains(saved, `"other"`) {
+		t.Errorf("the partial file has %s", saved)
+	}
+	f.admin("keyspace", "export", "k0", filepath.Join(dir, "k0"), "--stale")
+	f.admin("keyspace", "restore", "k0", "--from", filepath.Join(dir, "k0"), "--yes")
+	f.putEverywhere(writers)
+	after, err := writers[0].kv.Range(patient(t), &pb.RangeRequest{Key: []byte("key")})
+	if must(t, err); after.Kvs[0].Version <= before.Kvs[0].Version {
+		t.Errorf("the key was %v, and after one more put is %v", before.Kvs[0], after.Kvs[0])
 	}
 }

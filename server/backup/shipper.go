@@ -215,7 +215,7 @@ func isDeleted(v *catalog.View, id flotilla.GroupID) bool {
 
 // figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace.
 func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
-	if s.series.Load() == 0 {
+	if s.followSeries() == 0 {
 		return nil
 	}
 	placed, _ := s.host.View().FindGroup(g)
@@ -226,6 +226,9 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	f := &protocol.KeyspaceBackup{Revision: p.Revision}
 	if known {
 		f.Shipped = time.UnixMilli(p.Shipped).UTC()
+	}
+	if !known && since == 0 { // no round has looked at it yet
+		since = time.Now().UnixMilli()
 	}
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index {

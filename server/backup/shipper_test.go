@@ -138,6 +138,17 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 	})
 }
 
+func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		if f := c.nodes[1].figures(g); f == nil || f.BehindSeconds == 0 {
+			t.Errorf("before the first round: %+v", f)
+		}
+	})
+}
+
 // Neither rest nor a restart of all nodes ships a keyspace again.
 func TestRestCostsNoRequest(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {

@@ -121,6 +121,7 @@ var storeys = map[string]int{
 	"cmd/flotilla/internal/escape":     7,
 	"server/backup/bucket":             1,
 	"server/backup":                    8,
+	"server/backup/internal/s3test":    2,
 	"internal/textfile":                0,
 	"cmd/flotilla/internal/timerslack": 7,
 	"cmd/flotilla/internal/units":      7,

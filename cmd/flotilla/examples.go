@@ -31,7 +31,7 @@ var examples = map[string][]string{
 	"keyspace import": {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export": {"flotilla keyspace export team-a team-a.db"},
 	"keyspace restore": {
-		"flotilla keyspace restore team-a --at '10 minutes ago'",
+		"flotilla keyspace restore team-a --at 2026-03-01T12:00:00Z",
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",
 	},
 	"keyspace copy":     {"flotilla keyspace copy team-a rehearsal"},

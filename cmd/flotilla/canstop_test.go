@@ -43,3 +43,11 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 		t.Error("two of the three voters that the group moves to can stop")
 	}
 }
+
+// A pod that comes back has a new id. A yes for its old one would be a yes to stopping a node that nobody has asked about.
+func TestRemovedNodeGetsNoYes(t *testing.T) {
+	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}}}
+	if ids, err := stopping(st, []wire.NodeID{4}, ""); err == nil {
+		t.Errorf("it goes on with %v", ids)
+	}
+}

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// cluster is some nodes on a simulated network and clock, with real files. Its backup goes to a directory.
+// cluster is some nodes on a simulated network, with real files. Its backup goes to a directory.
 type cluster struct {
 	t      *testing.T
 	net    *quictest.Network
@@ -43,20 +43,26 @@ type cluster struct {
 	change func(*flotilla.Config)
 }
 
-// simulate runs f with a cluster whose nodes are not started yet.
+// newCluster returns one whose nodes are not started yet.
+func newCluster(t *testing.T, nodes int) *cluster {
+	ca, err := pki.CreateCA("test")
+	check(t, err)
+	c := &cluster{
+		t: t, net: quictest.NewNetwork(time.Millisecond), ca: ca, dir: t.TempDir(),
+		addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{},
+	}
+	t.Cleanup(c.net.Close)
+	c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
+	for id := flotilla.NodeID(nodes); id > 0; id-- {
+		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
+	}
+	return c
+}
+
+// simulate runs f with a new cluster on a simulated clock.
 func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		ca, err := pki.CreateCA("test")
-		check(t, err)
-		c := &cluster{
-			t: t, net: quictest.NewNetwork(time.Millisecond), ca: ca, dir: t.TempDir(),
-			addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{},
-		}
-		t.Cleanup(c.net.Close)
-		c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
-		for id := flotilla.NodeID(nodes); id > 0; id-- {
-			c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
-		}
+		c := newCluster(t, nodes)
 		defer c.killAll()
 		f(t, c)
 	})

@@ -84,6 +84,10 @@ func (a *assembly) plan(ctx context.Context) (first io.Reader, m archive.Manifes
 		return nil, m, err
 	}
 	err = a.eachKeyspace(ctx, "", func(l *life) error {
+		if e := l.pieces[0].extent; isLater(e, view) {
+			a.Lacking = append(a.Lacking, fmt.Sprintf(
+				"keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name))
+		}
 		// A group that was shipped under a passing name too has its real one in the catalog.
 		if g, _ := view.FindGroup(l.pieces[0].Group); g.Name == l.pieces[0].Name && g.Until == 0 {
 			if bases := l.ofKind(kindBase); len(bases) > 0 {
@@ -115,6 +119,16 @@ func (a *assembly) plan(ctx context.Context) (first io.Reader, m archive.Manifes
 	}
 	first, err = archive.Without(bytes.NewReader(saved), without)
 	return first, archive.Manifest{ClusterID: a.cluster, Cluster: string(name), Epoch: view.Epoch, Saved: time.Now().UTC().Truncate(time.Second)}, err
+}
+
+// isLater reports whether the group of e has got its name after the catalog was as in view.
+func isLater(e extent, view *catalog.View) bool {
+	if isDeleted(view, e.Group) {
+		return false
+	}
+	_, known := view.FindGroup(e.Group)
+	owner, taken := view.Keyspace(e.Name)
+	return !known || taken && owner < e.Group
 }
 
 // readCatalog returns the newest snapshot of group 0, and the catalog in it.

@@ -16,7 +16,7 @@ import (
 const clustersFolder = "clusters/"
 
 // kindNames has the word for each kind in keys.
-var kindNames = []string{kindBase: "base", kindChanges: "changes", kindSnapshot: "snapshot", kindEnded: "ended"}
+var kindNames = []string{kindBase: "base", kindChanges: "changes", kindSnapshot: "snapshot", kindEnded: "ended", kindBegan: "began"}
 
 func packsFolder(c wire.ClusterID) string { return c.String() + "/packs/" }
 

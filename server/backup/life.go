@@ -18,6 +18,8 @@ type piece struct {
 	object bucket.Object
 	// packed is set for a section of a pack.
 	packed *placed
+	// after is set for changes in a chain. The sections that end there or earlier are not needed, and may be for another key.
+	after wire.Index
 }
 
 // life is all that the bucket has of one group under one name. A name has had several if it was restored, or deleted and made again.
@@ -74,6 +76,7 @@ func (l *life) chainFrom(base piece) chain {
 			c.beyond = &p
 			break
 		}
+		p.after = c.end.To
 		c.changes = append(c.changes, p)
 		c.end.To, c.end.Revision, c.end.Last = p.To, max(c.end.Revision, p.Revision), max(c.end.Last, p.Last)
 	}
@@ -126,7 +129,7 @@ func choose(lives []*life, m Moment) (chain, error) {
 			return chain{}, fmt.Errorf("%w: the base that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
 		}
 		for i, base := range slices.Backward(bases) {
-			if !m.Time.IsZero() && base.Last > m.Time.UnixMilli() || m.Time.IsZero() && m.Revision > 0 && base.Revision > m.Revision {
+			if m.precedes(base) {
 				continue
 			}
 			c := l.chainFrom(base)
@@ -145,8 +148,27 @@ func choose(lives []*life, m Moment) (chain, error) {
 			}
 			break // an earlier life may have had the revision
 		}
+		if l.hasLost(m) {
+			return chain{}, fmt.Errorf("%w: the base for that moment has expired or is missing; it has %s", ErrNoMoment, describe([]*life{l}))
+		}
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(lives))
+}
+
+// precedes reports whether m is before the first time, or the revision, of p.
+func (m Moment) precedes(p piece) bool {
+	if !m.Time.IsZero() {
+		return m.Time.UnixMilli() < p.First
+	}
+	return m.Revision > 0 && m.Revision < p.Revision
+}
+
+// hasLost reports whether l had begun by m, but has no base that early. An earlier life must not stand in for it then.
+func (l *life) hasLost(m Moment) bool {
+	has := func(k kind) bool {
+		return slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == k && !m.precedes(p) })
+	}
+	return !has(kindBase) && (has(kindBegan) || has(kindChanges))
 }
 
 // Span is a time through which a keyspace can be restored to any moment.

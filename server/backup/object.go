@@ -47,6 +47,8 @@ const (
 	kindSnapshot
 	// kindEnded holds nothing. It says that the group was found deleted.
 	kindEnded
+	// kindBegan holds nothing. It has the time and the revision of the group's first base, which the retention has removed.
+	kindBegan
 )
 
 // extent says which part of a group's past a section or an object has.

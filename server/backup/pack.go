@@ -165,6 +165,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	if err := p.addSmall(e, content); err != nil {
 		return err
 	}
+	stored := at
 	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
 	if last == index { // until then, the times of the others are still of use
 		at.Term = d.term
@@ -172,7 +173,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	p.room, p.positions = p.room-len(content), append(p.positions, at)
 	outgrown := at.SinceBase > max(d.machine.Summary().Size, leastRenewal)
 	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, oldestBase); (outgrown || aged) && last == index {
-		return s.addBase(p, t, d, at, false)
+		stored.Term = at.Term
+		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
 	}
 	return nil
 }

@@ -156,7 +156,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*life
 	for _, o := range packs {
 		for i, s := range r.packs[o.Key] {
 			if k := (key{s.Extent.Name, s.Extent.Group}); name == "" || k.name == name {
-				packed[k] = append(packed[k], piece{s.Extent, o, &r.packs[o.Key][i]})
+				packed[k] = append(packed[k], piece{extent: s.Extent, object: o, packed: &r.packs[o.Key][i]})
 			}
 		}
 	}
@@ -300,6 +300,12 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 		stored = body
 	}
 	for _, s := range o.sections {
+		if s.Extent.Kind == kindChanges && s.Extent.To <= p.after {
+			if _, err := io.CopyN(io.Discard, stored, s.Length); err != nil {
+				return err
+			}
+			continue
+		}
 		if err := unseal(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) }); err != nil {
 			return err
 		}

@@ -19,12 +19,19 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 		deleted := isDeleted(view(), e.Group) // a group that this catalog has never heard of is no deleted one
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{Kind: kindEnded, Group: e.Group, Name: e.Name, First: now.UnixMilli(), Last: now.UnixMilli()}
-			if err := putObject(ctx, t.bucket, ended.key(t.cluster), t.writer(), func(*objectWriter) error { return nil }); err != nil {
+			if err := putEmpty(ctx, t, ended); err != nil {
 				return err
 			}
 			l.pieces = append(l.pieces, piece{extent: ended})
 		}
 		expired, due := l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+		if len(expired) > 0 && len(expired) < len(l.pieces) && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
+			began := expired[0].extent // without it, the moments that go would seem to be those of an earlier keyspace of this name
+			began.Kind = kindBegan
+			if err := putEmpty(ctx, t, began); err != nil {
+				return err
+			}
+		}
 		for _, p := range expired {
 			doomed = append(doomed, p.object.Key)
 		}
@@ -39,6 +46,11 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 		}
 	}
 	return next, t.bucket.Delete(ctx, doomed)
+}
+
+// putEmpty stores an object that says all by its name.
+func putEmpty(ctx context.Context, t *target, e extent) error {
+	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(*objectWriter) error { return nil })
 }
 
 // expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.

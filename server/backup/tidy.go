@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -177,9 +178,14 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 		_, err := b.spool.ReadAt(content, b.size+offset)
 		return content, err
 	})
+	made, _ := packTime(o.Key)
+	old := time.Since(time.UnixMilli(made)) > t.keep()
+	if err == nil && !old { // an old one is sorted as it is, because its sound sections may be bases that are still needed
+		err = b.check(sections)
+	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
-		if made, _ := packTime(o.Key); time.Since(time.UnixMilli(made)) > t.keep() {
+		if old {
 			b.taken = append(b.taken, o.Key)
 		}
 		return nil
@@ -191,6 +197,21 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
 	}
 	b.size, b.count, b.taken = b.size+o.Size, b.count+len(sections), append(b.taken, o.Key)
+	return nil
+}
+
+// check compares the checksums of the pack at the end of the file. The copy may be wrong where the pack is not, and the pack is deleted.
+func (b *batch) check(sections []placed) error {
+	buffer := make([]byte, 32<<10)
+	for _, s := range sections {
+		sum := sha256.New()
+		if _, err := io.CopyBuffer(sum, io.NewSectionReader(b.spool, b.size+s.offset, s.Length), buffer); err != nil {
+			return err
+		}
+		if [32]byte(sum.Sum(nil)) != s.Sum {
+			return fmt.Errorf("%w: a section has another checksum", ErrDamaged)
+		}
+	}
 	return nil
 }
 

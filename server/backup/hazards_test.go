@@ -1,0 +1,165 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla/catalog"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+)
+
+// refusingPacks is a bucket that stores everything but packs.
+type refusingPacks struct{ bucket.Bucket }
+
+func (b refusingPacks) Put(ctx context.Context, key string, content io.Reader) error {
+	if strings.Contains(key, "/packs/") {
+		return errors.New("slow down")
+	}
+	return b.Bucket.Put(ctx, key, content)
+}
+
+// A large base is renewed beside the pack that has the changes before it. If only the base arrives, those are still to be shipped.
+func TestBaseDoesNotVouchForItsPack(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g, s := c.create("a"), c.nodes[1]
+		c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		c.configure(catalog.Backup{KeepSeconds: 400})
+		c.wait(101 * time.Second)
+		c.setBucketUp(false)
+		s.jobs.mu.Lock()
+		s.jobs.running[g] = true // no round of the node begins the base
+		s.jobs.mu.Unlock()
+		first := c.apply(g, put("k", "1", 0))
+		last := c.apply(g, put("k", "2", 0))
+		s.jobs.mu.Lock()
+		delete(s.jobs.running, g)
+		s.jobs.mu.Unlock()
+		c.setBucketUp(true)
+		to, err := s.open(s.host.View().Backup())
+		check(t, err)
+		to.bucket = refusingPacks{to.bucket}
+		s.shipPack(t.Context(), to, s.host.View())
+		c.wait(3 * shipEvery)
+		c.expect("a", Moment{Revision: first.revision}, first)
+		c.expect("a", Moment{}, last)
+	})
+}
+
+// A moment of a keyspace that the backup has lost is not answered with an earlier keyspace of that name.
+func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
+	for _, how := range []string{"expired", "missing"} {
+		simulate(t, 1, func(t *testing.T, c *cluster) {
+			c.startAll()
+			old := c.create("a")
+			c.configure(catalog.Backup{KeepSeconds: 60})
+			before := c.apply(old, put("k", "old", 0))
+			c.wait(shipEvery)
+			state, err := c.reader().Restore(t.Context(), "a", Moment{})
+			check(t, err)
+			defer state.Close()
+			var saved strings.Builder
+			_, err = state.WriteTo(&saved)
+			check(t, err)
+			g, _, err := c.nodes[1].host.Admin().ReplaceKeyspaceState(t.Context(), "a", strings.NewReader(saved.String()))
+			check(t, err)
+			c.wait(2 * shipEvery)
+			lost := c.apply(g, put("k", "new", 0))
+			for i := 0; i < 12 && how == "expired"; i++ {
+				c.apply(g, put("k", "later", 0))
+				c.wait(9 * time.Second)
+			}
+			c.wait(shipEvery)
+			c.sort()
+			c.killAll()
+			for _, file := range c.files("keyspaces/a/*/base-*") {
+				if how == "missing" && filepath.Base(filepath.Dir(file)) == fmt.Sprint(g) {
+					check(t, os.Remove(file))
+				}
+			}
+			if got, err := c.restored("a", Moment{Time: lost.time}); !errors.Is(err, ErrNoMoment) {
+				t.Errorf("%s: got revision %d for %d, %v", how, got.revision, lost.revision, err)
+			}
+			c.expect("a", Moment{Time: before.time}, before)
+		})
+	}
+}
+
+// Sorting puts changes for the old key and for the new one into one object. The new key alone must open what follows the new base.
+func TestNewKeyIsEnough(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		var last moment
+		for _, value := range []string{"for the old key", "for the new key"} {
+			key, err := age.GenerateX25519Identity()
+			check(t, err)
+			c.source.IdentityFiles = []string{filepath.Join(c.dir, "key")}
+			check(t, os.WriteFile(c.source.IdentityFiles[0], []byte(key.String()), 0o600))
+			c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
+			last = c.apply(g, put("k", value, 0))
+			c.wait(shipEvery)
+		}
+		c.sort()
+		c.expect("a", Moment{}, last)
+	})
+}
+
+func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		c.create("a")
+		c.configure(catalog.Backup{})
+		early := c.files("groups/0/*")
+		c.create("late")
+		c.wait(2 * shipEvery)
+		c.killAll()
+		for _, file := range c.files("groups/0/*") {
+			if !slices.Contains(early, file) {
+				check(t, os.Remove(file))
+			}
+		}
+		made, err := c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
+		if err != nil || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "keyspace late") {
+			t.Errorf("%+v, %v", made, err)
+		}
+	})
+}
+
+// Sorting deletes the packs, so it must not pass on what it has read wrongly.
+func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		m := c.apply(c.create("a"), put("k", "1", 0))
+		c.configure(catalog.Backup{})
+		to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		check(t, err)
+		to.bucket = flipping{to.bucket}
+		_ = c.nodes[1].sortPacks(t.Context(), to)
+		c.sort()
+		c.expect("a", Moment{}, m)
+	})
+}
+
+// flipping is a bucket on the way from which the first byte of everything changes.
+type flipping struct{ bucket.Bucket }
+
+func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	content, err := fetch(ctx, b.Bucket, key, offset, length)
+	if err != nil {
+		return nil, err
+	}
+	content[0] ^= 1
+	return io.NopCloser(strings.NewReader(string(content))), nil
+}

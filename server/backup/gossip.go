@@ -98,6 +98,11 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, request []by
 		if known {
 			answer.Tell = append(answer.Tell, p)
 		}
+		if m := s.node.Store().Lookup(id); m != nil && known {
+			if index, _ := m.Latest(); index > p.Index { // what a snapshot has brought has opened no backlog
+				s.ledger.touch(id, time.Now().UnixMilli())
+			}
+		}
 		if g.WantTimes && len(marks) > 0 && len(marks) <= room {
 			room, answer.Timelines = room-len(marks), append(answer.Timelines, timelineOf(id, marks))
 		}

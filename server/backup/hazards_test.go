@@ -15,6 +15,7 @@ import (
 	"filippo.io/age"
 
 	"flotilla/catalog"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
@@ -162,4 +163,20 @@ func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io
 	}
 	content[0] ^= 1
 	return io.NopCloser(strings.NewReader(string(content))), nil
+}
+
+// A replica that gets its state as a snapshot has applied nothing, so its ledger has no backlog. As the leader it must ship all the same.
+func TestLeaderWithoutABacklogShips(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.wait(time.Minute) // the catalog comes to rest
+		c.setBucketUp(false)
+		m := c.apply(g, put("k", "1", 0))
+		c.leader(g).ledger.settle(g, wire.MaxNumber)
+		c.setBucketUp(true)
+		c.wait(doubtAfter + 3*shipEvery)
+		c.expect("a", Moment{}, m)
+	})
 }

@@ -36,7 +36,11 @@ var auditedWrites = map[mvccwire.Op]string{
 }
 
 func (c *conn) caller() audit.Caller {
-	return audit.CallerOf("etcd", c.raw.RemoteAddr().String(), c.leaf, c.credential.kind == ownCertificate)
+	port := "etcd"
+	if _, visits := c.raw.(remoteConn); visits {
+		port = "http"
+	}
+	return audit.CallerOf(port, c.raw.RemoteAddr().String(), c.leaf, c.credential.kind == ownCertificate)
 }
 
 // auditRefusal logs that a connection is turned away or cut.

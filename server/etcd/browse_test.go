@@ -9,6 +9,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/quictransport/pki"
+	"flotilla/server/audit"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -139,4 +143,40 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 	wantError(t, equal(versions(3), "1 0 0 false"), nil)
 	sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 12}))
 	wantError(t, equal(versions(0), "11 10 0 true"), nil)
+}
+
+func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
+	t.Parallel()
+	ctx, dir := t.Context(), t.TempDir()
+	log := sure(audit.Open(dir, audit.Options{}))
+	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
+	s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
+	c.Create("a")
+	leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
+	holder := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
+	refused := func(got browsed, want string) {
+		t.Helper()
+		if !strings.Contains(got.Message, want) {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+	refused(browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
+	refused(browse(s, "a/keys", "", func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }), "plain HTTP")
+	wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
+	refused(browse(s, "a/keys", "", holder), "suspended")
+	refused(browse(s, "a/history?key=secret", "", holder), "suspended")
+	wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
+	refused(browse(s, "default/keys", "", holder), "was revoked")
+	wantError(t, log.Close(), nil)
+	want := []string{
+		`"login","action":"Authenticate","keyspace":"a","port":"http"`,
+		`"refusal","action":"connect","port":"http","from":"192.0.2.1:1".*plain HTTP`,
+		`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
+		`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
+		`"refusal","action":"connect","port":"http".*"role":"all","serial".*was revoked`,
+	}
+	text := string(sure(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
+	if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || strings.Contains(text, "secret") {
+		t.Errorf("the audit log has:\n%s", text)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -56,6 +57,9 @@ func (s *Server) visit(ctx context.Context, r *http.Request, keyspace string) (*
 		err = status.Error(codes.PermissionDenied, "flotilla: "+c.refusal.Error())
 	}
 	if err != nil {
+		if isRefusal(err) {
+			c.auditRefusal(errors.New(status.Convert(err).Message()))
+		}
 		c.cut()
 		return nil, err
 	}

@@ -115,12 +115,24 @@ func (s *Server) narrowed(ctx context.Context, st protocol.Status, name string) 
 	return st
 }
 
+// withSuspensions returns a copy of list in which a healthy keyspace that is suspended has that state.
+func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
+	list, view := slices.Clone(list), s.view()
+	for i := range list {
+		if k := &list[i]; k.State == protocol.GroupOK && view.IsSuspended(k.Group) {
+			k.State = protocol.GroupSuspended
+		}
+	}
+	return list
+}
+
 // showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when something is wrong.
 func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
 	st := s.narrowed(ctx, *s.survey(), name)
 	if len(st.Keyspaces) == 0 {
 		return keyspaceReply(protocol.Reply{}, flotilla.ErrNoKeyspace, queryError)
 	}
+	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	k := &st.Keyspaces[0]
 	g, _ := host.View().FindGroup(k.Group)
 	k.Open, k.Authorities, st.Traffic = g.Access.Open, int64(len(g.Access.Authorities)), nil

@@ -81,10 +81,10 @@ func (s *Server) listKeyspaces(ctx context.Context, host *flotilla.Host, v proto
 		if g, _ := host.View().FindGroup(k.Group); v >= protocol.VersionAccess {
 			row.Open, row.Authorities = g.Access.Open, int64(len(g.Access.Authorities))
 		}
-		if v >= protocol.VersionAccess && row.State == protocol.GroupOK && host.View().IsSuspended(k.Group) {
-			row.State = protocol.GroupSuspended
-		}
 		list.Keyspaces = append(list.Keyspaces, row)
+	}
+	if v >= protocol.VersionAccess {
+		list.Keyspaces = s.withSuspensions(list.Keyspaces)
 	}
 	list.KeyspaceTotals.Count = int64(len(named))
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil

@@ -21,7 +21,7 @@ function gauge(k) {
 }
 
 function badges(k) {
-  const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"), k.suspended && badge("suspended"),
+  const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"),
     loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails")].filter(Boolean);
   return marks.length ? marks.flatMap(mark => [mark, " "]) : [badge("ok")];
 }

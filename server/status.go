@@ -174,6 +174,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if st.Keyspaces, st.Matches, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
 		return refusal
 	}
+	st.Keyspaces = s.withSuspensions(st.Keyspaces) // after the choice, so that they do not crowd out those with a fault
 	writeJSON(w, http.StatusOK, st)
 	return nil
 }

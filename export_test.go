@@ -36,3 +36,6 @@ func (h *Host) CreateReplica(ctx context.Context, id GroupID) error {
 
 // ResetKey returns the secret of the node's stateless resets.
 func (h *Host) ResetKey() ([32]byte, error) { return h.resetKey() }
+
+// Quarantine takes a replica out of service for a cause that the node does not mend, such as a command that it does not know.
+func (h *Host) Quarantine(id GroupID, cause error) { h.quarantine(id, cause) }

@@ -26,7 +26,7 @@ import (
 func (s *Server) guard(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &revocation.Contact{Limit: s.cfg.CutOffAfter, View: host.View, CatchUp: func(ctx context.Context) error {
-		_, err := host.Group(wire.MetadataGroup).Query(ctx, nil)
+		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
 	s.tasks.Go(func() { s.contact.Run(s.life) })

@@ -19,7 +19,6 @@ import (
 	"flotilla/internal/budget"
 	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
-	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
 )
 
@@ -98,7 +97,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
 	s.contact = &revocation.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, CatchUp: func(ctx context.Context) error {
-		_, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil)
+		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
 	s.running.Go(func() { s.contact.Run(s.life) })

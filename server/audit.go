@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
@@ -64,13 +66,13 @@ var auditedKeyspace = map[protocol.KeyspaceOp]audited{
 	protocol.KeyspaceAccess:            {action: "keyspace access", quiet: true},
 	protocol.KeyspaceSettings:          {action: "keyspace get", quiet: true},
 	protocol.KeyspaceSet:               {action: "keyspace set", target: func(t *task) string { return string(t.payload) }},
-	protocol.KeyspaceRestore:           {action: "keyspace restore"},
-	protocol.KeyspaceCopy:              {action: "keyspace copy"},
+	protocol.KeyspaceRestore:           {action: "keyspace restore", target: restoredText},
+	protocol.KeyspaceCopy:              {action: "keyspace copy", target: restoredText},
 	protocol.KeyspaceRemains:           {action: "keyspace export --stale", kind: audit.Export},
 	protocol.KeyspaceHash:              {action: "backup verify", quiet: true},
 	protocol.KeyspaceBackupSettings:    {action: "backup show", quiet: true},
 	protocol.KeyspaceShow:              {action: "keyspace show", quiet: true},
-	protocol.KeyspaceSetBackup:         {action: "backup configure"},
+	protocol.KeyspaceSetBackup:         {action: "backup configure", target: backupText},
 	protocol.KeyspaceSuspend:           {action: "keyspace suspend"},
 	protocol.KeyspaceResume:            {action: "keyspace resume"},
 }
@@ -80,6 +82,29 @@ func adminText(t *task) string { return t.admin.Text }
 func revocationText(t *task) string {
 	r, _ := revocationOf(t.admin) // the line has the error
 	return strings.TrimSpace(r.String() + " " + r.Note)
+}
+
+// restoredText names the source of a copy. That of a restore is known only to the client, which reads the backup itself.
+func restoredText(t *task) string {
+	switch r, _ := protocol.ParseRestoring(t.payload); {
+	case r.From != "" && r.Revision != 0:
+		return fmt.Sprintf("from keyspace %s at revision %d", r.From, r.Revision)
+	case r.From != "":
+		return "from keyspace " + r.From
+	case r.Replace:
+		return "in place"
+	}
+	return "as a new keyspace"
+}
+
+// backupText says where a backup is to go. It leaves out what stands before an @, which may be a password in a refused URL.
+func backupText(t *task) string {
+	var b catalog.Backup
+	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
+		return "none"
+	}
+	host := func(url string) string { return url[strings.LastIndex(url, "@")+1:] }
+	return strings.TrimSpace(fmt.Sprintf("%.512s %.512s", host(b.To), host(b.Endpoint)))
 }
 
 // trustedText and distrustedText list fingerprints as `keyspace access` shows them.

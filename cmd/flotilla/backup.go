@@ -290,7 +290,7 @@ func (sh *shell) backupVerify(ctx context.Context, s *cmdline.Settings) error {
 			return faults[0]
 		case len(faults) > 0:
 			return fail(exitCorrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(faults), spans, faults[0]),
-				"give every keyspace a new base: repeat 'flotilla backup configure' with --anew")
+				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire")
 		}
 		return nil
 	})

@@ -158,7 +158,12 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		return err
 	}
 	defer state.Close()
-	if p.End(); state.Latest && state.Group == live.Group && m.Revision == 0 {
+	if p.End(); live.Group != 0 && state.Group != live.Group {
+		if err := x.checkPredecessor(state, live, m); err != nil {
+			return err
+		}
+	}
+	if state.Latest && state.Group == live.Group && m.Revision == 0 {
 		if err := lost(live, state.Revision); err != nil {
 			return fail(exitCorrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
 		}
@@ -175,6 +180,16 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
 	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(time.RFC3339)))
+}
+
+// checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
+func (x *restoring) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
+	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
+		return fail(exitPrecondition, fmt.Errorf("the backup has no base of the keyspace that is called %s now, only of an earlier one", x.name),
+			"see why with 'flotilla status', or name an earlier moment with --at")
+	}
+	x.sh.tellNotes([]string{fmt.Sprintf("that moment is from before %s was last restored or made anew: it was group %d then", x.name, state.Group)})
+	return nil
 }
 
 // fromFile restores from an archive, or from a snapshot of etcd.

@@ -186,7 +186,7 @@ func keyspaceFacts(k protocol.KeyspaceStatus) *table {
 	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupElecting, k.State == protocol.GroupUnknown:
 		t.row("backup", "not known without a leader")
 	default:
-		t.row("backup", "no backup is configured")
+		t.row("backup", "none")
 	}
 	return t
 }

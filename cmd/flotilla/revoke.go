@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/internal/revocation"
 	"flotilla/internal/textfile"
@@ -108,7 +109,15 @@ func (sh *shell) certRevoke(ctx context.Context, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		for _, r := range all {
+			if r.Kind != catalog.RevokedKeyspace {
+				continue
+			}
+			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) { // it may have been deleted, so this is no refusal
+				sh.tellNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
+			}
+		}
 		return c.eachRevocation(sh, all, true, c.Revoke)
 	})
 }

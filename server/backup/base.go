@@ -79,7 +79,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) 
 			return nil // the replica has left or failed, which is not the backup's trouble
 		}
 		defer capture.Close()
-		e, after := baseOf(capture, at, anew)
+		e, after := s.baseOf(capture, at, anew)
 		if anew {
 			s.ledger.setBasing(at.Group, capture.Index, true)
 			defer s.ledger.setBasing(at.Group, 0, false)

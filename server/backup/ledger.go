@@ -98,11 +98,14 @@ func (l *ledger) backlogLocked(g flotilla.GroupID, now int64) *backlog {
 	return l.open[g]
 }
 
-// touch has the next round look at a group.
-func (l *ledger) touch(g flotilla.GroupID, now int64) {
+// touch has the next round look at a group. If that has no base, it may have lacked one from the time since.
+func (l *ledger) touch(g flotilla.GroupID, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.backlogLocked(g, now)
+	b := l.backlogLocked(g, since)
+	if _, known := l.positions[g]; !known {
+		b.since = min(b.since, since)
+	}
 }
 
 // applied notes a batch of commands.

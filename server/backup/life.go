@@ -117,7 +117,7 @@ func clock(ms int64) string { return timeAt(ms).Format(time.RFC3339) }
 
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
-	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the bucket was out of reach for too long",
+	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup began anew, or the bucket was out of reach for too long",
 		ErrNoMoment, c.end.Revision, clock(c.end.Last), c.beyond.object.Key, clock(c.beyond.First))
 }
 
@@ -149,7 +149,7 @@ func choose(lives []*life, m Moment) (chain, error) {
 			break // an earlier life may have had the revision
 		}
 		if l.hasLost(m) {
-			return chain{}, fmt.Errorf("%w: the base for that moment has expired or is missing; it has %s", ErrNoMoment, describe([]*life{l}))
+			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describe([]*life{l}))
 		}
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(lives))
@@ -157,7 +157,9 @@ func choose(lives []*life, m Moment) (chain, error) {
 
 // precedes reports whether m is before the first time, or the revision, of p.
 func (m Moment) precedes(p piece) bool {
-	if !m.Time.IsZero() {
+	if !m.Time.IsZero() && p.Kind == kindBase {
+		return m.Time.UnixMilli() < p.Last
+	} else if !m.Time.IsZero() {
 		return m.Time.UnixMilli() < p.First
 	}
 	return m.Revision > 0 && m.Revision < p.Revision
@@ -168,7 +170,8 @@ func (l *life) hasLost(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == k && !m.precedes(p) })
 	}
-	return !has(kindBase) && (has(kindBegan) || has(kindChanges))
+	awaited := func(p piece) bool { return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli() }
+	return !has(kindBase) && (has(kindBegan) || has(kindChanges) || slices.ContainsFunc(l.pieces, awaited))
 }
 
 // Span is a time through which a keyspace can be restored to any moment.
@@ -219,11 +222,15 @@ func describe(lives []*life) string {
 		spans = append(spans, l.spans()...)
 	}
 	if len(spans) == 0 {
-		return "no base of this keyspace"
+		return "no base of a keyspace of this name"
 	}
 	first, last := spans[0], spans[len(spans)-1]
-	return fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
+	whole := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
 		first.FromRevision, clock(first.From.UnixMilli()), last.ToRevision, clock(last.To.UnixMilli()))
+	if len(spans) > 1 {
+		whole += fmt.Sprintf(", in %d spans with gaps between them", len(spans))
+	}
+	return whole
 }
 
 // compareLives orders by name and then by age, because the ids of groups rise.

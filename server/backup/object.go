@@ -62,6 +62,7 @@ type extent struct {
 	// Revision is the keyspace's at To. For changes that were cut off at a limit, it may be a little lower.
 	Revision int64
 	// First and Last are the times of the first and the last command, or both that of the state, in Unix milliseconds.
+	// In a group's first base, First is the earliest time at which the group can have got its name.
 	First, Last int64
 }
 

@@ -194,7 +194,7 @@ func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) err
 		return err
 	}
 	defer capture.Close()
-	e, after := baseOf(capture, at, anew)
+	e, after := s.baseOf(capture, at, anew)
 	var content bytes.Buffer
 	if _, err := capture.WriteTo(&content); err != nil {
 		return err
@@ -207,10 +207,14 @@ func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) err
 }
 
 // baseOf returns the extent of a base that was captured just now, and the position once it is stored.
-func baseOf(c mvcc.Capture, at position, anew bool) (extent, position) {
+func (s *Shipper) baseOf(c mvcc.Capture, at position, anew bool) (extent, position) {
 	now := time.Now().UnixMilli()
+	first := now
+	if _, known, since := s.ledger.position(at.Group); !known && since != 0 {
+		first = min(since, now)
+	}
 	if at.BaseAt, at.SinceBase = now, 0; anew {
 		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
 	}
-	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: now, Last: now}, at
+	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at
 }

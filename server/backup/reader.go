@@ -110,7 +110,7 @@ func (r *Reader) findCluster(ctx context.Context, s Source) error {
 	case len(all) == 0:
 		return fmt.Errorf("%w: %s has no backup", ErrNoMoment, s.URL)
 	case len(fitting) != 1:
-		return fmt.Errorf("%w: choose one of the clusters in %s by its id: %s", ErrNoMoment, s.URL, strings.Join(all, ", "))
+		return fmt.Errorf("%w: %s has several clusters; choose one with --cluster-id: %s", ErrNoMoment, s.URL, strings.Join(all, ", "))
 	}
 	return nil
 }

@@ -47,9 +47,10 @@ type Shipper struct {
 	shipments atomic.Uint64
 	requests  atomic.Int64
 
-	// Owned by the goroutine of the rounds: where they ship to, and the catalog in which they last looked for new keyspaces.
+	// Owned by the goroutine of the rounds: where they ship to, and in which catalog and when they last looked for new keyspaces.
 	target *target
 	seen   *catalog.View
+	seenAt int64
 
 	jobs     jobs
 	troubles troubles
@@ -177,7 +178,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	}
 	if s.target == nil || !s.target.settings.Equal(view.Backup()) {
 		s.target.close()
-		s.target, s.seen = nil, &catalog.View{}
+		s.target, s.seen, s.seenAt = nil, &catalog.View{}, 0
 	}
 	if view.Backup().IsZero() {
 		s.troubles.clear()
@@ -200,10 +201,10 @@ func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {
 		if deleted = deleted || g.Deleted; g.Name != "" && g.Hosted(s.host.NodeID()) {
-			s.ledger.touch(g.ID, now)
+			s.ledger.touch(g.ID, cmp.Or(s.seenAt, now))
 		}
 	}
-	if s.seen = view; deleted {
+	if s.seen, s.seenAt = view, now; deleted {
 		s.ledger.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 	}
 }

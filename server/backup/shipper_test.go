@@ -233,3 +233,24 @@ func TestConfigureRefuses(t *testing.T) {
 		}
 	})
 }
+
+// Until its first base, the backup has nothing of a keyspace. The one that had the name before must not stand in for it.
+func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		old := c.apply(g, put("k", "old", 0))
+		c.wait(2 * shipEvery)
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.setBucketUp(false)
+		unshipped := c.apply(c.create("a"), put("k", "new", 0))
+		c.wait(2 * shipEvery)
+		c.setBucketUp(true)
+		c.wait(2 * shipEvery)
+		if got, err := c.restored("a", Moment{Time: unshipped.time}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("revision %d with hash %.4x, %v", got.revision, got.sum, err)
+		}
+		c.expect("a", Moment{Time: old.time}, old)
+	})
+}

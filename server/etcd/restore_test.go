@@ -77,6 +77,21 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 	}
 }
 
+// What was replaced is also suspended. A watcher that is told so gives up, so it must hear of the restore, whichever the node notices first.
+func TestWatchersNeverHearOfTheSuspensionOfWhatWasReplaced(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	node, conn := c.Node(1), c.Dial(1, "a")
+	id := c.Create("a")
+	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+	saved := savedState(t, node, id)
+	for range 8 {
+		watch := watchFrom(ctx, conn, 0)
+		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
+		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
+	}
+}
+
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})

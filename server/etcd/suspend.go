@@ -19,7 +19,10 @@ func errSuspended(name string) error {
 // shutOut returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
 // for a caller who may know that.
 func (s *Server) shutOut(k *keyspace) error {
-	if s.host.View().IsSuspended(k.id) {
+	if view := s.host.View(); view.IsSuspended(k.id) {
+		if view.NameOf(k.id) != k.name { // a restore suspends what it replaces, but its clients are to come back
+			return errReplaced
+		}
 		return errSuspended(k.name)
 	}
 	if err := s.contact.Err(); err != nil {

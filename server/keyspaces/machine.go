@@ -61,7 +61,11 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 // Restore pauses between its reads while keyspaces compete for the processors, because an import makes every replica restore.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
-	return m.Machine.Restore(at, m.tenant.Share.Reader(m.node.life, from))
+	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.life, from))
+	if err == nil {
+		m.tellShipper()
+	}
+	return err
 }
 
 // FreezeToCompare has the hashing count as its keyspace's work.

@@ -275,7 +275,7 @@ func writeTwin(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 	s, err = edited(write, func(h *state.Head) error {
 		if revision > h.Revision || revision < h.Compacted {
 			return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-				"the keyspace has the revisions %d to %d; an earlier one can be restored from the backup", max(h.Compacted, 1), h.Revision)}
+				"the keyspace has the revisions %d to %d; one before those can be restored from the backup", max(h.Compacted, 1), h.Revision)}
 		}
 		h.Revision = revision
 		return nil

@@ -27,6 +27,9 @@ import (
 // shippingPatience is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
 const shippingPatience = 12 * time.Second
 
+// surveyTime allows for the age that the figures of a survey have when they arrive.
+const surveyTime = time.Second
+
 func backupCommand(sh *shell) *cli.Command {
 	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
@@ -65,7 +68,7 @@ func backupCommand(sh *shell) *cli.Command {
 func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error {
 	readRequired(s, "to")
 	b := catalog.Backup{
-		To: s.Text("to"), Endpoint: s.Text("endpoint"), Region: s.Text("region"), Credentials: s.Text("credentials"),
+		To: s.Text("to"), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials"),
 		KeepSeconds:  int64(s.Duration("keep", backup.MinKeep, backup.MaxKeep).Seconds()),
 		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
 	}
@@ -125,8 +128,8 @@ func (sh *shell) backupShow(ctx context.Context, s *cmdline.Settings) error {
 		t := newTable("setting", "value")
 		for _, row := range [][2]string{
 			{"to", b.To},
-			{"endpoint", b.Endpoint},
-			{"region", b.Region},
+			{"s3-endpoint", b.Endpoint},
+			{"s3-region", b.Region},
 			{"credentials", b.Credentials},
 			{"encrypt-to", strings.Join(b.Recipients, ",")},
 			{"keep", units.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
@@ -241,7 +244,8 @@ func (c connection) awaitShipping(name string, at time.Time) map[wire.GroupID]pr
 	for began := time.Now(); ; {
 		running, waits := c.running(), false
 		for _, k := range running {
-			waits = waits || (name == "" || k.Name == name) && lagsBehind(k.Backup, at) && k.Backup.Error == ""
+			unreported := k.Backup == nil && k.State == protocol.GroupOK // its leader may not have heard of the backup yet
+			waits = waits || (name == "" || k.Name == name) && (unreported || lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == "")
 		}
 		if !waits || time.Since(began) > shippingPatience || pause.For(c.base, 500*time.Millisecond) != nil {
 			return running

@@ -19,8 +19,8 @@ import (
 // s3Flags say how to reach a bucket. whose says on which machine the credentials are.
 func s3Flags(whose string) []cli.Flag {
 	return []cli.Flag{
-		cmdline.Text("endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
-		cmdline.Text("region", "", "the bucket's `REGION` (default: the server is asked)"),
+		cmdline.Text("s3-endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
+		cmdline.Text("s3-region", "", "the bucket's `REGION` (default: the server is asked)"),
 		cmdline.Text("credentials", "", "a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
 	}
 }
@@ -44,7 +44,7 @@ func absolute(place string) string {
 
 func readSource(s *cmdline.Settings) backup.Source {
 	return backup.Source{
-		Location: bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("endpoint"), Region: s.Text("region"), Credentials: s.Text("credentials")},
+		Location: bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")},
 		Cluster:  s.Text("cluster-id"), IdentityFiles: s.Items(s.Find("identity")),
 	}
 }

@@ -91,7 +91,7 @@ var examples = map[string][]string{
 
 	"backup configure": {
 		"flotilla backup configure --to /mnt/backups",
-		"flotilla backup configure --to s3://backups/flotilla --endpoint https://s3.example.com --credentials /etc/flotilla/s3 --keep 30d",
+		"flotilla backup configure --to s3://backups/flotilla --s3-endpoint https://s3.example.com --credentials /etc/flotilla/s3 --keep 30d",
 	},
 	"backup show":     {"flotilla backup show"},
 	"backup stop":     {"flotilla backup stop"},

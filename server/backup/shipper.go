@@ -230,6 +230,7 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	}
 	if !known && since == 0 { // no round has looked at it yet
 		since = time.Now().UnixMilli()
+		s.ledger.touch(g, since)
 	}
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index {

@@ -146,6 +146,10 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 		if f := c.nodes[1].figures(g); f == nil || f.BehindSeconds == 0 {
 			t.Errorf("before the first round: %+v", f)
 		}
+		c.setBucketUp(false)
+		if c.wait(time.Second); c.nodes[1].figures(g).BehindSeconds < 1 {
+			t.Errorf("a second later: %+v", c.nodes[1].figures(g))
+		}
 	})
 }
 

@@ -207,6 +207,8 @@ func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 	id, _ := c.Node(1).Host.View().Keyspace("default")
 	comesTo(t, nil, func() error { r, _ := c.Node(1).Host.Replica(id); return equal(r.Leader, 0) })
 	ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	// A late message of the dead nodes can still make a leader known. A put has an unknown outcome then, which is right too.
+	comesTo(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })
 	done := make(chan error, 20) // one after the other, their waits would outlast a request's timeout
 	for range cap(done) {
 		go func() { done <- tryPut(ctx, conn, "k", "v") }()

@@ -238,11 +238,11 @@ func (c *cluster) expect(name string, m Moment, want moment) {
 	}
 }
 
-// verdicts verifies the backup, and returns what is not sound, and how many bases were compared.
-func (c *cluster) verdicts() (faults error, compared int) {
+// verdicts verifies the backup, and returns how many bases were compared, and what is not sound.
+func (c *cluster) verdicts() (compared int, faults error) {
 	c.t.Helper()
 	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) { faults, compared = errors.Join(faults, v.Err), compared+v.Compared }))
-	return faults, compared
+	return compared, faults
 }
 
 // sort has a node sort the packs now.

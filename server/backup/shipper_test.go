@@ -70,7 +70,7 @@ func TestEveryMomentComesBack(t *testing.T) {
 					c.expect("a", Moment{Revision: m.revision}, m)
 				}
 			}
-			if faults, compared := c.verdicts(); faults != nil || compared == 0 {
+			if compared, faults := c.verdicts(); faults != nil || compared == 0 {
 				t.Errorf("seed %d: verify has compared %d bases, and found %v", seed, compared, faults)
 			}
 		})

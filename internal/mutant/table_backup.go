@@ -14,8 +14,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that its base has",
-		Killer: "server/backup TestEveryMomentComesBack",
+		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that it has had",
+		Killer: "server/backup TestCommandsThatWereShippedTwice",
 		Edits: []Edit{{
 			"server/backup/replay.go",
 			`if c.Index <= have {`,

@@ -164,10 +164,12 @@ func TestRestCostsNoRequest(t *testing.T) {
 		if c.wait(3 * time.Minute); c.requests() != before || len(c.files("packs/*")) != 0 {
 			t.Errorf("%d requests at rest, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}
+		stored := func() []string { return append(c.files("packs/*"), c.files("keyspaces/a/*/*")...) }
+		was := stored()
 		c.killAll()
 		c.startAll()
-		if c.wait(3 * shipEvery); len(c.files("packs/*")) != 0 {
-			t.Errorf("a restart has shipped %v", c.files("packs/*"))
+		if c.wait(3 * shipEvery); !slices.Equal(stored(), was) {
+			t.Errorf("a restart has made %v of %v", stored(), was)
 		}
 	})
 }
@@ -256,5 +258,23 @@ func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
 			t.Errorf("revision %d with hash %.4x, %v", got.revision, got.sum, err)
 		}
 		c.expect("a", Moment{Time: old.time}, old)
+	})
+}
+
+// A leader with an outdated position ships commands again. A restore applies each once.
+func TestCommandsThatWereShippedTwice(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g, l := c.create("a"), &c.nodes[1].ledger
+		c.configure(catalog.Backup{})
+		outdated, _, _ := l.position(g)
+		c.apply(g, put("k", "1", 0))
+		c.wait(shipEvery)
+		l.mu.Lock()
+		l.positions[g] = outdated
+		l.mu.Unlock()
+		last := c.apply(g, put("k", "2", 0))
+		c.wait(shipEvery)
+		c.expect("a", Moment{}, last)
 	})
 }

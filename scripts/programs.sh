@@ -25,7 +25,8 @@ unpack() {
 	apt-get update -qq || return
 	# Python finds its library only where it was built for, and its package starts nothing.
 	[ -x /usr/bin/python3 ] || apt-get install -qq -y --no-install-recommends python3 || return
-	apt-get install -qq -y --download-only --no-install-recommends -o Dir::Cache::archives="$debs" "${packages[@]}" || return
+	# The tests look for the named packages below the root, so those are fetched even if this machine has them.
+	apt-get install -qq -y --download-only --reinstall --no-install-recommends -o Dir::Cache::archives="$debs" "${packages[@]}" || return
 	for deb in "$debs"/*.deb; do
 		[ ! -e "$deb" ] || dpkg-deb --extract "$deb" "$root" || return
 	done

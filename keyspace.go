@@ -5,9 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )
@@ -64,6 +66,14 @@ func (h *Host) afterSpreading(id GroupID, vet func([]byte) error) func([]byte) e
 		}
 		return vet(command)
 	}
+}
+
+// stampTime gives a keyspace's command the leader's time, if there is a continuous backup. The time is then as durable as the command.
+func (h *Host) stampTime(command []byte) []byte {
+	if h.catalog.View().Backup().Series == 0 {
+		return command
+	}
+	return mvccwire.AppendTime(command, time.Now().UnixMilli())
 }
 
 func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }

@@ -25,8 +25,6 @@ const (
 	diaryName = "diary"
 	// diaryPause lies before and after each recorded time. It is more than the precision of a restore.
 	diaryPause = 200 * time.Millisecond
-	// forgottenTimes is how much earlier than asked a restore may end. If all replicas crash, the times of their last writes are lost.
-	forgottenTimes = 15 * time.Second
 )
 
 // page is the state of the diary's keyspace at one time.
@@ -157,7 +155,7 @@ func (r *run) checkRestores(ctx context.Context) error {
 	if len(pages) == 0 {
 		return nil
 	}
-	restores, byTime, early, dice := 100, 0, 0, rand.New(rand.NewPCG(r.Seed, 0))
+	restores, byTime, dice := 100, 0, rand.New(rand.NewPCG(r.Seed, 0))
 	if r.Time < 3*time.Minute {
 		restores = 10
 	}
@@ -176,17 +174,13 @@ func (r *run) checkRestores(ctx context.Context) error {
 		if i++; err != nil {
 			return err
 		}
-		if got.sum == want.sum && got.revision == want.revision {
-			r.board.Count(judgeBackup, 1)
-			continue
-		}
-		tooEarly := slices.ContainsFunc(pages, func(p page) bool { return want.time.Sub(p.time) > forgottenTimes && p.revision > got.revision })
-		if early++; !timed || got.revision > want.revision || tooEarly {
+		if got.sum != want.sum || got.revision != want.revision {
 			r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x", moment, got.revision, got.sum, want.revision, want.sum)
 			return errRejected
 		}
+		r.board.Count(judgeBackup, 1)
 	}
-	r.say("%d restores among %d recorded states, %d of them by time; %d of those ended before their time", restores, len(pages), byTime, early)
+	r.say("%d restores among %d recorded states, %d of them by time", restores, len(pages), byTime)
 	return nil
 }
 

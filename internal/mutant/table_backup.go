@@ -50,12 +50,12 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "late-times-shipped", Breaks: "a new leader ships its own times only",
-		Killer: "server/backup TestNewLeaderShipsTheTimesOfOthers",
+		Name: "late-times-shipped", Breaks: "a command counts from when the node that ships it has applied it",
+		Killer: "server/backup TestLateReplicaShipsTheRealTimes",
 		Edits: []Edit{{
-			"server/backup/gossip.go",
-			`if g.WantTimes &&`,
-			`if !FAULT && g.WantTimes &&`,
+			"server/backup/ledger.go",
+			`mvccwire.ReadTime(c.Data); found {`,
+			`mvccwire.ReadTime(c.Data); found && !FAULT {`,
 		}},
 	},
 	{

@@ -46,3 +46,22 @@ func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	}
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true
 }
+
+// timeTag begins the field that AppendTime adds. It has a fixed size, so Fields skips it, and no command depends on it.
+var timeTag = binary.AppendUvarint(nil, timeField<<3|typeFixed64)
+
+const timeField = 1002
+
+// AppendTime appends the time at which a leader takes a command, in Unix milliseconds. The command must be well-formed.
+func AppendTime(command []byte, millis int64) []byte {
+	return binary.LittleEndian.AppendUint64(append(command, timeTag...), uint64(millis))
+}
+
+// ReadTime returns the time that AppendTime has appended last. A value that merely ends like such a field is not taken for one.
+func ReadTime(command []byte) (millis int64, found bool) {
+	at := len(command) - len(timeTag) - 8
+	if at < 1 || !bytes.HasPrefix(command[at:], timeTag) || Decode(command[1:at], nil, nil) != nil {
+		return 0, false
+	}
+	return int64(binary.LittleEndian.Uint64(command[at+len(timeTag):])), true
+}

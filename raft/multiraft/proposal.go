@@ -57,6 +57,9 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 	return result.Index, err
 }
 
+// maxStampBytes is the most that GroupConfig.Stamp adds to a command.
+const maxStampBytes = 16
+
 // beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the replica.
 // The proposal holds copies, because the caller may leave while the worker reads it.
 func (r *request) beginProposal() error {
@@ -73,6 +76,9 @@ func (r *request) beginProposal() error {
 		if err := p.vet(); err != nil {
 			return err
 		}
+	}
+	if r.op == opPropose && g.stamp != nil && len(p.data)+maxStampBytes <= int(g.maxCommand) {
+		p.data = g.stamp(p.data)
 	}
 	if err := g.reserve(p.cost); err != nil {
 		return err
@@ -119,7 +125,7 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	}
 	p.g, p.change, p.cost = g, set, len(data)+commandOverhead
 	if g.vet != nil || len(data) > maxReusedBytes { // Vet may keep the command
-		p.data = bytes.Clone(data)
+		p.data = append(make([]byte, 0, len(data)+maxStampBytes), data...)
 	} else {
 		p.buffer = append(p.buffer[:0], data...)
 		p.data = p.buffer

@@ -9,7 +9,7 @@ import (
 	"flotilla"
 )
 
-// change is a command with the time at which it was applied, in Unix milliseconds.
+// change is a command with its time (timeOf), in Unix milliseconds.
 type change struct {
 	flotilla.Command
 	time int64

@@ -29,7 +29,7 @@
 // At the nodes:
 //
 //	shipper.go    Shipper: its rounds, and what it reports
-//	ledger.go     how far each group is shipped, and when its later commands were applied
+//	ledger.go     how far each group is shipped, and what it has applied since
 //	gossip.go     how the nodes share that, and keep it over a restart
 //	pack.go       building and sending a pack
 //	base.go       large bases, and the snapshots of groups that are no keyspaces

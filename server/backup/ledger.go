@@ -7,12 +7,13 @@ import (
 	"sync"
 
 	"flotilla"
+	"flotilla/mvcc/mvccwire"
 )
 
 const (
-	// markMillis is how far apart the commands that share one mark may be. It is the precision of a restore to a time.
+	// markMillis is how far apart the commands that share one mark may be.
 	markMillis = 100
-	// maxMarks bounds the marks of a group. During a long outage of the bucket they are thinned out, and its times get coarser.
+	// maxMarks bounds the marks of a group. During a long outage of the bucket they are thinned out.
 	maxMarks = 1024
 )
 
@@ -27,8 +28,6 @@ type position struct {
 	Shipped, BaseAt int64
 	// SinceBase is the size of the commands after that base.
 	SinceBase int64
-	// Term is that of the leader which has shipped last.
-	Term flotilla.Term
 }
 
 // mark says that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
@@ -38,28 +37,8 @@ type mark struct {
 	first, last int64
 }
 
-// stamp is a mark as another node hears of it: the commands up to Index were applied by Time.
-type stamp struct {
-	Index flotilla.Index
-	Time  int64
-}
-
-// timeline has the stamps of one replica, oldest first.
-type timeline struct {
-	Group  flotilla.GroupID
-	Stamps []stamp
-}
-
-func timelineOf(g flotilla.GroupID, marks []mark) timeline {
-	t := timeline{g, make([]stamp, len(marks))}
-	for i, m := range marks {
-		t.Stamps[i] = stamp{m.index, m.last}
-	}
-	return t
-}
-
-// ledger is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes the times
-// of its commands until it hears that they are shipped. So any replica can go on when it becomes the leader.
+// ledger is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes what
+// it applies until it hears that this is shipped. So any replica can go on when it becomes the leader.
 //
 // A position only rises, and only for what is in the bucket. If it is outdated, commands are shipped twice, which is harmless.
 type ledger struct {
@@ -143,13 +122,14 @@ func thinned(marks []mark) []mark {
 	return kept
 }
 
-// timeOf returns the time by which the command at index was applied at the first of the replicas. A replica that was down or behind has
-// applied it later than it took effect. A command of which none knows gets now.
-func timeOf(timelines []timeline, index flotilla.Index, now int64) int64 {
-	for _, t := range timelines {
-		if i := sort.Search(len(t.Stamps), func(i int) bool { return t.Stamps[i].Index >= index }); i < len(t.Stamps) {
-			now = min(now, t.Stamps[i].Time)
-		}
+// timeOf returns the time of a command: that at which its leader took it, or at which the replica here applied it, if that is earlier.
+// The second counts if the leader's clock was ahead, or if the leader had not heard of the backup yet and gave it no time.
+func timeOf(c flotilla.Command, marks []mark, now int64) int64 {
+	if i := sort.Search(len(marks), func(i int) bool { return marks[i].index >= c.Index }); i < len(marks) {
+		now = marks[i].last
+	}
+	if taken, found := mvccwire.ReadTime(c.Data); found {
+		return min(taken, now)
 	}
 	return now
 }
@@ -246,26 +226,6 @@ func (l *ledger) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	}
 	p, known := l.positions[g]
 	return p.Index, known && p.Name != ""
-}
-
-// overdue returns the timelines of the groups that have had something to ship since before that time. If they have over maxStamps in
-// all, each keeps a share of its stamps, and its last one.
-func (l *ledger) overdue(before int64) (timelines []timeline) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	total := 0
-	for g, b := range l.open {
-		if b.since < before && len(b.marks) > 0 {
-			total, timelines = total+len(b.marks), append(timelines, timelineOf(g, b.marks))
-		}
-	}
-	for i, t := range timelines {
-		timelines[i].Stamps = nil
-		for some := range slices.Chunk(t.Stamps, 1+total/maxStamps) {
-			timelines[i].Stamps = append(timelines[i].Stamps, some[len(some)-1])
-		}
-	}
-	return timelines
 }
 
 // all returns the series and its positions.

@@ -46,9 +46,6 @@ type pack struct {
 type due struct {
 	group   catalog.Group
 	machine *mvcc.Machine
-	term    flotilla.Term
-	// heard has the timelines of the other replicas, if another leader has shipped last.
-	heard []timeline
 }
 
 // shipPack sends one pack with what the keyspaces led here have applied, and reports whether there is more.
@@ -84,7 +81,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 
 // findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the open ones.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []due) {
-	var doubtful, inherited []flotilla.GroupID
+	var doubtful []flotilla.GroupID
 	for _, id := range s.ledger.openGroups() {
 		g, _ := view.FindGroup(id)
 		machine := s.node.Store().Lookup(id)
@@ -104,19 +101,13 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > doubtAfter
 		ships := r.Err == nil && !g.Spreading && (leads || old && r.Leader == wire.NoNode)
 		if ships {
-			list = append(list, due{group: g, machine: machine, term: r.Term})
+			list = append(list, due{group: g, machine: machine})
 		}
-		if ships && (!leads || p.Term != r.Term) {
-			inherited = append(inherited, id)
-		} else if old {
+		if old || ships && !known {
 			doubtful = append(doubtful, id)
 		}
 	}
-	s.ask(ctx, t, doubtful, false)
-	heard := s.ask(ctx, t, inherited, true)
-	for i := range list {
-		list[i].heard = heard[list[i].group.ID]
-	}
+	s.ask(ctx, t, doubtful)
 	return list
 }
 
@@ -149,15 +140,14 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 		p.more, e.Revision = true, at.Revision
 		for _, m := range marks {
 			if m.index <= last {
-				e.Revision = max(e.Revision, m.revision) // a recalled mark has none
+				e.Revision = m.revision
 			}
 		}
 	}
 	var content []byte
 	var before change
-	timelines := append(d.heard, timelineOf(at.Group, marks))
 	for i, command := range commands {
-		c := change{command, timeOf(timelines, command.Index, now)}
+		c := change{command, max(timeOf(command, marks, now), before.time)}
 		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
 			e.First = c.time
 		}
@@ -167,13 +157,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	}
 	stored := at
 	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
-	if last == index { // until then, the times of the others are still of use
-		at.Term = d.term
-	}
 	p.room, p.positions = p.room-len(content), append(p.positions, at)
 	outgrown := at.SinceBase > max(d.machine.Summary().Size, leastRenewal)
 	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, oldestBase); (outgrown || aged) && last == index {
-		stored.Term = at.Term
 		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
 	}
 	return nil

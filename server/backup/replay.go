@@ -23,7 +23,7 @@ type State struct {
 	// Group is the keyspace's at that time.
 	Group    wire.GroupID
 	Revision int64
-	// Time is when the last command of the state was applied, or when its base was made.
+	// Time is that of the last command of the state, or when its base was made.
 	Time time.Time
 	// Latest says that the backup has nothing later of this group.
 	Latest bool

@@ -52,7 +52,6 @@ func TestEveryMomentComesBack(t *testing.T) {
 					if down != 0 {
 						c.start(down)
 						down = 0
-						c.wait(shipEvery) // or all replicas might crash before one has stored the time of a command
 					} else {
 						down = c.leader(g).host.NodeID()
 						c.kill(down)
@@ -78,7 +77,7 @@ func TestEveryMomentComesBack(t *testing.T) {
 }
 
 // A node that was down applies commands long after they took effect. If it is the one to ship them, they still get their real times.
-func TestNewLeaderShipsTheTimesOfOthers(t *testing.T) {
+func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
@@ -101,7 +100,7 @@ func TestNewLeaderShipsTheTimesOfOthers(t *testing.T) {
 	})
 }
 
-func TestTimesOutliveACrashDuringAnOutage(t *testing.T) {
+func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
@@ -109,7 +108,6 @@ func TestTimesOutliveACrashDuringAnOutage(t *testing.T) {
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		c.apply(g, put("k", "2", 0))
-		c.wait(2 * shipEvery)
 		c.killAll()
 		c.startAll()
 		c.setBucketUp(true)

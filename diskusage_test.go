@@ -4,10 +4,12 @@ import (
 	"reflect"
 	"testing"
 	"testing/synctest"
+
+	"flotilla/internal/testenv"
 )
 
 func TestCloseEndsMeasuringTheDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		h, closed := &Host{end: func(error) {}}, make(chan error, 1)
 		h.disk.running = make(chan struct{})
 		go func() { closed <- h.Close(t.Context()) }()

@@ -7,7 +7,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -97,27 +96,37 @@ func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)
 	bubbles := map[string]bool{}
 	for _, f := range files {
-		bubbles[f.pkg()] = bubbles[f.pkg()] || f.isTest() && imports(f, "testing/synctest")
+		bubbles[f.pkg()] = bubbles[f.pkg()] || f.isTest() && (uses(f, "testenv", "Bubble") || uses(f, "synctest", "Test"))
 	}
 	for _, f := range files {
 		if f.isTest() && bubbles[f.pkg()] || f.pkg() == "integration" {
 			continue
 		}
-		ast.Inspect(f.ast, func(n ast.Node) bool {
-			sel, ok := n.(*ast.SelectorExpr)
-			if !ok {
-				return true
-			}
-			if id, ok := sel.X.(*ast.Ident); ok && id.Name == "time" && sel.Sel.Name == "Sleep" {
-				t.Errorf("%s: time.Sleep outside a bubble of fake time", fset.Position(sel.Pos()))
-			}
-			return true
-		})
+		if uses(f, "time", "Sleep") {
+			t.Errorf("%s: time.Sleep outside a bubble of fake time", f.path)
+		}
 	}
 }
 
-func imports(f sourceFile, path string) bool {
-	return slices.ContainsFunc(f.ast.Imports, func(imp *ast.ImportSpec) bool { return imp.Path.Value == strconv.Quote(path) })
+// The examples show what users write, who cannot import testenv. CI gives them one processor under the race detector.
+func TestBubblesAreSafeForTheRaceDetector(t *testing.T) {
+	for _, f := range sources(t) {
+		if uses(f, "synctest", "Test") && f.pkg() != "internal/testenv" && f.pkg() != "examples/counter" {
+			t.Errorf("%s: call testenv.Bubble in place of synctest.Test", f.path)
+		}
+	}
+}
+
+// uses reports whether f mentions pkg.name.
+func uses(f sourceFile, pkg, name string) bool {
+	for n := range ast.Preorder(f.ast) {
+		if sel, ok := n.(*ast.SelectorExpr); ok && sel.Sel.Name == name {
+			if id, ok := sel.X.(*ast.Ident); ok && id.Name == pkg {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 var mappedFile = regexp.MustCompile(`[\w*]+\.go\b`)

@@ -9,13 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"flotilla/catalog"
 	"flotilla/internal/guard"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -117,7 +117,7 @@ func TestMissingVotes(t *testing.T) {
 }
 
 func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		cfg := Config{Logger: slog.New(struct{ slog.Handler }{})} // each method panics
 		if err := cfg.detach(); err != nil {
 			t.Fatal(err)

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/internal/testenv"
 )
 
 // threeCounters runs f on fake time with three nodes and one data group.
 func threeCounters(t *testing.T, f func(t *testing.T, c *clustertest.Cluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		f(t, clustertest.Start(t, 3, flotilla.Config{Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} }}))
 	})
 }

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -39,7 +39,7 @@ func addressOf(n wire.NodeID) string { return fmt.Sprintf("127.0.0.%d:7400", n) 
 func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*stage)) {
 	t.Run(name, func(t *testing.T) {
 		defer func() { callPool = sync.Pool{New: callPool.New} }() // the channel of a pooled call belongs to one bubble
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := &stage{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
 			t.Cleanup(s.net.Close)
 			for id := range n {

@@ -7,10 +7,10 @@ import (
 	"net"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -53,7 +53,7 @@ func real(t testing.TB) *world { return &world{t: t, ca: newCA(t), cluster: test
 // simulated runs f in a bubble with a simulated network.
 func simulated(t *testing.T, f func(t *testing.T, w *world)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		sim := quictest.NewNetwork(time.Millisecond)
 		t.Cleanup(sim.Close)
 		f(t, &world{t: t, ca: newCA(t), cluster: testCluster, sim: sim})

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -229,7 +228,7 @@ func (h *settling) report() *protocol.Status {
 
 func TestRoutineChangesAreNoFault(t *testing.T) {
 	for name, host := range map[string]*settling{"a hand-over": {term: 1}, "a new group": {}} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := Over(host, Config{})
 			if st := s.survey(); st.Verdict != protocol.Healthy {
 				t.Errorf("%s: %s: %v", name, st.Verdict, st.Findings)

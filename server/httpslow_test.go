@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 )
 
 // trickle is a body that comes over a slow link.
@@ -30,7 +31,7 @@ func (b *trickle) Read(p []byte) (int, error) {
 // TestSlowUpload: the time that a value takes to come is not the time that the groups have: a link on which the listener waits for a
 // whole value can have it written.
 func TestSlowUpload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
 		body := &trickle{left: protocol.MaxValueBytes, every: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
@@ -55,7 +56,7 @@ func (slowReader) Write(p []byte) (int, error) {
 // Stalled clients hold a bounded amount of memory together. Small values pass them, and large ones wait their turn.
 func TestLargeBodiesShareOneBound(t *testing.T) {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			h := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits()).Handler()
 			ask := func(method, key string, size, want int) {
 				t.Helper()

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -129,7 +130,7 @@ func FuzzDecode(f *testing.F) {
 
 // TestFileOutlivesAKill: notes and a verdict reach the disk without a call of Save, and damage is told.
 func TestFileOutlivesAKill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var trouble error
 		cfg := Config{Dir: t.TempDir(), Generation: 7, Commits: func() uint64 { return 3 }, Trouble: func(err error) { trouble = err }}
 		open := func() *File {

@@ -3,10 +3,10 @@ package steward
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -54,7 +54,7 @@ func TestBulkPlanYields(t *testing.T) {
 		"to a drain":                        {catalog.SetNodeState{ID: 2, State: catalog.NodeDraining, IfVersion: 1}, false, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				s, m := administered(t)
 				l := &queuedLog{Meta: m, s: s, afterBarrier: func() {}}
 				s.cfg.Engine, s.cfg.Meta = l, l

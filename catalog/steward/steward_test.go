@@ -5,15 +5,15 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
 // A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
 func TestStuckStepsAreTold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var told []StepFailed
 		stuck := func(ctx context.Context) error {
 			<-ctx.Done()

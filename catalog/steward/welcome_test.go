@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -107,7 +107,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 // A stranger without a token writes nothing to group 0's log; with one it gets one certificate, also when the token was made a
 // moment ago elsewhere, and no place in the cluster.
 func TestStrangersWriteNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s, m := member(t)
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
 		if err != nil {
@@ -236,7 +236,7 @@ func TestRefusalsOfMembers(t *testing.T) {
 		{"another one cannot yet", map[string][]error{"a": {no}, "b": {later, later, nil}}, nil, 3},
 		{"nobody is there at first", map[string][]error{"a": {away, no}, "b": {away, away, nil}}, no, 2},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			asked := map[string]int{}
 			j := Joiner{Node: 7, Cluster: "alpha", Members: []string{"a", "b"}, Ask: func(_ context.Context, addr string, _ []byte) ([]byte, error) {
 				says := row.says[addr]

@@ -3,8 +3,9 @@ package protocol
 import (
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // slowStream is a Stream whose reader takes so many bytes a second.
@@ -36,7 +37,7 @@ func (s *slowStream) Write(p []byte) (int, error) {
 // however much that is; one that is as good as gone does not.
 func TestSlowReaderIsServed(t *testing.T) {
 	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: os.ErrDeadlineExceeded} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			w := NewWriter(16<<20, 10*time.Second)
 			total := 0
 			for w.Request(&Request{Kind: KindPut, Key: []byte("k"), Value: make([]byte, MaxValueBytes)}) == nil {

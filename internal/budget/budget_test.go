@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+
+	"flotilla/internal/testenv"
 )
 
 const mib = 1 << 20
@@ -37,7 +39,7 @@ func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 }
 
 func TestLargeHoldsWaitInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a := b.Account()
 		holds, got := fill(a, 100*mib), make(chan int64, 2)
@@ -61,7 +63,7 @@ func TestLargeHoldsWaitInOrder(t *testing.T) {
 }
 
 func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a, other := b.Account(), b.Account()
 		if e, _ := errors.AsType[*Error](a.Hold().Take(t.Context(), a.Most()+1)); e == nil || !e.Final() {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -30,7 +31,7 @@ func pair(t testing.TB) (caller, server *Exchange) {
 }
 
 func TestRepliesOfAnySize(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		caller, server := pair(t)
 		data := make([]byte, MaxRequest)
 		rand.Read(data)
@@ -60,7 +61,7 @@ func TestErrorsHaveCodes(t *testing.T) {
 }
 
 func TestParkedReplyExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		caller, server := pair(t)
 		ticket, _ := server.Park(1, []byte("late"))
 		time.Sleep(parkedFor)

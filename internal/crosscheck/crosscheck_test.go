@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -171,7 +171,7 @@ func thirdDiffers(id wire.NodeID) string {
 }
 
 func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		const groups = 6
 		state := strings.Repeat("x", bytesPerSecond/4)
 		w := newWorld(t, groups, func(wire.NodeID) string { return state })
@@ -192,7 +192,7 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 // The replica is replaced before or after its vote in the second round. The new one must be outvoted twice itself.
 func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
 	for _, at := range []step{stepBegin, stepEnd} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			w, rounds := newWorld(t, 1, thirdDiffers), 0
 			w.intercept = func(to *fakeNode, q request) bool {
 				if to.id != 3 || q.Step != at {
@@ -213,7 +213,7 @@ func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
 }
 
 func TestMemberOutlivesASilentLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		healed := time.Now().Add(90 * time.Second)
 		w.intercept = func(_ *fakeNode, q request) bool { return q.Step <= stepBegin || time.Now().After(healed) }
@@ -225,7 +225,7 @@ func TestMemberOutlivesASilentLeader(t *testing.T) {
 }
 
 func TestEvidenceIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		const groups = maxStates + 3
 		w := newWorld(t, groups, thirdDiffers)
 		n := w.nodes[3]
@@ -254,7 +254,7 @@ func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
 		},
 		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			w := newWorld(t, 1, thirdDiffers)
 			n := w.nodes[3]
 			hinder(n, true)
@@ -272,7 +272,7 @@ func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
 }
 
 func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		n := w.nodes[3]
 		w.run(t, 90*time.Second)
@@ -293,7 +293,7 @@ func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 
 // Node 1 goes out of service after its vote in the second round, before node 3 has given its own.
 func TestVoteEndsWithItsReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		w.intercept = func(to *fakeNode, q request) bool {
 			if _, doubted := to.doubtOf(1); to.id == 3 && q.Step == stepPoll && doubted {
@@ -309,7 +309,7 @@ func TestVoteEndsWithItsReplica(t *testing.T) {
 
 func TestOnlyTheLeaderIsHeard(t *testing.T) {
 	for from, want := range map[wire.NodeID]int{1: 0, 2: 1, 9: 0} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			w := newWorld(t, 1, func(wire.NodeID) string { return "good" })
 			n := w.nodes[3]
 			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
@@ -326,7 +326,7 @@ func TestOnlyTheLeaderIsHeard(t *testing.T) {
 }
 
 func TestMarkConcernsOneReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		w.run(t, 90*time.Second)
 		restarted, err := Open(w.nodes[3].cfg)

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -28,7 +28,7 @@ func (n oneOfFive) DecidesWithout(_ wire.GroupID, others []wire.NodeID) bool {
 }
 
 func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := &world{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
 		for i, state := range []string{"good", "good", "good", "evil", "evil"} {
 			n := &fakeNode{world: w, id: wire.NodeID(i + 1), replicas: map[wire.GroupID]*fakeReplica{1: {state: state}}}
@@ -83,7 +83,7 @@ func (n besideLaggard) Led() (led []wire.GroupID) {
 }
 
 func TestLaggardHoldsUpOneRoundOfAPass(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		const groups, passes = 10, 10
 		w, barriers := newWorld(t, groups, func(wire.NodeID) string { return "good" }), new(atomic.Int64)
 		for _, n := range w.nodes {

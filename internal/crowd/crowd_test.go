@@ -2,8 +2,9 @@ package crowd
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestGather(t *testing.T) {
@@ -18,7 +19,7 @@ func TestGather(t *testing.T) {
 		"the queue grows on":     {2, 1e6, maxWait / 4, 6},
 		"the clock stands still": {9, 3, 0, maxYields + 1},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			var c Crowd
 			c.Expect(tc.answered)
 			c.Gather(func() int { return 0 }) // an empty queue keeps the callers expected

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"io"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
@@ -24,7 +25,7 @@ func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
 		"another directory": {free: plenty, dir: "b", asks: 2},
 		"error":             {free: plenty, err: io.EOF, dir: "a", asks: 2},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			asks := 0
 			ask := Cached(func(string) (int64, error) { asks++; return c.free, c.err }, reserve)
 			_, _ = ask("a")

@@ -6,11 +6,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestBurstsSumUpOnlyManyGroups(t *testing.T) {
 	type Moved struct{ Group uint64 }
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var out strings.Builder
 		var b Bursts
 		log := slog.New(slog.NewTextHandler(&out, nil))

@@ -5,13 +5,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on average in the third second.
 func underWay(t *testing.T, short, neighbour bool) (average int64) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := New(2, func() bool { return short })
 		busy, quiet := s.Share(), s.Share()
 		ctx, stop := context.WithCancel(t.Context())
@@ -64,7 +65,7 @@ func TestOnlyContentionHoldsBack(t *testing.T) {
 
 func TestLongWorkRestsUnderContention(t *testing.T) {
 	for short, want := range map[bool]int64{false: 4000, true: 1000 / (1 + slotRest)} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := New(2, func() bool { return short })
 			busy, quiet := s.Share(), s.Share()
 			ctx, stop := context.WithCancel(t.Context())

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"flotilla/internal/testenv"
 )
 
 func TestEverybodyHearsEverythingInOrder(t *testing.T) {
@@ -52,7 +54,7 @@ func TestSlowListenerLosesTheOldestAndLearnsIt(t *testing.T) {
 }
 
 func TestEndOfContextEndsListening(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var topic Topic[int]
 		ctx, cancel := context.WithCancel(t.Context())
 		never := topic.Listen(ctx, 1)
@@ -78,7 +80,7 @@ func TestEndOfContextEndsListening(t *testing.T) {
 }
 
 func TestCloseEndsListening(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var topic Topic[int]
 		waits, late, done := topic.Listen(t.Context(), 4), topic.Listen(t.Context(), 4), make(chan struct{})
 		go func() {

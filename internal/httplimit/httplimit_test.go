@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // pipes is a listener in memory.
@@ -42,7 +44,7 @@ func TestWhoMakesRoom(t *testing.T) {
 		slow = "PUT /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab"
 	)
 	for name, text := range map[string]string{"silent": "", "kept alive": get, "half a header": get[:9], "half a body": slow[:len(slow)-1], "busy": slow} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				if _, err := io.ReadAll(r.Body); err == nil && r.URL.Path == "/slow" {
 					time.Sleep(time.Minute)
@@ -68,7 +70,7 @@ func TestWhoMakesRoom(t *testing.T) {
 
 // A handler that waits before it has read the body must end with its connection. Otherwise the limit would not bound handlers.
 func TestDisplacedRequestEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		running := make(chan struct{}, 3)
 		s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			running <- struct{}{}

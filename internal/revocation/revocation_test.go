@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -19,7 +20,7 @@ func viewWith(list ...catalog.Revocation) *catalog.View {
 }
 
 func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		ca, _ := pki.CreateCA("test")
 		issue := func(keyspace string) *x509.Certificate {
 			b, err := ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour)
@@ -51,7 +52,7 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 }
 
 func TestANodeWithoutNewsStopsWithinTheLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var cut, upgraded atomic.Bool
 		var losses atomic.Int32
 		c := &Contact{

@@ -6,9 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -117,7 +117,7 @@ func TestPass(t *testing.T) {
 
 // Passes come an interval apart, and none without one.
 func TestInterval(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := newSpecimen(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour+30*time.Minute)
 		defer cancel()

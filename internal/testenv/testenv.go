@@ -1,4 +1,5 @@
 // Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
+// It also has the one way into simulated time, Bubble.
 package testenv
 
 import (

@@ -5,8 +5,9 @@ import (
 	"errors"
 	"net"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestResolvesAsTheSystemDoes(t *testing.T) {
@@ -41,7 +42,7 @@ func TestRace(t *testing.T) {
 		{"srs", -1, 0, refused},
 		{"ss", -1, 0, context.DeadlineExceeded},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			var addrs []*net.UDPAddr
 			for i := range c.hosts {
 				addrs = append(addrs, &net.UDPAddr{Port: i})

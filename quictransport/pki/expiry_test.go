@@ -6,8 +6,9 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
@@ -26,7 +27,7 @@ func shown(s *Source) tls.ConnectionState {
 
 func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 	node := source(t, newCA(t), NodeName("alpha", 7), time.Hour)
-	synctest.Test(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
+	testenv.Bubble(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
 		if _, err := node.Current().verify(shown(node), x509.ExtKeyUsageServerAuth); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)
 		}

@@ -15,8 +15,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func sure[T any](v T, err error) T {
@@ -110,7 +111,7 @@ func TestForeignAuthoritiesSign(t *testing.T) {
 }
 
 func TestIntermediateAuthority(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		root := foreignCA("root", newCA(t).key, nil, time.Hour)
 		middle := foreignCA("middle", newCA(t).key, root, CAValidity)
 		dir, b := t.TempDir(), sure(middle.IssueNode("alpha", 1, nil, NodeValidity))

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -211,7 +211,7 @@ func TestNotYetValid(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The bubble's clock stands at the year 2000, long before the certificate was made.
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		if _, err := b.Credentials(); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)
 		}

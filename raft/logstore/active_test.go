@@ -10,6 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
@@ -101,7 +102,7 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 
 // TestSlowBbolt: while a transaction hangs, commits go on until the journal is full, and then wait. Reads go on throughout.
 func TestSlowBbolt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		resume := make(chan struct{})
 		s, _ := hooked(t, func(tx *bolt.Tx) error {
 			<-resume

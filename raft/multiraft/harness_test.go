@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -397,7 +397,7 @@ func (c *cluster) other(n *node) *node {
 // inBubble runs f in fake time.
 func inBubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
-	synctest.Test(t, f)
+	testenv.Bubble(t, f)
 }
 
 // within returns a context of d from now.

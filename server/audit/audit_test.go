@@ -10,8 +10,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // disk takes the place of a file.
@@ -51,7 +52,7 @@ func (d *disk) setFault(err error) {
 }
 
 func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		d, flood := newDisk(), 20_000
 		l := start(d.store, d.store, d.store)
 		for range flood {
@@ -74,7 +75,7 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 
 func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 	for _, fault := range []error{errHung, syscall.ENOSPC} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			d, mended, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
 			store := d.store
 			if d.setFault(fault); fault == errHung {

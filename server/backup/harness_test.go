@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -61,7 +60,7 @@ func newCluster(t *testing.T, nodes int) *cluster {
 
 // simulate runs f with a new cluster on a simulated clock.
 func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		c := newCluster(t, nodes)
 		defer c.killAll()
 		f(t, c)

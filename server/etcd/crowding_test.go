@@ -3,10 +3,10 @@ package etcd
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/internal/budget"
+	"flotilla/internal/testenv"
 	"flotilla/server/keyspaces"
 )
 
@@ -33,7 +33,7 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 		{name: "another waits much later", otherWaits: 10*time.Minute + time.Millisecond, cutAt: 10*time.Minute + time.Second},
 		{name: "the client has read", read: true, otherWaits: time.Second, cutAt: time.Hour},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
 			life, cut := context.WithTimeout(t.Context(), time.Hour)
 			defer cut()

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 )
 
 func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
@@ -24,7 +24,7 @@ func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
 		flotilla.CodeUnreachable:    {true, rpctypes.ErrGRPCNoLeader},
 		flotilla.CodeOverloaded:     {true, rpctypes.ErrGRPCRequestTooManyRequests},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			calls := 0

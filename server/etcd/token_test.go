@@ -9,12 +9,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"flotilla/catalog"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -86,7 +86,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 }
 
 func TestATokenLastsWhileItIsUsed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var u tokensInUse
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())

@@ -3,16 +3,16 @@ package keyspaces
 import (
 	"bytes"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 )
 
 func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		f := newFiles(t.TempDir())
 		defer f.close()
 		fill := func(id flotilla.GroupID) (tickets []uint64) {

@@ -2,12 +2,13 @@ package keyspaces
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestMetersAverageTenSeconds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		ms := newMeters()
 		after := func(d time.Duration, want float64) {
 			t.Helper()

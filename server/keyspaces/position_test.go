@@ -9,11 +9,12 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/watch"
 )
 
 func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		p, reads := sharedPosition{asking: semaphore.NewWeighted(1)}, int64(0)
 		ask := func(context.Context) (watch.Position, error) {
 			reads++

@@ -18,6 +18,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/assert"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -303,7 +304,7 @@ func TestFramesCarryEpochs(t *testing.T) {
 
 // A peer that stalls ends the session when patience does, on either side; what came stays.
 func TestStalledSessions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		s := open(t, snapshottest.NewDisk())
 		begin := time.Now()
@@ -346,7 +347,7 @@ func TestStalledSessions(t *testing.T) {
 
 // A context that ends ends both sides at once, whatever they wait for.
 func TestCancelledSessions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		closing := errors.New("closing")
 		for side := range 2 {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -54,7 +55,7 @@ type node struct {
 // bubble runs f in fake time, with two nodes; everything has ended when it returns.
 func bubble(t *testing.T, change func(*Config), f func(t *testing.T, w *world, a, b *node)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		w := &world{t: t, nodes: map[wire.NodeID]*node{}}
 		f(t, w, w.node(1, change), w.node(2, change))
 		for _, n := range w.nodes {

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"math"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestRegister(t *testing.T) {
@@ -76,7 +77,7 @@ func TestLedger(t *testing.T) {
 		{"refused write", NothingRefused, "refused", map[string]Item{"k": {"refused", 4}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				b := NewBoard(t.TempDir())
 				l := b.NewLedger("g")
 				l.Put("k", "unknown")(Unknown, 0)
@@ -94,7 +95,7 @@ func TestLedger(t *testing.T) {
 }
 
 func TestLedgerForgetsOnlyWhatIsReplaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		b := NewBoard(t.TempDir())
 		l := b.NewLedger("g")
 		l.Put("cold", "once")(OK, 1)

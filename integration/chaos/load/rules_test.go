@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,6 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testenv"
 )
 
 func TestOutcomeOf(t *testing.T) {
@@ -39,7 +39,7 @@ func TestOutcomeOf(t *testing.T) {
 }
 
 func TestFastClockExcusesOnlyItsTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		var l Load
 		before, end := time.Now(), l.FastClock(2)
 		time.Sleep(time.Second)
@@ -79,7 +79,7 @@ func (outageStore) get(context.Context, Node, string) (judge.Item, error) {
 func TestSteadyMeasuresGaps(t *testing.T) {
 	for _, delay := range []time.Duration{time.Millisecond, 300 * time.Millisecond} {
 		for outage := time.Duration(0); outage < 2*time.Second; outage += 170 * time.Millisecond {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				var seen samples
 				l := &Load{board: judge.NewBoard(t.TempDir())}
 				l.cfg = Config{Sample: seen.add, Nodes: func() []Node { return []Node{{ID: 1}, {ID: 2}, {ID: 3}} }}

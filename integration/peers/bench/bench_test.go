@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/integration/peers/system"
+	"flotilla/internal/testenv"
 )
 
 func TestShapes(t *testing.T) {
@@ -80,7 +80,7 @@ func (s *slowTable) Read(_ context.Context, _, _ int, key []byte) ([]byte, error
 }
 
 func TestLoadMeasuresAndVerifies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		j, s := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}, shape{kindWrite, 1, 1, 4}
 		if got, err := j.measure(s); err != nil || got[rate] != 2000 || got[median] != 2 {
 			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)

@@ -8,9 +8,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode/utf16"
+
+	"flotilla/internal/testenv"
 )
 
 const (
@@ -106,7 +107,7 @@ func TestCredentialsFromAPipe(t *testing.T) {
 }
 
 func TestNewKeyNeedsNoRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		file := save(t, filepath.Join(t.TempDir(), "key"), plain)
 		keys, err := credentialsOf(file)
 		if err != nil {

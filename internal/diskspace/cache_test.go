@@ -1,4 +1,4 @@
-package diskspace
+package diskspace_test
 
 import (
 	"errors"
@@ -6,12 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/diskspace"
 	"flotilla/internal/testenv"
 )
 
 func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
 	const reserve = 100
-	const plenty = reserve + plentyBytes
+	const plenty = reserve + diskspace.PlentyBytes
 	for name, c := range map[string]struct {
 		free  int64
 		err   error
@@ -21,13 +22,13 @@ func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
 	}{
 		"plenty":            {free: plenty, dir: "a", asks: 1},
 		"near the reserve":  {free: plenty - 1, dir: "a", asks: 2},
-		"old":               {free: plenty, pause: cacheTime, dir: "a", asks: 2},
+		"old":               {free: plenty, pause: diskspace.CacheTime, dir: "a", asks: 2},
 		"another directory": {free: plenty, dir: "b", asks: 2},
 		"error":             {free: plenty, err: io.EOF, dir: "a", asks: 2},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			asks := 0
-			ask := Cached(func(string) (int64, error) { asks++; return c.free, c.err }, reserve)
+			ask := diskspace.Cached(func(string) (int64, error) { asks++; return c.free, c.err }, reserve)
 			_, _ = ask("a")
 			time.Sleep(c.pause)
 			if free, err := ask(c.dir); free != c.free || !errors.Is(err, c.err) || asks != c.asks {

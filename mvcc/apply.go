@@ -123,10 +123,15 @@ func (d *draft) command(c flotilla.Command) error {
 	if err := d.identify(op, message); err != nil {
 		return err
 	}
+	if d.Retired && isClientWrite(op, message) {
+		if _, knowing := mvccwire.CutDespiteRetirement(message); !knowing {
+			return mvccwire.ErrRetired
+		}
+	}
 	if op == mvccwire.OpAuth { // neither an alarm nor the quota keeps anybody from changing rights
 		return d.serveAuth(message)
 	}
-	if d.alarmed(alarmCorrupt) && op != mvccwire.OpAlarm && op != mvccwire.OpLeaseRenew && op != mvccwire.OpSetQuota {
+	if d.alarmed(alarmCorrupt) && op != mvccwire.OpAlarm && op != mvccwire.OpLeaseRenew && op != mvccwire.OpSetQuota && op != mvccwire.OpRetire {
 		return mvccwire.ErrCorrupt
 	}
 	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
@@ -162,8 +167,23 @@ func (d *draft) command(c flotilla.Command) error {
 			return mvccwire.ErrMalformed
 		}
 		d.Quota = n[ownfield.SetQuotaBytes]
+	case mvccwire.OpRetire:
+		d.Retired = n[ownfield.RetireOn] != 0
 	}
 	return nil
+}
+
+// isClientWrite reports whether a client relies on the effect of a command. The nodes propose the others by themselves too, among them
+// the renewal of no lease, which marks a place in the log.
+func isClientWrite(op mvccwire.Op, message []byte) bool {
+	switch op {
+	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpAuth:
+		return true
+	case mvccwire.OpLeaseRenew:
+		n, _ := parseNumbers(message)
+		return n[etcdfield.LeaseKeepAliveRequestID] != 0
+	}
+	return false
 }
 
 func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {

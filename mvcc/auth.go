@@ -24,6 +24,7 @@ type authRequest struct {
 
 // parseAuth decodes the message of OpAuth, which must have exactly one call.
 func parseAuth(message []byte) (r authRequest, err error) {
+	message, _ = mvccwire.CutDespiteRetirement(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
 	var b [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field

@@ -77,7 +77,8 @@ func isExact(command []byte) bool {
 }
 
 func isCommand(op mvccwire.Op) bool {
-	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth
+	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth ||
+		op == mvccwire.OpRetire
 }
 
 func isQuery(op mvccwire.Op) bool {

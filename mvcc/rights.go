@@ -50,7 +50,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	switch {
 	case !found:
 		return nil
-	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire:
+	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire || op == mvccwire.OpRetire:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !c.NeedsAuth:
 		return nil

@@ -14,6 +14,9 @@ const (
 // The message of mvccwire.OpSetQuota.
 const SetQuotaBytes = 1
 
+// The message of mvccwire.OpRetire.
+const RetireOn = 1
+
 // The message of mvccwire.OpCredentials.
 const AskCredentialsUser = 1
 

@@ -45,6 +45,7 @@ const (
 	OpAuth                      // command or query; see AuthCall. Version 0.2 knows neither this op nor the next two
 	OpCredentials               // query of the owner; see AskCredentials
 	OpPermit                    // query; see Permit
+	OpRetire                    // command; see Retire. Version 0.2 does not know it
 )
 
 // Request returns the command or query for op and its message.

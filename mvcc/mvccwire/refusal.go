@@ -46,6 +46,7 @@ const (
 	ErrInvalidAuthManagement
 	ErrNoPasswordUser
 	ErrAuthTooLarge
+	ErrRetired
 )
 
 // Status codes of gRPC.
@@ -107,6 +108,8 @@ var refusals = [...]struct {
 	ErrInvalidAuthManagement: {invalidArgument, "etcdserver: invalid auth management"},
 	ErrNoPasswordUser:        {unknown, "auth: authentication failed, password was given for no password user"},
 	ErrAuthTooLarge:          {resourceExhausted, "flotilla: too many users, roles or permissions (they may take 16 MiB in a keyspace, 64 KiB for one user, 1 MiB for one role and 1 KiB for a name): remove some"},
+
+	ErrRetired: {unavailable, "flotilla: the keyspace has been restored, and this node has not heard of it: try again, or use another"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

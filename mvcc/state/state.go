@@ -40,6 +40,7 @@ const (
 	headAuthRevision
 	headAuthEnabled
 	headAuthEnabledAt
+	headRetired
 )
 
 // The fields of a lease's frame.
@@ -84,6 +85,7 @@ type Head struct {
 	Stamp     uint64 // the last one given to a lease
 	Alarms    []Alarm
 	Auth      Auth
+	Retired   bool // see mvccwire.Retire
 }
 
 func (h Head) magic() string {
@@ -124,7 +126,8 @@ func (h Head) Append(b []byte) []byte {
 	}
 	b = mvccwire.AppendInt(b, headAuthRevision, int64(h.Auth.Revision))
 	b = mvccwire.AppendBool(b, headAuthEnabled, h.Auth.Enabled)
-	return mvccwire.AppendInt(b, headAuthEnabledAt, int64(h.Auth.EnabledAt))
+	b = mvccwire.AppendInt(b, headAuthEnabledAt, int64(h.Auth.EnabledAt))
+	return mvccwire.AppendBool(b, headRetired, h.Retired)
 }
 
 // Append appends a as etcd's AlarmMember.
@@ -135,13 +138,13 @@ func (a Alarm) Append(b []byte) []byte {
 
 // ReadHead decodes what Head.Append wrote.
 func ReadHead(b []byte) (Head, error) {
-	var n [headAuthEnabledAt + 1]int64
+	var n [headRetired + 1]int64
 	if mvccwire.Decode(b, n[:], nil) != nil {
 		return Head{}, invalid("malformed head")
 	}
 	h := Head{
 		Revision: n[headRevision], Compacted: n[headCompacted], Quota: n[headQuota], Stamp: uint64(n[headStamp]),
-		Auth: Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])},
+		Auth: Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])}, Retired: n[headRetired] != 0,
 	}
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
 		if f.Number != headAlarm {

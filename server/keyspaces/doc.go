@@ -82,5 +82,6 @@
 // Backups:
 //
 //	restore.go        restoring, copying and hashing a keyspace
+//	retire.go         ending the writes to a keyspace that a restore has replaced
 //	shipping.go       what package server/backup hears and holds back
 package keyspaces

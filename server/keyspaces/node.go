@@ -162,6 +162,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	host.Handle(copyService, n.serveCopy)
 	host.Handle(hashService, n.serveHash)
 	host.Handle(swappedService, n.serveSwapped)
+	host.Handle(retireService, n.serveRetire)
 	host.Handle(readService, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }

@@ -38,7 +38,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	if len(kept) > 0 && n.upgraded(ctx) {
 		command = mvccwire.Exact(command)
 	}
-	return g.Propose(ctx, command)
+	return n.proposeUnlessReplaced(ctx, g, command)
 }
 
 // A put waits for the upgrade gate for upgradePatience at most. After a failure, puts leave it alone for upgradeRest times as long

@@ -23,12 +23,16 @@ type standing struct {
 	Revision, Quota int64
 }
 
+// membersOf returns the nodes that have a replica of a group, or are to get one.
+func (n *Node) membersOf(id flotilla.GroupID) []flotilla.NodeID {
+	g, _ := n.host.View().FindGroup(id)
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Members.Members(), g.Voters))))
+}
+
 // askReplicas returns the standing of each replica of a keyspace that is in reach. It needs no majority.
 func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) map[flotilla.NodeID]standing {
-	g, _ := n.host.View().FindGroup(id)
-	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Members.Members(), g.Voters))))
 	all := map[flotilla.NodeID]standing{}
-	for node, reply := range n.callEach(ctx, members, standingService, callCodec.Marshal(&id)) {
+	for node, reply := range n.callEach(ctx, n.membersOf(id), standingService, callCodec.Marshal(&id)) {
 		var s standing
 		if callCodec.Unmarshal(reply, &s) == nil {
 			all[node] = s

@@ -96,6 +96,7 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
 	counted := &counter{w: w}
 	err = state.Copy(counted, r, func(h *state.Head) error {
+		h.Retired = false // that holds for the group which had the state
 		err := edit(h)
 		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err
@@ -152,19 +153,38 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		return made, err
 	}
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", made.Group, "replaced", oldName)
-	if oldName != "" {
-		made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedPatience)
+	defer cancel()
+	old, replaced := n.host.View().Keyspace(oldName)
+	if !replaced {
+		n.awaitSwapped(ctx)
+		return made, nil
 	}
-	if late := n.awaitSwapped(ctx); len(late) > 0 && oldName != "" {
-		made.Notes = append(made.Notes, "no word from "+survey.Names("node", late)+": one that runs but is cut off may serve the old keyspace for a while")
+	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
+	retired := make(chan bool, 1)
+	go func() { retired <- n.retire(ctx, old) }()
+	late := n.awaitSwapped(ctx)
+	if len(late) == 0 { // no node is left that would send a write there
+		cancel()
+	}
+	if isRetired := <-retired; len(late) > 0 {
+		made.Notes = append(made.Notes, lateNote(late, isRetired))
 	}
 	return made, nil
 }
 
+func lateNote(late []flotilla.NodeID, retired bool) string {
+	const until = "until it hears of the restore, or its --cut-off-after has passed"
+	who := "no word from " + survey.Names("node", late)
+	if retired {
+		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
+	}
+	return who + ", nor from a majority of the old keyspace: a node that runs and is cut off may acknowledge writes " + until +
+		", and those are in the kept keyspace only"
+}
+
 // awaitSwapped returns the nodes that do not confirm that they have the catalog which this one has.
 func (n *Node) awaitSwapped(ctx context.Context) (late []flotilla.NodeID) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedPatience)
-	defer cancel()
 	view := n.host.View()
 	var nodes []flotilla.NodeID
 	for _, node := range view.Topology.Nodes {

@@ -1,0 +1,84 @@
+package keyspaces
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// A restore moves a name in group 0, but the group that had the name commits without group 0. So a node that is cut off from there
+// would go on acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
+// takes writes only from nodes that know it under its new name (ADR 0026).
+
+// retireService takes a group's id, and answers once that is retired.
+const retireService = "keyspace.retire"
+
+// retire reports whether group id was retired before ctx has ended. It asks all members, because any may be the only way to the leader.
+func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var retired atomic.Bool
+	var calling sync.WaitGroup
+	for _, node := range n.membersOf(id) {
+		calling.Go(func() {
+			if _, err := n.host.Call(ctx, node, retireService, callCodec.Marshal(&id)); err == nil {
+				retired.Store(true)
+				cancel()
+			}
+		})
+	}
+	calling.Wait()
+	return retired.Load()
+}
+
+func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var id flotilla.GroupID
+	if err := callCodec.Unmarshal(request, &id); err != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	for {
+		result, err := n.host.Group(id).ProposeWait(ctx, mvccwire.Retire(true))
+		if err == nil {
+			_, err = mvccwire.ReadAnswer(result.Value)
+		}
+		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || pause.For(ctx, exportRetry) != nil {
+			return nil, err
+		}
+	}
+}
+
+// proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.
+func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+	if placed, _ := n.host.View().FindGroup(g.ID()); placed.Until != 0 && !placed.Access.Suspended {
+		return g.Propose(ctx, mvccwire.DespiteRetirement(command))
+	}
+	result, err := g.Propose(ctx, command)
+	if err != nil {
+		return result, err
+	}
+	if _, refusal := mvccwire.ReadAnswer(result.Value); !errors.Is(refusal, mvccwire.ErrRetired) || !n.hasItsName(ctx, g.ID()) {
+		return result, nil
+	}
+	// The cluster was made from a catalog of before a restore, and a state of after it.
+	if _, err := g.Propose(ctx, mvccwire.Retire(false)); err != nil {
+		return result, nil
+	}
+	return g.Propose(ctx, command)
+}
+
+// hasItsName reports whether group 0 confirms that no restore has replaced a keyspace.
+func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the catalog here up to date
+		return false
+	}
+	placed, _ := n.host.View().FindGroup(id)
+	return placed.Name != "" && placed.Until == 0
+}

@@ -77,7 +77,8 @@ func (g *Group) equal(o *Group) bool {
 	return g.ID == o.ID && g.Kind == o.Kind && g.Name == o.Name && g.Leader == o.Leader && g.Deleted == o.Deleted && g.Spreading == o.Spreading &&
 		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
 		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left) &&
-		g.Access.Equal(o.Access) && g.Wishes.Equal(o.Wishes) && g.Until == o.Until && g.Backup.Equal(o.Backup)
+		g.Access.Equal(o.Access) && g.Wishes.Equal(o.Wishes) && g.Until == o.Until && g.Backup.Equal(o.Backup) &&
+		g.FormerName == o.FormerName
 }
 
 // equalMembers compares memberships that are not joint.

@@ -44,6 +44,8 @@ type Group struct {
 	Until int64 `record:",optional"`
 	// Backup is set only in group 0.
 	Backup Backup `record:",optional"`
+	// FormerName is the name that a Swap has taken from a keyspace.
+	FormerName string `max:"name" record:",optional"`
 }
 
 // Since says that Node became a member not after Index.

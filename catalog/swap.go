@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"fmt"
 
 	"flotilla/raft/wire"
@@ -95,6 +96,7 @@ func (c Swap) apply(s *draft, _ wire.Term) Result {
 	}
 	if g.Access = (Access{}); holder != 0 {
 		g.Access, g.Wishes = old.Access, old.Wishes
+		old.FormerName = cmp.Or(old.FormerName, c.Name)
 		s.putGroup(old.aside(c.OldName, c.Until))
 	}
 	g.Name, g.Until = c.Name, 0
@@ -106,6 +108,8 @@ func validSwaps(s *View) error {
 	for i := range s.Groups {
 		if g := &s.Groups[i]; g.Until != 0 && (g.Name == "" || !s.Upgraded) {
 			return fmt.Errorf("group %d has an end, but is no keyspace of an upgraded cluster", g.ID)
+		} else if g.FormerName != "" && (g.Until == 0 || CheckKeyspaceName(g.FormerName) != nil) {
+			return fmt.Errorf("group %d has the former name %q, but no end, or that is no name", g.ID, g.FormerName)
 		}
 	}
 	return nil

@@ -72,7 +72,10 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			out = append(out, catalog.Group{ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Until: g.Until, Voters: plan.voters(n)}.Founded())
+			out = append(out, catalog.Group{
+				ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Until: g.Until, FormerName: g.FormerName,
+				Voters: plan.voters(n),
+			}.Founded())
 			n += plan.Replication
 		}
 	}

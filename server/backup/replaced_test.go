@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -52,14 +53,14 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		old, s, stale := c.create("a"), c.nodes[1], c.nodes[3]
 		c.apply(old, put("k", "saved", 0))
 		c.lead(0, 1)
-		c.lead(old, 2)
-		c.net.Cut(c.addrs[1], c.addrs[3])
-		c.wait(time.Minute)
+		c.lead(old, 3)
+		c.wait(time.Second)
+		c.net.Cut(c.addrs[1], c.addrs[3]) // the way to the keyspace's leader is through node 2
 		made := c.replace(s, "a", old)
 		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
 			t.Errorf("the notes: %s", notes)
 		}
-		check(t, s.host.Admin().SetKeyspaceSuspended(t.Context(), s.host.View().NameOf(old), false))
+		check(t, c.nodes[2].host.Admin().SetKeyspaceSuspended(t.Context(), s.host.View().NameOf(old), false))
 		if name := stale.host.View().NameOf(old); name != "a" {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
@@ -68,7 +69,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			if err := c.write(stale, old, command); err != mvccwire.ErrRetired {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
 			}
-			if err := c.write(s, old, command); err != nil {
+			if err := c.write(c.nodes[2], old, command); err != nil {
 				t.Errorf("op %d in the resumed keyspace: %v", command[0], err)
 			}
 		}
@@ -82,5 +83,49 @@ func TestRetiredKeyspaceThatHasItsNameTakesWrites(t *testing.T) {
 		g := c.create("a")
 		c.apply(g, mvccwire.Retire(true))
 		check(t, c.write(c.nodes[1], g, put("k", "1", 0)))
+	})
+}
+
+func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		old := c.create("a")
+		c.leader(old)
+		made := c.replace(c.nodes[1], "a", old)
+		c.killAll() // a day with a node's timers would take long
+		c.wait(24*time.Hour - 2*time.Minute)
+		c.startAll()
+		if c.wait(90 * time.Second); isDeleted(c.nodes[1].host.View(), old) {
+			t.Error("it went early")
+		}
+		c.wait(2 * time.Minute)
+		if s := c.nodes[1]; !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
+			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
+		}
+	})
+}
+
+func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		name := strings.Repeat("n", 63) // too long to be part of the name under which it is kept
+		first, s := c.create(name), c.nodes[1]
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		second := c.replace(s, name, first).Group
+		between := c.apply(second, put("k", "1", 0))
+		c.wait(3 * shipEvery)
+		c.replace(s, name, first)
+		c.setBucketUp(true)
+		c.wait(2 * shipEvery)
+		if got, err := c.restored(name, Moment{Revision: between.revision}); err != nil || got.revision != between.revision {
+			t.Errorf("revision %d for %d, %v", got.revision, between.revision, err)
+		}
+		if got, err := c.restored(name, Moment{Time: between.time}); err == nil && got.revision != between.revision {
+			t.Errorf("an earlier keyspace stands in with revision %d", got.revision)
+		}
+		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 3 || spans[1].Group != second {
+			t.Errorf("%+v, %v", spans, err)
+		}
 	})
 }

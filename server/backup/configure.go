@@ -137,7 +137,7 @@ func (s *Shipper) try(ctx context.Context, t *target) error {
 			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
 				err = errors.New(e.Detail)
 			} else if ok && e.Code == wire.CodeUnreachable {
-				err = errors.New("its program has no continuous backup, or it is out of reach")
+				err = errors.New("it is out of reach, or its program has no continuous backup: upgrade it if it runs 0.2")
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)

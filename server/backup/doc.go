@@ -34,6 +34,7 @@
 //	pack.go       building and sending a pack
 //	base.go       large bases, and the snapshots of groups that are no keyspaces
 //	configure.go  checking and storing the settings
+//	rekey.go      going on under other keys
 //	tidy.go       sorting packs into folders
 //	retention.go  removing what no kept moment needs
 //

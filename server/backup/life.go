@@ -80,12 +80,16 @@ func (l *life) chainFrom(base piece) chain {
 		c.changes = append(c.changes, p)
 		c.end.To, c.end.Revision, c.end.Last = p.To, max(c.end.Revision, p.Revision), max(c.end.Last, p.Last)
 	}
+	lastBase := c.end.Last
 	for _, p := range l.ofKind(kindBase) {
 		if p.To <= c.end.To {
-			c.end.Last = max(c.end.Last, p.Last)
+			lastBase = max(lastBase, p.Last)
 		} else if c.beyond == nil || p.First < c.beyond.First {
 			c.beyond = &p
 		}
+	}
+	if c.beyond == nil { // before a gap, a base does not prove that the state still held: its replica may have been cut off
+		c.end.Last = lastBase
 	}
 	return c
 }

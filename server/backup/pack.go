@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -89,11 +90,11 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
 			continue // the replica is being made, or the keyspace is being imported
 		}
-		if machine == nil || g.Name == "" || !known && g.Until != 0 {
+		if machine == nil || g.Name == "" || !known && g.Until != 0 && g.FormerName == "" {
 			s.ledger.settle(id, wire.MaxNumber)
 			continue
 		}
-		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) {
+		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() {
 			s.ledger.settle(id, p.Index)
 			continue
 		}
@@ -119,9 +120,11 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	index, revision := d.machine.Latest()
 	at, known, marks := s.ledger.look(d.group.ID) // after Latest, so that its commands have their marks
 	if !known || renamed(&d.group, at) {
-		return s.addBase(p, t, d, position{Group: d.group.ID, Name: d.group.Name}, true)
+		return s.addBase(p, t, d, position{Group: d.group.ID, Name: cmp.Or(d.group.FormerName, d.group.Name)}, true)
 	}
-	if index <= at.Index {
+	if index <= at.Index && at.lacksBase() {
+		return s.addBase(p, t, d, at, false)
+	} else if index <= at.Index {
 		return nil
 	}
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.room, maxShareBytes))

@@ -40,8 +40,9 @@ type Shipper struct {
 	log  *slog.Logger
 
 	ledger ledger
-	// series is the ledger's, and 0 without a backup. following is held while it changes.
+	// series is the ledger's, and 0 without a backup. following is held while it changes, and guards the settings that it is of.
 	series    atomic.Uint64
+	followed  catalog.Backup
 	following sync.Mutex
 	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
@@ -107,16 +108,21 @@ func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) { return t.ledge
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries empties the ledger if the settings name another series, and returns the present one.
+// followSeries has the ledger begin another series if the settings name one, and returns the present one.
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
-	series := s.host.View().Backup().Series
-	if series != s.series.Load() {
-		s.ledger.reset(series)
-		s.series.Store(series)
+	now := s.host.View().Backup()
+	if now.Series != s.series.Load() {
+		if onlyRekeyed(s.followed, now) {
+			s.ledger.rekey(now.Series)
+		} else {
+			s.ledger.reset(now.Series)
+		}
+		s.series.Store(now.Series)
 	}
-	return series
+	s.followed = now
+	return now.Series
 }
 
 // Close ships the last changes if that is quick, and stops. Call it once, before the host closes.
@@ -214,16 +220,18 @@ func isDeleted(v *catalog.View, id flotilla.GroupID) bool {
 	return g.Deleted || v.Swept(id)
 }
 
-// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace.
+// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
+// that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
 func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if s.followSeries() == 0 {
 		return nil
 	}
 	placed, _ := s.host.View().FindGroup(g)
-	if r, _ := s.host.Replica(g); r.Leader != s.host.NodeID() || placed.Until != 0 {
+	p, known, since := s.ledger.position(g)
+	r, here := s.host.Replica(g)
+	if answers := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !answers || placed.Until != 0 {
 		return nil
 	}
-	p, known, since := s.ledger.position(g)
 	f := &protocol.KeyspaceBackup{Revision: p.Revision}
 	if known {
 		f.Shipped = time.UnixMilli(p.Shipped).UTC()
@@ -233,7 +241,7 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		s.ledger.touch(g, since)
 	}
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
-		if index, _ := m.Latest(); !known || index > p.Index {
+		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
 			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.troubles.first(troubleShipping, troubleBases)
 		}
 	}

@@ -41,17 +41,15 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	return list
 }
 
-// SetBackupFigures has Figures ask f how far the backup of each keyspace that this node leads has come. f must not block. It returns
-// nil if no backup is configured, and must not change a result afterwards.
+// SetBackupFigures has Figures ask f how far the backup of each keyspace with a replica here has come. f must not block. It returns
+// nil if there is no backup or another node answers for it, and must not change a result afterwards.
 func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
 	n.backupFigures.Store(&f)
 }
 
 func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if f := n.backupFigures.Load(); f != nil && *f != nil {
-		if name, _ := n.ledHere(g); name != "" {
-			return (*f)(g)
-		}
+		return (*f)(g)
 	}
 	return nil
 }

@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla/catalog"
+)
+
+func TestOtherKeysLeaveNoGap(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		var public, private []string
+		for i := range 2 {
+			key, err := age.GenerateX25519Identity()
+			check(t, err)
+			public, private = append(public, key.Recipient().String()), append(private, filepath.Join(c.dir, fmt.Sprint("key", i)))
+			check(t, os.WriteFile(private[i], []byte(key.String()), 0o600))
+		}
+		busy, still := c.create("busy"), c.apply(c.create("still"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		c.configure(catalog.Backup{Recipients: public[:1]})
+		c.setBucketUp(false)
+		unshipped, last := c.apply(busy, put("k", "1", 0)), c.apply(busy, put("k", "2", 0))
+		c.setBucketUp(true)
+		c.configure(catalog.Backup{Recipients: public[1:]})
+		c.source.IdentityFiles = private
+		c.expect("busy", Moment{Time: unshipped.time}, unshipped)
+		c.source.IdentityFiles = private[1:]
+		c.expect("busy", Moment{}, last)
+		c.expect("still", Moment{}, still)
+	})
+}
+
+// A replica that is cut off can ship a base long after the keyspace has left that state.
+func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
+	l := &life{[]piece{
+		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
+		{extent: extent{Kind: kindChanges, From: 1, To: 5, First: 200, Last: 200}},
+		{extent: extent{Kind: kindBase, To: 5, First: 800, Last: 800}},
+		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
+	}}
+	for _, at := range []int64{500, 850} {
+		if c, err := choose([]*life{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
+		}
+	}
+	if end := l.spans()[0].To.UnixMilli(); end != 200 {
+		t.Errorf("the first span ends at %d", end)
+	}
+}
+
+// Only the nodes can tell that the last objects are missing, and a restore needs that most when the majority is lost.
+func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		m := c.apply(g, put("k", "1", 0))
+		c.configure(catalog.Backup{})
+		c.kill(1)
+		c.kill(2)
+		c.wait(time.Minute)
+		if b := c.nodes[3].node.Figures()[0].Backup; b == nil || b.Revision != m.revision {
+			t.Errorf("%+v", b)
+		}
+	})
+}

@@ -1,0 +1,32 @@
+package backup
+
+import (
+	"slices"
+
+	"flotilla/catalog"
+)
+
+// Other keys begin a series, because each keyspace needs a base that they open. But what was shipped is still there. So the changes go on
+// from where they are, and no moment is lost while the bases are on their way.
+
+// onlyRekeyed reports whether a backup stays at its place, and has other keys.
+func onlyRekeyed(was, now catalog.Backup) bool {
+	return !was.IsZero() && was.To == now.To && was.Endpoint == now.Endpoint && !slices.Equal(was.Recipients, now.Recipients)
+}
+
+// rekey begins a series in which the keyspaces keep their positions, but lack a base. The other groups are saved anew.
+func (l *ledger) rekey(series uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for g, p := range l.positions {
+		p.BaseAt = 0
+		if l.positions[g] = p; p.Name == "" {
+			delete(l.positions, g)
+		}
+	}
+	l.series = series
+	l.changes++
+}
+
+// lacksBase reports whether the keyspace has had no base since rekey.
+func (p position) lacksBase() bool { return p.BaseAt == 0 }

@@ -28,7 +28,10 @@ func parseAuth(message []byte) (r authRequest, err error) {
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
 	var b [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field
-	if !f.Next() || f.Bytes == nil || len(f.Rest) > 0 || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
+	if !f.Next() || f.Bytes == nil || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
+		return r, mvccwire.ErrMalformed
+	}
+	if after := f; after.Next() || after.Err != nil { // only the leader's time may follow, which Next skips
 		return r, mvccwire.ErrMalformed
 	}
 	r.call, r.name = mvccwire.AuthCall(f.Number), string(b[etcdfield.AnyAuthRequestName])

@@ -3,15 +3,18 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
 
 	"flotilla/catalog"
+	"flotilla/mvcc/mvccwire"
 )
 
 func TestOtherKeysLeaveNoGap(t *testing.T) {
@@ -68,6 +71,37 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 		c.wait(time.Minute)
 		if b := c.nodes[3].node.Figures()[0].Backup; b == nil || b.Revision != m.revision {
 			t.Errorf("%+v", b)
+		}
+	})
+}
+
+func TestUsersCanChangeDuringABackup(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		check(t, c.write(c.nodes[1], g, mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))))
+	})
+}
+
+func TestGapIsLoggedOnce(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		old, s := c.create("a"), c.nodes[1]
+		c.configure(catalog.Backup{})
+		g := c.replace(s, "a", old).Group
+		c.wait(2 * shipEvery)
+		var log strings.Builder
+		synctest.Wait()
+		s.log = slog.New(slog.NewTextHandler(&log, nil))
+		c.setBucketUp(false)
+		s.ledger.mu.Lock()
+		s.ledger.positions[g] = position{Group: g, Name: "a", BaseAt: 1} // the log of a restored keyspace begins later
+		s.ledger.mu.Unlock()
+		c.apply(g, put("k", "1", 0))
+		c.wait(3 * shipEvery)
+		if synctest.Wait(); strings.Count(log.String(), "has lost commands") != 1 {
+			t.Errorf("the log: %s", &log)
 		}
 	})
 }

@@ -129,7 +129,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	}
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.room, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
-		if !s.jobs.has(at.Group) {
+		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
+			s.gaps[at.Group] = at.Index
 			s.log.Warn("the log has lost commands before they were shipped: the backup goes on from a new base", "keyspace", at.Name, "after_revision", at.Revision)
 		}
 		return s.addBase(p, t, d, at, true)

@@ -52,6 +52,8 @@ type Shipper struct {
 	target *target
 	seen   *catalog.View
 	seenAt int64
+	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
+	gaps map[flotilla.GroupID]flotilla.Index
 
 	jobs     jobs
 	troubles troubles
@@ -81,7 +83,7 @@ func (t *target) writer() objectWriter {
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{node: node, host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
 	s.life, s.end = context.WithCancel(context.Background())
-	s.troubles.log = s.log
+	s.troubles.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
 	s.ledger.reset(0)
 	if s.followSeries() != 0 {
 		s.loadPositions()

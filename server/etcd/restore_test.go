@@ -143,7 +143,10 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 	var file bytes.Buffer
 	sure(admin.ExportRemains(ctx, "a", &file))
 	comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
-	sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+	made := sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+	if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
+		t.Errorf("the notes: %s", notes)
+	}
 	conn = c.Dial(left, "a")
 	wantValue(t, conn, "k", "v")
 	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })

@@ -359,7 +359,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, NoteRestore: h.restores.store, NeededAfter: h.cfg.logNeededAfter(),
+		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.cfg.logNeededAfter(),
 	})
 	if err != nil {
 		return err

@@ -6,7 +6,9 @@ import (
 )
 
 func TestTimeIsTheLastFieldAndNoPartOfAValue(t *testing.T) {
-	put := func(value []byte) []byte { return Request(OpPut, AppendBytes(AppendBytes(nil, 1, []byte("k")), 2, value)) }
+	put := func(value []byte) []byte {
+		return Request(OpPut, AppendBytes(AppendBytes(nil, 1, []byte("k")), 2, value))
+	}
 	for name, c := range map[string]struct {
 		command []byte
 		want    int64

@@ -172,7 +172,7 @@ func TestFlipWhileOpen(t *testing.T) {
 	m := specimen(t, dir)
 	rng := rand.New(rand.NewPCG(8, 9))
 	found := 0
-	for i := range 60 {
+	for i := 0; i < 60 || found == 0 && i < 2000; i++ { // most bits are in no page that a read needs, and the pages differ between runs
 		hurt := t.TempDir()
 		copyDir(t, dir, hurt)
 		s, err := logstore.Open(logstore.Options{Dir: hurt})

@@ -20,6 +20,9 @@ type Config struct {
 	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait for one, more than
 	// ApplyWorkers are started. It bounds those that write their snapshots likewise. Default 256, or ApplyWorkers if that is more.
 	MaxApplyWorkers int
+	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped, after Vet and just before this node proposes
+	// it. A command that then goes on to another leader is stamped there again. Stamp must not block or panic.
+	Stamp func(command []byte) []byte
 	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per call of Vet and of the
 	// snapshot methods. Panics are still contained.
 	NoGoexit bool

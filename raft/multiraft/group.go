@@ -38,9 +38,9 @@ type group struct {
 	vet        func(command []byte) error // nil accepts every command
 	readers    chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
 	progress   *atomic.Uint64             // nil unless machine is a Progressor
-	stamp      func(command []byte) []byte
-	maxCommand int32 // in bytes
-	quickVet   bool  // GroupConfig.QuickVet
+	maxCommand int32                      // in bytes
+	quickVet   bool                       // GroupConfig.QuickVet
+	stamped    bool                       // GroupConfig.Stamped
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
@@ -166,7 +166,8 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if !ok {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
 	}
-	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet, quickVet: cfg.QuickVet, stamp: cfg.Stamp}
+	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet, quickVet: cfg.QuickVet}
+	g.stamped = cfg.Stamped && e.cfg.Stamp != nil
 	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)

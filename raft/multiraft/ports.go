@@ -135,9 +135,8 @@ type GroupConfig struct {
 	Vet func(command []byte) error
 	// QuickVet promises that Vet never blocks. With Config.NoGoexit, a small forwarded command then needs no goroutine.
 	QuickVet bool
-	// Stamp, if not nil, may append up to 16 bytes to a command that has passed Vet, just before this node proposes it. A command
-	// that then goes on to another leader is stamped there again. Stamp must not block or panic.
-	Stamp func(command []byte) []byte
+	// Stamped has the group's commands pass Config.Stamp.
+	Stamped bool
 	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
 	MaxCommand int
 

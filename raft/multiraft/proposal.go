@@ -57,7 +57,7 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 	return result.Index, err
 }
 
-// maxStampBytes is the most that GroupConfig.Stamp adds to a command.
+// maxStampBytes is the most that Config.Stamp adds to a command.
 const maxStampBytes = 16
 
 // beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the replica.
@@ -77,8 +77,8 @@ func (r *request) beginProposal() error {
 			return err
 		}
 	}
-	if r.op == opPropose && g.stamp != nil && len(p.data)+maxStampBytes <= int(g.maxCommand) {
-		p.data = g.stamp(p.data)
+	if r.op == opPropose && g.stamped && len(p.data)+maxStampBytes <= int(g.maxCommand) {
+		p.data = g.e.cfg.Stamp(p.data)
 	}
 	if err := g.reserve(p.cost); err != nil {
 		return err

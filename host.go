@@ -84,6 +84,8 @@ type Host struct {
 	machineTypes sync.Map
 
 	givenUp sync.Once
+	// successor is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
+	successor wire.Generation
 	ready   chan struct{}
 	closing atomic.Bool
 	// founding is set while a newborn node waits for the other listed nodes.
@@ -262,6 +264,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
+	h.successor = birth.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)
 		if err == nil {

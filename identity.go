@@ -194,9 +194,13 @@ func (h *Host) undoBirth(ctx context.Context) error {
 }
 
 // giveUp fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
-// one, it is marked, and the next Open empties it and joins.
+// one, it is marked, and the next Open empties it and joins. The steward ends, because no news reaches the catalog here any more: it
+// would never see a task done, and repeat it without a pause.
 func (h *Host) giveUp(why error) {
 	h.givenUp.Do(func() {
+		if h.stopSteward != nil { // it is nil until Open starts the node
+			h.stopSteward()
+		}
 		if errors.As(why, new(*UnsafeError)) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 			why = errors.Join(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded), birth.MarkSuperseded(h.cfg.Dir, h.meta.View()))
 		}

@@ -2,6 +2,8 @@ package flotilla_test
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -46,4 +48,35 @@ func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 		c.open(3 - lost[0])
 		c.mended(lost[0], 3, map[flotilla.GroupID]uint64{1: 5})
 	})
+}
+
+// A program may take its time to open a superseded node again. Each further replacement of the disk meanwhile would have group 0
+// remove the node and add it again.
+func TestDiskIsGivenUpOnce(t *testing.T) {
+	for name, marks := range map[string]bool{"the directory is marked": true, "the mark cannot be written": false} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.openAll()
+				registered := func() uint64 {
+					n, _ := c.hosts[1].View().Topology.Find(3)
+					return uint64(n.Generation)
+				}
+				if !marks {
+					check(t, os.MkdirAll(filepath.Join(c.dirOf(3), "superseded", "in the way"), 0o700))
+				}
+				old := registered()
+				c.hosts[3].ReportDamage(0, errors.New("a bad read"))
+				eventually(t, "the disk is given up", func() bool { return registered() != old })
+				first := registered()
+				for range 30 {
+					if time.Sleep(200 * time.Millisecond); registered() != first {
+						t.Fatal("the disk was replaced again")
+					}
+				}
+				if failed := errors.Is(c.hosts[3].Err(), flotilla.ErrSuperseded); failed != marks {
+					t.Fatalf("node 3: %v", c.hosts[3].Err())
+				}
+			})
+		})
+	}
 }

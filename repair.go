@@ -77,14 +77,14 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 // Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	j := h.joiner()
+	j.Generation = h.successor
 	if h.transport != nil {
 		j.Ask = h.transport.AskJoin
 	}
 	if err := j.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
 		return err
 	}
-	why := fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded)
-	h.givenUp.Do(func() { h.fail(why) })
+	h.giveUp(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded))
 	return nil
 }
 

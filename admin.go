@@ -11,5 +11,6 @@ const (
 	Force  = steward.Force
 )
 
-// Admin returns the handle for administering the cluster through this node.
+// Admin returns the handle for administering the cluster through this node. Its calls are in no audit log, which
+// covers what comes through ports.
 func (h *Host) Admin() *Admin { return h.steward.Admin() }

@@ -128,6 +128,9 @@ type Config struct {
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a
 	// restricted certificate fails in the handshake.
 	RestrictedClients bool
+	// HandshakeFailed is told of each handshake at Listen that has not finished, for an audit log. Anybody can cause calls, and they
+	// are concurrent. It must not block. May be nil.
+	HandshakeFailed func(from net.Addr, why error)
 	// catalogSpace tells the free disk space for the catalog, by default the operating system's. Tests only.
 	catalogSpace func(dir string) (int64, error)
 	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
@@ -231,12 +234,17 @@ func (c Config) populated() Config {
 	return c
 }
 
-// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and Logger and
-// ClientConn can no longer end the process.
+// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and Logger,
+// HandshakeFailed and ClientConn can no longer end the process.
 func (c *Config) detach() error {
 	c.InitialCluster, c.Kinds, c.Join = maps.Clone(c.InitialCluster), maps.Clone(c.Kinds), slices.Clone(c.Join)
 	if c.Logger != nil {
 		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
+	}
+	if tell := c.HandshakeFailed; tell != nil {
+		c.HandshakeFailed = func(from net.Addr, why error) {
+			_ = guard.Call(func() error { tell(from, why); return nil }) // a line in the log would let strangers flood it
+		}
 	}
 	if serve, log := c.ClientConn, c.populated().Logger; serve != nil {
 		c.ClientConn = func(conn *quic.Conn) {

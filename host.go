@@ -86,8 +86,8 @@ type Host struct {
 	givenUp sync.Once
 	// successor is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
 	successor wire.Generation
-	ready   chan struct{}
-	closing atomic.Bool
+	ready     chan struct{}
+	closing   atomic.Bool
 	// founding is set while a newborn node waits for the other listed nodes.
 	founding atomic.Bool
 	// founder is set if this start has founded the cluster. split carries the evidence of an earlier one.
@@ -319,8 +319,8 @@ func (h *Host) openTransport(context.Context) (err error) {
 		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
 		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
-		RestrictedClients: h.cfg.RestrictedClients,
-		ResetKey:          resetKey, Events: h.transportEvent, Registration: h.registration,
+		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
+		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration,
 		Profile:  framing.Profile{Keyspaces: h.cfg.Keyspaces, EtcdAddr: h.cfg.EtcdAddr, Upgraded: true},
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },

@@ -30,6 +30,9 @@ func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (con
 	stop := context.AfterFunc(ctx, func() {
 		t.handshakes.Add(-1)
 		t.counters.handshakesRefused.Add(1)
+		if t.cfg.HandshakeFailed != nil {
+			t.cfg.HandshakeFailed(info.RemoteAddr, context.Cause(ctx))
+		}
 	})
 	return context.WithValue(ctx, handshakeKey{}, stop), nil
 }

@@ -34,6 +34,8 @@ type Config struct {
 	ClientConn func(*quic.Conn)
 	// RestrictedClients admits restricted certificates too. ClientConn must then enforce pki.PeerRights.
 	RestrictedClients bool
+	// HandshakeFailed is told of each incoming handshake that has not finished, from many goroutines. It must not block. May be nil.
+	HandshakeFailed func(from net.Addr, why error)
 	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the joiner with its code. It must
 	// return soon after ctx ends. If nil, joiners are refused.
 	Join func(ctx context.Context, from Joiner, request []byte) ([]byte, error)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -71,6 +72,13 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 			return
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
+	}
+	if also := node.HandshakeFailed; cfg.Audit != nil {
+		node.HandshakeFailed = func(from net.Addr, why error) {
+			if cfg.Audit.HandshakeFailed("native", from, why); also != nil {
+				also(from, why)
+			}
+		}
 	}
 	host, err := flotilla.Open(ctx, node)
 	if err != nil {

@@ -1,16 +1,21 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
+	"log"
 	"net"
 	"net/http"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"flotilla/internal/httplimit"
 	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
+	"flotilla/server/audit"
 )
 
 // httpOptions say how the HTTP side listens.
@@ -23,24 +28,32 @@ type httpOptions struct {
 
 // Limits of the HTTP side, with the reason of each.
 const (
-	maxHTTPConns      = 1024             // a flood of connections stays below the file limit
-	maxHeaderBytes    = 64 << 10         // the key is in the path: 4 KiB of it, percent-encoded
-	readHeaderTimeout = 5 * time.Second  // slow headers hold no connection
-	readTimeout       = 30 * time.Second // 1 MiB at 35 kB/s
-	writeTimeout      = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
-	idleTimeout       = 2 * time.Minute
+	maxHTTPConns       = 1024             // a flood of connections stays below the file limit
+	maxHeaderBytes     = 64 << 10         // the key is in the path: 4 KiB of it, percent-encoded
+	readHeaderTimeout  = 5 * time.Second  // slow headers hold no connection
+	readTimeout        = 30 * time.Second // 1 MiB at 35 kB/s
+	writeTimeout       = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
+	idleTimeout        = 2 * time.Minute
+	handshakeLinePause = 10 * time.Second // strangers cannot fill the log with failed handshakes
 )
 
 // serveHTTP starts answering on l. stop finishes what is under way until its context ends, and joins the serving goroutine.
-func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.Handler) (stop func(context.Context) error) {
+func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.Handler, audited *audit.Log) (stop func(context.Context) error) {
 	if o.tls {
 		l = tls.NewListener(l, source.HTTPConfigWithRights())
 	}
 	server := &http.Server{
 		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
-		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
+		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLinePause}}, "", 0),
 	}
 	httplimit.Apply(server, min(maxHTTPConns, resources.OpenFiles()/8))
+	limit := server.ConnState
+	server.ConnState = func(c net.Conn, state http.ConnState) {
+		limit(c, state)
+		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
+			audited.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake()) // it is over, so this only returns its result
+		}
+	}
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(l) }()
 	return func(ctx context.Context) error {
@@ -53,4 +66,18 @@ func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.H
 		}
 		return err
 	}
+}
+
+// httpErrors passes the lines of net/http on to the log of libraries, but few of those about handshakes.
+type httpErrors struct{ handshakes rate.Sometimes }
+
+// Write implements io.Writer.
+func (e *httpErrors) Write(line []byte) (int, error) {
+	pass := func() { log.Print(string(line)) }
+	if bytes.HasPrefix(line, []byte("http: TLS handshake error")) {
+		e.handshakes.Do(pass)
+	} else {
+		pass()
+	}
+	return len(line), nil
 }

@@ -77,7 +77,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (*node, er
 		}
 		return nil, errors.Join(err, web.Close(), n.audit.Close())
 	}
-	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler())
+	n.stopHTTP = serveHTTP(web, o.http, n.host.TLS(), n.clients.Handler(), n.audit)
 	if etcdListener != nil {
 		o.etcd.config.ElectionTimeout, o.etcd.config.Logger, o.etcd.config.Wrote = o.node.ElectionTimeout, log, n.clients.Wrote
 		o.etcd.config.Read, o.etcd.config.Refused = n.clients.Read, n.clients.Refused

@@ -52,6 +52,35 @@ func perHandshake(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.C
 	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: config}
 }
 
+// refusal is the error of a listener's check, with the certificate that has failed it.
+type refusal struct {
+	error
+	shown *x509.Certificate
+}
+
+// Unwrap returns the error of the check.
+func (r refusal) Unwrap() error { return r.error }
+
+// refuse returns err, which may be nil, in the form that RefusedCertificate reads.
+func refuse(cs tls.ConnectionState, err error) error {
+	if err == nil || len(cs.PeerCertificates) == 0 {
+		return err
+	}
+	return refusal{err, cs.PeerCertificates[0]}
+}
+
+// RefusedCertificate returns the certificate for which a listener's handshake has failed with err, or nil if it has failed for
+// another reason. Nothing in the certificate is verified, not even that the caller has its key.
+func RefusedCertificate(err error) *x509.Certificate {
+	if r, ok := errors.AsType[refusal](err); ok {
+		return r.shown
+	}
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
+		return e.UnverifiedCertificates[0]
+	}
+	return nil
+}
+
 // rightsConfig admits every certificate of this cluster. The check of crypto/tls would refuse restrictedUsage, so
 // VerifyConnection checks the chain, and the connection has no VerifiedChains.
 func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string) *tls.Config {
@@ -62,7 +91,7 @@ func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string)
 			return nil
 		}
 		_, _, err := c.verifyRights(cs, x509.ExtKeyUsageClientAuth)
-		return withAlert(err)
+		return refuse(cs, withAlert(err))
 	}
 	return conf
 }

@@ -43,13 +43,10 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 			return nil
 		}
 		name, err := c.verify(cs, x509.ExtKeyUsageClientAuth)
-		if err != nil {
-			return err
+		if err == nil && !slices.Contains(roles, name.Role) {
+			err = &Error{Fault: FaultWrongRole, Detail: fmt.Sprintf("%s may not speak %s", name, protocol)}
 		}
-		if !slices.Contains(roles, name.Role) {
-			return &Error{Fault: FaultWrongRole, Detail: fmt.Sprintf("%s may not speak %s", name, protocol)}
-		}
-		return nil
+		return refuse(cs, err)
 	}
 	return conf
 }

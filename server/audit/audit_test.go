@@ -1,9 +1,14 @@
 package audit
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"math/big"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -68,6 +73,24 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 		kept, lost := d.lines["refusal loud"], d.lost["refusal loud"]
 		if kept+lost != flood+1 || kept > 1000 || l.Lost() != uint64(lost) || d.lines["refusal quiet"]+d.lines["users loud"]+d.lines["admin loud"] != 3 {
 			t.Errorf("lines %v, lost %v and %d", d.lines, d.lost, l.Lost())
+		}
+	})
+}
+
+func TestRefusedHandshakesTakeLittleRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDisk()
+		l := start(d.store, d.store, d.store)
+		refused := &tls.CertificateVerificationError{UnverifiedCertificates: []*x509.Certificate{{SerialNumber: big.NewInt(1)}}, Err: errors.New("ended")}
+		for range 1000 {
+			l.HandshakeFailed("http", &net.TCPAddr{}, refused)
+			l.HandshakeFailed("http", &net.TCPAddr{}, io.EOF)
+		}
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if kept, lost := d.lines["refusal "], d.lost["refusal "]; kept == 0 || kept > 10 || kept+lost != 1000 {
+			t.Errorf("%d lines, and %d lost", kept, lost)
 		}
 	})
 }

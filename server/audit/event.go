@@ -11,6 +11,7 @@ package audit
 
 import (
 	"crypto/x509"
+	"net"
 	"strings"
 
 	"flotilla/quictransport/pki"
@@ -96,6 +97,17 @@ func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 		c.Role = rights.String()
 	}
 	return c
+}
+
+// handshakeAction is the action of a refused handshake.
+const handshakeAction = "handshake"
+
+// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the caller's certificate. Others are no
+// refusals: port scans, health checks and callers that do not trust this node.
+func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
+	if shown := pki.RefusedCertificate(why); shown != nil {
+		l.Write(Event{Kind: Refusal, Action: handshakeAction, Caller: CallerOf(port, from.String(), shown, false), Outcome: Refused, Error: why.Error()})
+	}
 }
 
 // maxText bounds each text of a line, because clients choose most of them.

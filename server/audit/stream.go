@@ -32,6 +32,8 @@ type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
 	Role     string `json:"role,omitempty"`
+	// Action is set only for handshakes, which have an allowance of their own.
+	Action string `json:"action,omitempty"`
 }
 
 // stream is the queue of one file. The goroutine of run is the only one that calls store.
@@ -61,7 +63,10 @@ func newStream(store func([]byte) error, allowance int) *stream {
 // add queues the line of e, or counts e as lost.
 func (s *stream) add(e Event) {
 	e.cutTexts()
-	now, from := time.Now(), source{e.Kind, e.Keyspace, e.Role}
+	now, from, allowance := time.Now(), source{Kind: e.Kind, Keyspace: e.Keyspace, Role: e.Role}, s.allowance
+	if e.Action == handshakeAction {
+		from.Action, allowance = e.Action, handshakeBytes
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer bell.Ring(s.wake)
@@ -69,7 +74,7 @@ func (s *stream) add(e Event) {
 		s.second = now.Unix()
 		clear(s.used)
 	}
-	if len(s.queue) >= queueBytes || s.allowance > 0 && s.used[bounded(s.used, from)] >= s.allowance {
+	if len(s.queue) >= queueBytes || allowance > 0 && s.used[bounded(s.used, from)] >= allowance {
 		s.lost[bounded(s.lost, from)]++
 		s.lostEver.Add(1)
 		return

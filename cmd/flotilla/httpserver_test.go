@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/quictransport/pki"
+)
+
+func TestRefusedHandshakesAreAudited(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	dir := t.TempDir()
+	n, err := startNode(ctx, serveOptions{
+		node: flotilla.Config{NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca")},
+		http: httpOptions{addr: "127.0.0.1:0", tls: true}, auditDir: dir,
+	}, slog.New(slog.DiscardHandler))
+	check(err)
+	defer func() { check(n.close(t.Context())) }()
+	other, err := pki.CreateCA("other")
+	check(err)
+	bundle, err := other.IssueClient("other", time.Hour)
+	check(err)
+	foreign, err := bundle.Credentials()
+	check(err)
+	self, _ := n.host.View().Topology.Find(1)
+
+	for _, protocol := range []string{pki.ClientProtocol, pki.PeerProtocol, "http/1.1"} {
+		conf := &tls.Config{
+			InsecureSkipVerify: true, NextProtos: []string{protocol},
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &foreign.Certificate, nil },
+		}
+		if protocol == "http/1.1" {
+			if r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.httpAddr); err == nil {
+				t.Error("a foreign certificate is let in", r.Body.Close())
+			}
+		} else if qc, err := quic.DialAddr(ctx, self.Addr, conf, nil); err == nil {
+			<-qc.Context().Done()
+		}
+	}
+	count := func(text []byte, port string) int {
+		line := `"action":"handshake","port":"` + port + `","from":"127[^"]+","role":"foreign","serial":"` + foreign.Certificate.Leaf.SerialNumber.Text(16) + `".*"outcome":"refused"`
+		return len(regexp.MustCompile(line).FindAll(text, -1))
+	}
+	for {
+		text, err := os.ReadFile(filepath.Join(dir, "access.jsonl"))
+		if check(err); count(text, "native") == 2 && count(text, "http") == 1 {
+			return
+		}
+		if pause.For(ctx, 10*time.Millisecond) != nil {
+			t.Fatalf("the log has:\n%s", text)
+		}
+	}
+}

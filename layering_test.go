@@ -48,6 +48,7 @@ var storeys = map[string]int{
 	"mvcc/internal/tree":  0,
 	"internal/abspath":    0,
 	"internal/guard":      0,
+	"internal/counting":   0,
 	"internal/sized":      0,
 	"internal/secretfile": 0,
 	"internal/httplimit":  0,

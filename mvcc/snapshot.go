@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"flotilla"
+	"flotilla/internal/counting"
 	"flotilla/mvcc/state"
 )
 
@@ -66,12 +67,12 @@ type frozen struct {
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	counted := countingWriter{to: w}
+	counted := counting.Writer{To: w}
 	err := f.draft.writeState(&counted)
 	if data := &f.draft.data; data.Err != nil {
 		err = f.machine.judge(data.Stored.File, data.Err)
 	}
-	return counted.n, err
+	return counted.N, err
 }
 
 // Close implements flotilla.Frozen.
@@ -81,18 +82,6 @@ func (f *frozen) Close() error {
 		f.draft = nil
 	}
 	return nil
-}
-
-type countingWriter struct {
-	to io.Writer
-	n  int64
-}
-
-// Write implements io.Writer.
-func (w *countingWriter) Write(b []byte) (int, error) {
-	n, err := w.to.Write(b)
-	w.n += int64(n)
-	return n, err
 }
 
 // writeState leaves the stream without its end if a read fails.

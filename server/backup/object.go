@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"flotilla/catalog"
+	"flotilla/internal/counting"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -136,7 +137,7 @@ func (w *objectWriter) addSmall(e extent, content []byte) error {
 
 func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
 	sum := sha256.New()
-	stored := &countingWriter{w: io.MultiWriter(w.out, sum)}
+	stored := &counting.Writer{To: io.MultiWriter(w.out, sum)}
 	if len(w.recipients) == 0 {
 		if err := write(stored); err != nil {
 			return err
@@ -150,7 +151,7 @@ func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
 			return err
 		}
 	}
-	w.index.Sections = append(w.index.Sections, section{e, len(w.recipients) > 0, stored.n, [32]byte(sum.Sum(nil))})
+	w.index.Sections = append(w.index.Sections, section{e, len(w.recipients) > 0, stored.N, [32]byte(sum.Sum(nil))})
 	return nil
 }
 
@@ -167,18 +168,6 @@ func (w *objectWriter) close() error {
 	sum := sha256.Sum256(b)
 	_, err := w.out.Write(append(binary.BigEndian.AppendUint32(append(b, sum[:]...), uint32(len(b))), magic...))
 	return err
-}
-
-type countingWriter struct {
-	w io.Writer
-	n int64
-}
-
-// Write implements io.Writer.
-func (c *countingWriter) Write(b []byte) (int, error) {
-	n, err := c.w.Write(b)
-	c.n += int64(n)
-	return n, err
 }
 
 // putObject streams the object that fill writes to the bucket. If fill fails, nothing is stored.

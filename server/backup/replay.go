@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/counting"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -40,9 +41,9 @@ type State struct {
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
 func (s *State) WriteTo(w io.Writer) (int64, error) {
-	counted := &countingWriter{w: w}
+	counted := &counting.Writer{To: w}
 	err := s.machine.WriteState(counted)
-	return counted.n, err
+	return counted.N, err
 }
 
 // Close removes the temporary directory.

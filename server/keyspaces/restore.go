@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/internal/counting"
 	"flotilla/internal/pause"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
@@ -94,25 +95,14 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 
 // copyState copies a state with another head, and describes the result.
 func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
-	counted := &counter{w: w}
+	counted := &counting.Writer{To: w}
 	err = state.Copy(counted, r, func(h *state.Head) error {
 		err := edit(h)
 		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err
 	}, added...)
-	s.Size = counted.n
+	s.Size = counted.N
 	return s, err
-}
-
-type counter struct {
-	w io.Writer
-	n int64
-}
-
-// Write implements io.Writer.
-func (c *counter) Write(b []byte) (int, error) {
-	c.n += int64(len(b))
-	return c.w.Write(b)
 }
 
 // edited returns a producer of the state that produce writes, with another head and further leases.

@@ -150,18 +150,3 @@ func (a *Admin) prepareToRemember(ctx context.Context) {
 		_ = a.s.RequireUpgraded(ctx)
 	}
 }
-
-func showAuditWrites(_ *catalog.View, g *catalog.Group) string {
-	if g.Wishes.AuditWrites {
-		return wordOn
-	}
-	return wordOff
-}
-
-func setAuditWrites(_ *catalog.View, g *catalog.Group, value string) error {
-	if value != wordOn && value != wordOff {
-		return badRequest("audit-writes %.40q: %s or %s", value, wordOn, wordOff)
-	}
-	g.Wishes.AuditWrites = value == wordOn
-	return nil
-}

@@ -32,9 +32,6 @@ const (
 	wordDefault = "default" // a keyspace follows the cluster
 )
 
-// The values of the setting balance.
-const wordLoad, wordCount = "load", "count"
-
 // setting turns one field of catalog.Wishes into text and back. g is group 0 or a keyspace.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
@@ -46,11 +43,12 @@ var (
 	clusterSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
-		"balance": {showBalance, setBalance},
+		"balance": either("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
 	}
 	keyspaceSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
-		"read-replicas": {showReadReplicas, setReadReplicas}, "audit-writes": {showAuditWrites, setAuditWrites},
+		"read-replicas": {showReadReplicas, setReadReplicas},
+		"audit-writes":  either("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
 	}
 )
 
@@ -278,17 +276,21 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	return nil
 }
 
-func showBalance(_ *catalog.View, g *catalog.Group) string {
-	if g.Wishes.CountOnly {
-		return wordCount
+// either returns the setting of a field that is true or false. It takes two words, of which the first is the default and means false.
+func either(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
+	return setting{
+		show: func(_ *catalog.View, g *catalog.Group) string {
+			if *field(&g.Wishes) {
+				return yes
+			}
+			return no
+		},
+		set: func(_ *catalog.View, g *catalog.Group, value string) error {
+			if value != no && value != yes {
+				return badRequest("%s %.40q: %s or %s", name, value, no, yes)
+			}
+			*field(&g.Wishes) = value == yes
+			return nil
+		},
 	}
-	return wordLoad
-}
-
-func setBalance(_ *catalog.View, g *catalog.Group, value string) error {
-	if value != wordLoad && value != wordCount {
-		return badRequest("balance %.40q: %s or %s", value, wordLoad, wordCount)
-	}
-	g.Wishes.CountOnly = value == wordCount
-	return nil
 }

@@ -29,6 +29,10 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i := range st.Nodes {
 			st.Nodes[i].Zone = ""
 		}
+		st.Findings = slices.Clone(st.Findings)
+		for i := range st.Findings {
+			st.Findings[i].From, st.Findings[i].To = wire.NoNode, wire.NoNode
+		}
 		st.Keyspaces = slices.Clone(st.Keyspaces)
 		for i := range st.Keyspaces {
 			k := &st.Keyspaces[i]

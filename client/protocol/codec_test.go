@@ -40,7 +40,7 @@ func replies() []Reply {
 		Transfers: []TransferStatus{{Group: 3, Peer: 2, Direction: "out", Index: 1 << 40, BytesDone: 7, BytesBefore: 5, BytesTotal: 9, ElapsedMS: 1500}},
 	}
 	survey := &Status{
-		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2}}, Summary: Summary{5, 4, 3, 2, 1},
+		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}, {LevelFault, "link_down", "cut", "mend", 0, 2, 3}}, Summary: Summary{5, 4, 3, 2, 1},
 		Keyspaces: []KeyspaceStatus{{
 			Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, SizeBytes: 3, QuotaBytes: 4, Keys: 5, Revision: 6,
 			WritesPerSecond: 0.7, Alarm: AlarmNoSpace, Leases: 8,

@@ -27,7 +27,7 @@ func statusOfVersion(v Version) *Status {
 		s.Transfers = []TransferStatus{{1, 2, "out", 1 << 40, 7, 5, 9, 1500}, {}}
 	}
 	if v >= VersionSurvey {
-		s.Verdict, s.Summary, s.Findings = Degraded, Summary{5, 4, 20_000, 2, 1}, []Finding{{LevelFault, "disk", "full", "make room", 2}}
+		s.Verdict, s.Summary, s.Findings = Degraded, Summary{5, 4, 20_000, 2, 1}, []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}}
 		s.Traffic, s.AllTransfers = []Second{{1, 300, 70_000}, {}}, []NodeTransfer{{7, s.Transfers[0]}}
 		n, g := &s.Nodes[0], &s.Groups[0]
 		n.HTTP, n.Reached, n.Report = "a:1", true, &NodeReport{time.Unix(1<<32, 0), 9, -1}

@@ -72,6 +72,9 @@ type Finding struct {
 	Next  string `json:"next" cut:"text"`
 	// Node is set if a node found this on itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
+	// From and To are the ends of a link that is down, the lower id first. They travel from VersionAccess on.
+	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
+	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
 }
 
 // Summary counts nodes and groups. Removed nodes do not count.

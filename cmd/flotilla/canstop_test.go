@@ -32,7 +32,11 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 	}
 
 	st.Groups = st.Groups[:1]
-	for _, f := range []protocol.Finding{{Code: "disk", Node: 3}, {Code: "link_down", Text: "no connection between nodes 2 and 3"}} {
+	for _, f := range []protocol.Finding{
+		{Code: "disk", Node: 3},
+		{Code: "link_down", From: 2, To: 3},
+		{Code: "link_down", Text: "no connection between nodes 2 and 3"}, // from version 0.2
+	} {
 		st.Findings = []protocol.Finding{f}
 		if judgeStop(st, []wire.NodeID{1}).CanStop || !judgeStop(st, []wire.NodeID{3}).CanStop {
 			t.Errorf("with the finding %s, node 3 can stop and node 1 cannot", f.Code)

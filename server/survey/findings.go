@@ -153,20 +153,24 @@ func (m *merger) judgeNodes() {
 	}
 }
 
-const linkText = "no connection between nodes %d and %d"
-
 // LinkOf returns the two nodes of a finding link_down, and reports whether f is one.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
-	_, err := fmt.Sscanf(f.Text, linkText, &a, &b)
-	return a, b, f.Code == "link_down" && err == nil
+	if f.Code != "link_down" || f.From != wire.NoNode {
+		return f.From, f.To, f.Code == "link_down"
+	}
+	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b) // version 0.2 has them only in these words
+	return a, b, err == nil
 }
 
 // judgeLinks finds the nodes that are up, but out of reach for the author of r.
 func (m *merger) judgeLinks(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		if n.State == "down" && m.up[n.ID] {
-			text := fmt.Sprintf(linkText, min(r.Node, n.ID), max(r.Node, n.ID))
-			m.find(protocol.LevelFault, "link_down", text, "check the network between them")
+			a, b := min(r.Node, n.ID), max(r.Node, n.ID)
+			m.add(protocol.Finding{
+				Level: protocol.LevelFault, Code: "link_down", From: a, To: b,
+				Text: fmt.Sprintf("no connection between nodes %d and %d", a, b), Next: "check the network between them",
+			})
 		}
 	}
 }

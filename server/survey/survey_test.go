@@ -115,6 +115,9 @@ func TestMerge(t *testing.T) {
 		got := []string{fmt.Sprintf("%s %s %d %d", view.Verdict, g.State, g.Leader, g.Short)}
 		for _, f := range view.Findings {
 			got = append(got, f.Code)
+			if f.Code == "link_down" && (f.From != 4 || f.To != 5) {
+				t.Errorf("the link is %+v", f)
+			}
 			if f.Next == "" && f.Code != NodeFailed { // that one is made up above
 				t.Errorf("%s: %s has no next step", name, f.Code)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -107,6 +108,24 @@ func TestOlderClientsGetNoKeyspaces(t *testing.T) {
 				t.Errorf("version %d, kind %d: it cannot decode a backup", version, kind)
 			}
 		}
+	}
+}
+
+func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
+	st := protocol.Status{Findings: []protocol.Finding{{Code: "link_down", From: 2, To: 3}}}
+	if f := forVersion(st, protocol.VersionKeyspaces).Findings[0]; f != (protocol.Finding{Code: "link_down"}) {
+		t.Errorf("version 0.2 cannot decode %+v", f)
+	}
+	if f := forVersion(st, protocol.VersionAccess).Findings[0]; f.From != 2 || f.To != 3 {
+		t.Errorf("got %+v", f)
+	}
+}
+
+func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
+	view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}}}
+	asked := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
+	if e := asked.named(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
+		t.Error(e)
 	}
 }
 

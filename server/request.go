@@ -10,6 +10,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/kv"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // task is one request for the pool. It does not alias the request's frame.
@@ -109,8 +110,15 @@ func (t task) run() {
 }
 
 // named adds the name of its keyspace to an error about a group, unless the request itself has named the keyspace.
+// The refusal of a change of nodes may list many groups, and gets their names.
 func (t *task) named(e *wire.Error) *wire.Error {
-	name := t.conn.server.view().NameOf(e.Group)
+	nameOf := t.conn.server.view().NameOf
+	if t.kind == protocol.KindAdmin && e.Group == wire.MetadataGroup {
+		said := *e
+		said.Detail = survey.NameGroups(e.Detail, nameOf)
+		return &said
+	}
+	name := nameOf(e.Group)
 	if name == "" || name == t.keyspace.Name || strings.HasSuffix(e.Detail, " "+name) {
 		return e
 	}

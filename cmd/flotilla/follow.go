@@ -60,15 +60,15 @@ func (c connection) printNode(ctx context.Context, sh *shell, id wire.NodeID, sa
 	})
 }
 
-// printGroup prints the group as JSON like group list, or else the line said. leader is the leader just confirmed, or NoNode; a
-// node without a replica would not know it.
-func (c connection) printGroup(ctx context.Context, sh *shell, id wire.GroupID, leader wire.NodeID, said string) error {
+// printGroup prints the group as JSON like group list, or else the line said. known has its id, its name if it is a keyspace, and
+// any leader that was just confirmed: a node without a replica would not know it.
+func (c connection) printGroup(ctx context.Context, sh *shell, known client.GroupStatus, said string) error {
 	return c.print(ctx, sh, said, func(st client.Status) any {
-		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id })
+		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == known.ID })
 		if i < 0 {
-			return client.GroupStatus{ID: id, Leader: leader}
+			return known
 		}
-		st.Groups[i].Leader = cmp.Or(st.Groups[i].Leader, leader)
+		st.Groups[i].Leader, st.Groups[i].Keyspace = cmp.Or(st.Groups[i].Leader, known.Leader), known.Keyspace
 		return st.Groups[i]
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 // confirmForcedRemoval prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
 func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
-	st, err := c.Status(ctx)
+	st, err := c.namedStatus(ctx)
 	if err != nil {
 		return err
 	}

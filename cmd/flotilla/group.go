@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -61,8 +63,36 @@ func (sh *shell) groupTransfer(ctx context.Context, s *cmdline.Settings) error {
 		if err := c.TransferLeader(ctx, group, node); err != nil {
 			return c.unknownGroup(group, err)
 		}
-		return c.printGroup(ctx, sh, group, node, fmt.Sprintf("node %d leads group %d", node, group))
+		name := c.keyspaceOf(group)
+		return c.printGroup(ctx, sh, client.GroupStatus{ID: group, Leader: node, Keyspace: name}, fmt.Sprintf("node %d leads group %s", node, groupLabel(group, name)))
 	})
+}
+
+// namedStatus is Client.Status with the names of keyspaces in its groups. Only a survey has those, and a name that it misses stays empty.
+func (c connection) namedStatus(ctx context.Context) (client.Status, error) {
+	st, err := c.Status(ctx)
+	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
+		surveyed, _ := c.Survey(ctx)
+		nameOf := surveyed.Names()
+		for i := range st.Groups {
+			st.Groups[i].Keyspace = nameOf(st.Groups[i].ID)
+		}
+	}
+	return st, err
+}
+
+// namePatience bounds the search for a name that only adorns a message.
+const namePatience = 3 * time.Second
+
+// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not tell.
+func (c connection) keyspaceOf(id wire.GroupID) string {
+	ctx, cancel := context.WithTimeout(c.base, min(c.timeout, namePatience))
+	defer cancel()
+	st, _ := c.namedStatus(ctx)
+	if i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }); i >= 0 {
+		return st.Groups[i].Keyspace
+	}
+	return ""
 }
 
 // unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
@@ -91,7 +121,7 @@ func (sh *shell) groupCreate(ctx context.Context, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return c.printGroup(ctx, sh, group, wire.NoNode, fmt.Sprintf("group %d is made", group))
+		return c.printGroup(ctx, sh, client.GroupStatus{ID: group}, fmt.Sprintf("group %d is made", group))
 	})
 }
 
@@ -136,7 +166,7 @@ func (sh *shell) groupDelete(ctx context.Context, s *cmdline.Settings) error {
 func (sh *shell) groupSnapshot(ctx context.Context, s *cmdline.Settings) error {
 	group := readGroupID(s, 0)
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		st, err := c.Status(ctx)
+		st, err := c.namedStatus(ctx)
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b`)
+	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b|\bin groups \d+(, \d+)*\b( \()?`)
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
 

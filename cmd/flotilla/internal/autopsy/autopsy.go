@@ -29,13 +29,30 @@ type Finding struct {
 	Part string `json:"part"`
 	// Group is the affected group, or nil if the finding is about a file.
 	Group *wire.GroupID `json:"group,omitempty"`
+	// Keyspace is the name of Group, if the catalog has one for it.
+	Keyspace string `json:"keyspace,omitempty"`
 	// Harmless is set if no needed data is lost.
 	Harmless bool   `json:"harmless"`
 	Message  string `json:"message"`
 }
 
 // String is a line for people.
-func (f Finding) String() string { return fmt.Sprintf("%s: %s", f.Part, f.Message) }
+func (f Finding) String() string {
+	if f.Keyspace != "" {
+		return fmt.Sprintf("%s: %s (keyspace %s)", f.Part, f.Message, f.Keyspace)
+	}
+	return fmt.Sprintf("%s: %s", f.Part, f.Message)
+}
+
+// naming returns report for findings that lack the name of their keyspace.
+func naming(view *catalog.View, report func(Finding)) func(Finding) {
+	return func(f Finding) {
+		if f.Group != nil {
+			f.Keyspace = view.NameOf(*f.Group)
+		}
+		report(f)
+	}
+}
 
 // Verify reads every record in dir and reports what is wrong. wait is how long it waits for a node that holds dir.
 func Verify(dir string, wait time.Duration, report func(Finding)) error {
@@ -48,7 +65,7 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	case err != nil:
 		return err
 	default:
-		cluster = view.Identity.ClusterID
+		cluster, report = view.Identity.ClusterID, naming(view, report)
 	}
 	if err := verifyStarts(filepath.Join(dir, starts.FileName), report); err != nil {
 		return err

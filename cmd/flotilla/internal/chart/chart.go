@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 const (
@@ -35,6 +36,7 @@ const (
 // Nodes is the running cluster, as *client.Client shows it. One goroutine calls it.
 type Nodes interface {
 	Status(context.Context) (client.Status, error)
+	Survey(context.Context) (client.Status, error)
 	RemoveNode(context.Context, wire.NodeID) error
 	UndrainNode(context.Context, wire.NodeID) error
 	CreateKeyspace(context.Context, string) (wire.GroupID, error)
@@ -153,7 +155,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	}
 	list.learn(st, r.address)
 	stay, leave := list.split(st, replicas)
-	if err := refuseShortage(st, stay, leave); err != nil {
+	if err := refuseShortage(ctx, nodes, st, stay, leave); err != nil {
 		return err
 	}
 	for _, n := range stay {
@@ -182,7 +184,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 
 // refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
 // go on with fewer. A pod whose node is drained, removed or has never started takes none.
-func refuseShortage(st client.Status, stay, leave []client.NodeStatus) error {
+func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
 	takers := 0
 	for _, n := range stay {
 		if n.State != "draining" && n.State != "listed" {
@@ -191,9 +193,12 @@ func refuseShortage(st client.Status, stay, leave []client.NodeStatus) error {
 	}
 	for _, g := range st.Groups {
 		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > takers {
+			ctx, cancel := context.WithTimeout(ctx, answerPatience)
+			surveyed, _ := nodes.Survey(ctx) // only for the name of a keyspace
+			cancel()
 			return &RefusalError{
-				fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
-					takers, len(g.WantedVoters), g.ID),
+				survey.NameGroups(fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
+					takers, len(g.WantedVoters), g.ID), surveyed.Names()),
 				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
 			}
 		}

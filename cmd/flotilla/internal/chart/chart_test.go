@@ -224,7 +224,7 @@ func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
 	w.nodes.voters = 3
 	for _, state := range []string{"draining", "removed"} {
 		w.nodes.find(2).State = state
-		w.refuses(w.Prepare(t.Context(), 3), "too few for the 3 voters")
+		w.refuses(w.Prepare(t.Context(), 3), "too few for the 3 voters of group 1 (team-a)")
 		w.wantUp(1, 3, 4, 5)
 	}
 	w.upgrade(4)

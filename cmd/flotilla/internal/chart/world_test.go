@@ -173,6 +173,10 @@ func (f *fakeNodes) Status(context.Context) (client.Status, error) {
 	return client.Status{Nodes: slices.Clone(f.members), Groups: groups, Keyspaces: f.keyspaces}, nil
 }
 
+func (f *fakeNodes) Survey(context.Context) (client.Status, error) {
+	return client.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "team-a", Group: 1}}}, nil
+}
+
 func (f *fakeNodes) RemoveNode(_ context.Context, id wire.NodeID) error {
 	if f.find(id).State = "removed"; f.slow {
 		f.find(id).State = "leaving"

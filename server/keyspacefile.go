@@ -31,9 +31,8 @@ func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
 	var err error
 	switch admin, name := host.Admin(), t.keyspace.Name; t.keyspace.Op {
 	case protocol.KeyspaceImport, protocol.KeyspaceRestore, protocol.KeyspaceCopy:
-		_, replaces := host.View().Keyspace(name) // a keyspace that is replaced stays the same tenant's
 		made, err := t.importKeyspace(out.ctx, admin)
-		if err == nil && !replaces && host.View().HadTenant(name) {
+		if err == nil && !t.restoresInPlace() && host.View().HadTenant(name) {
 			made.Notes = append(made.Notes, admin.NameWarning(name))
 		}
 		return importReply(made, err)
@@ -55,6 +54,12 @@ func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
 		err = out.push()
 	}
 	return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
+}
+
+// restoresInPlace reports whether a keyspace comes back under its own name. It stays the same tenant's then, even if it was deleted.
+func (t *task) restoresInPlace() bool {
+	r, err := protocol.ParseRestoring(t.payload)
+	return t.keyspace.Op == protocol.KeyspaceRestore && err == nil && r.Replace
 }
 
 func (t *task) configureBackup(ctx context.Context) error {

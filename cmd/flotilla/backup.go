@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -88,6 +89,7 @@ func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error
 		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
 			err = fail(exitRefused, errors.New("the backup is encrypted, and would no longer be"), "give --encrypt-to again, or --unencrypted if you mean it")
 		}
+		_, before := os.Stat(b.To)
 		if err == nil {
 			if err = c.ConfigureBackup(c.base, b); errors.Is(err, client.ErrPrecondition) {
 				err = fail(exitPrecondition, err, "mend that at every node, and repeat the command")
@@ -96,8 +98,20 @@ func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error
 		if err != nil {
 			return err
 		}
+		if before != nil && !bucket.IsS3(b.To) {
+			sh.tellNotes([]string{noteOnNewDirectory(b.To)})
+		}
 		return sh.doneAs(c.mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
 	})
+}
+
+// noteOnNewDirectory speaks of a backup's directory that this machine did not see before. It may be a slip, or a mount that is missing.
+func noteOnNewDirectory(path string) string {
+	const check = "check that it is on the file system that you meant"
+	if _, err := os.Stat(path); err != nil {
+		return "this machine does not see " + path + "; if the nodes lacked that directory, they have made it: " + check
+	}
+	return "the nodes have made the directory " + path + ": " + check
 }
 
 // backupSettings is the JSON form of the settings.
@@ -145,8 +159,15 @@ func (sh *shell) backupShow(ctx context.Context, s *cmdline.Settings) error {
 
 func (sh *shell) backupStop(ctx context.Context, s *cmdline.Settings) error {
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := c.ConfigureBackup(ctx, catalog.Backup{}); err != nil {
+		was, err := c.BackupSettings(ctx)
+		if err == nil { // also if there is none, because the node that says so may be behind
+			err = c.ConfigureBackup(ctx, catalog.Backup{})
+		}
+		if err != nil {
 			return err
+		}
+		if was.IsZero() {
+			return sh.doneAs(c.mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
 		}
 		return sh.doneAs(c.mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
 	})

@@ -86,17 +86,24 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 
 // withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. Only then is c.Client set.
 func withBackup(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c connection, r *backup.Reader) error) error {
-	source := readSource(s)
+	source, opened := readSource(s), false
 	use := func(ctx context.Context, c connection) error {
 		r, err := c.openOwnBackup(ctx, source)
 		if err != nil {
 			return err
 		}
 		defer r.Close()
+		opened = true
 		return backupFault(fn(c, r))
 	}
 	if source.URL == "" {
-		return withClient(ctx, sh, s, use)
+		err := withClient(ctx, sh, s, use)
+		if !opened && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, errNoCluster)) {
+			e := *classify(err)
+			e.hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.hint
+			return &e
+		}
+		return err
 	}
 	mode := readOutput(s, sh)
 	if err := s.Err(); err != nil {

@@ -108,6 +108,8 @@ func interruptedHint(err error) string {
 	return ""
 }
 
+var errNoCluster = cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+
 // findCluster takes missing endpoints and a missing TLS directory from a dev running in the working directory.
 func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	if len(endpoints) > 0 && dir != "" {
@@ -118,7 +120,7 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	case err != nil:
 		return nil, "", err
 	case !found && len(endpoints) == 0:
-		return nil, "", cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+		return nil, "", errNoCluster
 	case !found:
 		return nil, "", cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key")("no certificate to show")
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -155,6 +156,21 @@ func askedFault(err error, e *client.Error) *exitError {
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
 	}
 	return &exitError{e.ExitCode(), e.Code, err, hint}
+}
+
+// refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the JSON form say the same.
+var refusalPrefix = regexp.MustCompile(`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `)
+
+// prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their messages, so these keep refusalPrefix.
+var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
+	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
+
+// plainly returns e without refusalPrefix, unless the command that has failed with err keeps that.
+func (e *exitError) plainly(err error) *exitError {
+	if run, ok := errors.AsType[*cmdline.RunError](err); !ok || prefixedCommands.MatchString(run.Settings.Command) {
+		return e
+	}
+	return &exitError{e.code, e.name, errors.New(refusalPrefix.ReplaceAllString(e.Error(), "")), e.hint}
 }
 
 // certificateFlags replaces some hints of package pki by ones that name flags.

@@ -52,7 +52,7 @@ func run(args []string, sh *shell) int {
 	if err == nil {
 		return exitOK
 	}
-	e := classify(err)
+	e := classify(err).plainly(err)
 	e.print(sh.err, errorsAsJSON(call, err, sh))
 	return e.code
 }

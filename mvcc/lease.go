@@ -43,13 +43,18 @@ func (d *draft) grant(id, ttl int64) error {
 	return nil
 }
 
-// renew answers without a TTL if the lease is unknown, as etcd does.
 func (d *draft) renew(id int64) {
-	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseID, id)
-	if l, found := d.lease(id); found {
+	if l, found := d.answerRenewal(id); found {
 		d.stamp(l)
-		d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseTTL, l.TTL)
 	}
+}
+
+// answerRenewal answers without a TTL if the lease is unknown, as etcd does.
+func (d *draft) answerRenewal(id int64) (Lease, bool) {
+	l, found := d.lease(id)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseID, id)
+	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseTTL, l.TTL)
+	return l, found
 }
 
 // stamp stores l with a new stamp, so that an expiry which was proposed before no longer ends it.

@@ -107,6 +107,10 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		return err
 	case op == mvccwire.OpLeaseInfo:
 		return d.leaseInfo(n[etcdfield.LeaseTimeToLiveRequestID], n[etcdfield.LeaseTimeToLiveRequestKeys] != 0)
+	case op == mvccwire.OpMayRenew && d.Retired:
+		return mvccwire.ErrRetired
+	case op == mvccwire.OpMayRenew:
+		d.answerRenewal(n[etcdfield.LeaseKeepAliveRequestID])
 	case op == mvccwire.OpLeases:
 		return d.listLeases()
 	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:

@@ -82,7 +82,7 @@ func isCommand(op mvccwire.Op) bool {
 }
 
 func isQuery(op mvccwire.Op) bool {
-	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpAuth && op <= mvccwire.OpPermit ||
+	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpAuth && op <= mvccwire.OpPermit || op == mvccwire.OpMayRenew ||
 		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 

@@ -222,7 +222,7 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	case !d.caller.limited:
 	case op == mvccwire.OpLeaseRevoke:
 		return d.permitLease(writing, n[etcdfield.LeaseRevokeRequestID])
-	case op == mvccwire.OpLeaseRenew:
+	case op == mvccwire.OpLeaseRenew || op == mvccwire.OpMayRenew:
 		return d.permitLease(writing, n[etcdfield.LeaseKeepAliveRequestID])
 	case op == mvccwire.OpLeaseInfo && n[etcdfield.LeaseTimeToLiveRequestKeys] != 0:
 		return d.permitLease(reading, n[etcdfield.LeaseTimeToLiveRequestID])

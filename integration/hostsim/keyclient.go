@@ -38,12 +38,46 @@ func (s *Sim) visitKeyspace(c *client) {
 		s.readKeyspace(h, finish)
 		return
 	}
-	s.submit(h, "keyspace's command", keyspaceGroup, s.drawCommand(op), func(r multiraft.Result, err error) {
+	command := s.drawCommand(op)
+	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
+		s.extendLease(h, command[1:], finish)
+		return
+	}
+	s.submit(h, "keyspace's command", keyspaceGroup, command, func(r multiraft.Result, err error) {
 		if err == nil {
 			answer, _ := mvccwire.ReadAnswer(r.Value)
 			k.acknowledged = max(k.acknowledged, answer.Revision)
 		}
 		finish(err)
+	})
+}
+
+// extendLease renews a lease in the memory of h, which takes itself for the leader, or else through the log.
+func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
+	asked, term := s.now, h.leadsKeyspace()
+	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
+	s.ask(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
+		return h.stepper.Query(keyspaceGroup, mvccwire.Request(mvccwire.OpMayRenew, message), func(reply []byte, err error) {
+			if err == nil {
+				answer, refusal := mvccwire.ReadAnswer(reply)
+				s.broken("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
+			}
+			done(err)
+		})
+	}, func(err error) {
+		id, ttl := answered[etcdfield.LeaseKeepAliveResponseID], time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL])*time.Second
+		if err != nil || ttl == 0 {
+			then(err)
+			return
+		}
+		h.keyspace.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
+		if !h.keyspace.queue.Extend(keyspaceGroup, id, term, s.now) {
+			s.submit(h, "keyspace's command", keyspaceGroup, mvccwire.Request(mvccwire.OpLeaseRenew, message), func(_ multiraft.Result, err error) { then(err) })
+			return
+		}
+		s.stats.Extended++
+		s.broken("leases", s.keyspace.leases.Extended(id, ttl, asked))
+		then(nil)
 	})
 }
 

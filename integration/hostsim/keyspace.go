@@ -160,6 +160,14 @@ func (s *Sim) tickKeyspace(h *host) {
 	s.serveWatches(h)
 }
 
+// leadsKeyspace returns the term in which h takes itself for the keyspace's leader, or 0.
+func (h *host) leadsKeyspace() wire.Term {
+	if st := h.status(keyspaceGroup); st.Leader == h.id && st.Err == nil {
+		return st.Term
+	}
+	return 0
+}
+
 // expireLeases proposes the expiries that the product's queue finds due.
 func (s *Sim) expireLeases(h *host) {
 	n := h.keyspace
@@ -171,17 +179,15 @@ func (s *Sim) expireLeases(h *host) {
 		}
 		n.unread = false
 	}
-	st := h.status(keyspaceGroup)
-	if st.Leader != h.id || st.Err != nil {
-		st.Term = 0
-	}
-	n.queue.Lead(keyspaceGroup, st.Term, s.now)
+	n.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 	b, _ := n.queue.Due(s.now)
 	open, appliedIn := len(b.Leases), b.Term
 	for _, l := range b.Leases {
 		if chance(s.rng, s.rate(50)) { // a keep-alive in the last moment
 			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, l.ID)
 			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
+		} else if chance(s.rng, s.rate(100)) { // one that is too late for the leader's memory
+			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, l.ID), func(error) {})
 		}
 		s.submit(h, "keyspace's command", keyspaceGroup, b.Command(l), func(r multiraft.Result, err error) {
 			if err != nil || r.Term != b.Term {

@@ -110,10 +110,10 @@ type Stats struct {
 	Reverted int
 	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
 	Sleeps, Sampled, Asleep int
-	// The keyspace: revisions, starts that found commands missing from its file, leases that expired or outlived a proposed expiry.
-	// Then events delivered, watches resumed, and watches ended by a compaction.
-	Revisions, Unflushed, Expired, Spared int
-	Delivered, Rewatched, Outrun          int
+	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry
+	// or were renewed in memory. Then events delivered, watches resumed, and watches ended by a compaction.
+	Revisions, Unflushed, Expired, Spared, Extended int
+	Delivered, Rewatched, Outrun                    int
 }
 
 // Plus returns the sum of two counts.
@@ -136,7 +136,8 @@ func (s Stats) String() string {
 		"%d snapshots made (%d asked for), %d sent (%d bytes; %d gone on with, %d whole, %d taken over), %d taken over by machines, %d by logs (%d at a start, %d named there)\n"+
 		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
 		"%d replicas fell asleep, and slept %d%% of the time\n"+
-		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d spared); %d events, %d watches resumed, %d compacted",
+		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d spared), %d renewed in memory; "+
+		"%d events, %d watches resumed, %d compacted",
 		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
 		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
 		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
@@ -146,5 +147,5 @@ func (s Stats) String() string {
 		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.TakenOver, s.Restored, s.Installed, s.Finished, s.Adopted,
 		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless,
 		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1),
-		s.Revisions, s.Unflushed, s.Expired, s.Spared, s.Delivered, s.Rewatched, s.Outrun)
+		s.Revisions, s.Unflushed, s.Expired, s.Spared, s.Extended, s.Delivered, s.Rewatched, s.Outrun)
 }

@@ -84,6 +84,24 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "keyspace-extension-overruled", Breaks: "renews a lease in memory although its expiry is proposed",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"|| l.dueIn == term {",
+			"|| l.dueIn == term && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-extension-unconfirmed", Breaks: "renews a lease in memory without asking a majority",
+		Killer: "server/etcd TestLeaderWithoutAMajorityRenewsNothing",
+		Edits: []Edit{{
+			"server/keyspaces/renewal.go",
+			"; i == 0 {",
+			"; i == 0 && !FAULT {",
+		}},
+	},
+	{
 		Name: "keyspace-no-grace", Breaks: "lets a new leader expire leases at once",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{

@@ -2,7 +2,8 @@
 // time, as a duration since a moment of its choice.
 //
 // Every replica counts a lease's time from the moment at which it applied the last grant or renewal. That moment comes after
-// the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. ADR 0014 has the reasons.
+// the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. A short lease can also be
+// renewed at the leader alone (Queue.Extend). ADR 0014 has the reasons.
 package expiry
 
 import (
@@ -62,6 +63,9 @@ type group struct {
 type timed struct {
 	Lease
 	deadline time.Duration
+	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be applied at any time in that term, even
+	// after its proposal has failed.
+	dueIn wire.Term
 }
 
 // entry is an id and its time in a schedule.
@@ -89,6 +93,37 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	}
 	g.set(l, fullTime(l, now))
 	q.schedule(id, g)
+}
+
+// InMemory reports whether a lease with that TTL in seconds may be renewed without the log: every new leader gives it its full time.
+func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
+
+// Extend gives a lease its full time at this node alone, and reports whether the holder may be told so. If not, the renewal must go
+// through the log.
+//
+// After the holder's request has arrived, the caller must have found the lease with a linearizable read, and this node must have led
+// in term both before and after that read. Then no earlier leader's expiry can follow, and every later leader was elected after the
+// request, and counts the full time from then. What remains is an expiry of this term, which Extend knows of.
+func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
+	g := q.groups[id]
+	if g == nil || term == 0 || q.terms[id] != term {
+		return false
+	}
+	l, known := g.leases[lease]
+	if !known || !InMemory(l.TTL) || l.dueIn == term {
+		return false
+	}
+	g.set(l.Lease, fullTime(l.Lease, now))
+	q.schedule(id, g)
+	return true
+}
+
+// TTL returns the seconds that a lease was granted for, or 0 if the queue does not know it.
+func (q *Queue) TTL(id wire.GroupID, lease int64) int64 {
+	if g := q.groups[id]; g != nil {
+		return g.leases[lease].TTL
+	}
+	return 0
 }
 
 // RenewAll gives every lease of a group its full time.
@@ -159,7 +194,11 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	g := q.groups[first.id]
 	g.busy = true
 	q.schedule(first.id, g)
-	return Batch{Group: first.id, Term: q.terms[first.id], Leases: g.dueBy(now, MaxBatch), from: g}, true
+	b := Batch{Group: first.id, Term: q.terms[first.id], Leases: g.dueBy(now, MaxBatch), from: g}
+	for _, l := range b.Leases {
+		g.leases[l.ID] = timed{l, g.leases[l.ID].deadline, b.Term}
+	}
+	return b, true
 }
 
 // Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0.
@@ -195,8 +234,12 @@ func (q *Queue) schedule(id wire.GroupID, g *group) {
 }
 
 func (g *group) set(l Lease, deadline time.Duration) {
+	next := timed{Lease: l, deadline: deadline}
+	if was := g.leases[l.ID]; was.Lease == l {
+		next.dueIn = was.dueIn
+	}
 	g.remove(l.ID)
-	g.leases[l.ID] = timed{l, deadline}
+	g.leases[l.ID] = next
 	g.deadlines.Set(entry[int64]{deadline, l.ID})
 }
 

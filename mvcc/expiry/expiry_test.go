@@ -90,3 +90,42 @@ func TestManyExpiriesStarveNoOtherGroup(t *testing.T) {
 		t.Errorf("batches of groups %v, want %v", order, want)
 	}
 }
+
+func TestOnlyTheLeaderExtendsAndOnlyAShortLease(t *testing.T) {
+	q := New()
+	q.Renew(1, Lease{ID: 7, TTL: 60, Stamp: 1}, 0)
+	q.Renew(1, Lease{ID: 8, TTL: 61, Stamp: 2}, time.Hour)
+	if q.Extend(1, 7, 0, 0) || q.Extend(1, 7, 2, 0) {
+		t.Error("a follower has extended a lease")
+	}
+	q.Lead(1, 2, 0)
+	if q.Extend(1, 7, 1, 0) || q.Extend(1, 8, 2, 0) || q.Extend(1, 9, 2, 0) || q.Extend(2, 7, 2, 0) {
+		t.Error("extended in an earlier term, or a long lease, or an unknown one")
+	}
+	if !q.Extend(1, 7, 2, 5*time.Second) {
+		t.Error("the leader has not extended a lease of a minute")
+	}
+	dueAt(t, q, 65*time.Second, Lease{ID: 7, TTL: 60, Stamp: 1})
+}
+
+func TestNoExtensionWhileAnExpiryMayArrive(t *testing.T) {
+	q, l := New(), Lease{ID: 7, TTL: 1, Stamp: 1}
+	q.Lead(1, 1, 0)
+	q.Renew(1, l, 0)
+	for _, step := range []struct {
+		after   string
+		do      func()
+		term    wire.Term
+		extends bool
+	}{
+		{"a proposal of unknown outcome", func() { q.Done(dueAt(t, q, time.Second, l), 0, time.Second) }, 1, false},
+		{"a suspension", func() { q.Lead(1, 0, 0); q.RenewAll(1, time.Second); q.Lead(1, 1, time.Second) }, 1, false},
+		{"a renewal through the log", func() { l.Stamp++; q.Renew(1, l, time.Second) }, 1, true},
+		{"the next proposal", func() { dueAt(t, q, 2*time.Second, l) }, 1, false},
+		{"an election", func() { q.Lead(1, 2, time.Second) }, 2, true},
+	} {
+		if step.do(); q.Extend(1, 7, step.term, time.Second) != step.extends {
+			t.Errorf("after %s: want %v", step.after, step.extends)
+		}
+	}
+}

@@ -42,10 +42,11 @@ const (
 	OpRangeChunk                // query; a Range that ends after about 1 MiB, and whose count is that of its pairs
 	OpExactPut                  // command; see Exact
 	OpExactTxn                  // command; see Exact
-	OpAuth                      // command or query; see AuthCall. Version 0.2 knows neither this op nor the next two
+	OpAuth                      // command or query; see AuthCall. Version 0.2 knows neither this op nor the later ones
 	OpCredentials               // query of the owner; see AskCredentials
 	OpPermit                    // query; see Permit
-	OpRetire                    // command; see Retire. Version 0.2 does not know it
+	OpRetire                    // command; see Retire
+	OpMayRenew                  // query; answers as OpLeaseRenew would, and renews nothing
 )
 
 // Request returns the command or query for op and its message.

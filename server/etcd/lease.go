@@ -88,7 +88,7 @@ type renewal struct {
 	answered chan struct{}
 }
 
-// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share writes to the log.
+// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the way to the leader.
 func (c *call) leaseKeepAlive() error {
 	renewals := make(chan *renewal, keepAliveWindow)
 	var ended error

@@ -322,3 +322,62 @@ func (c leaseClient) expectUnhealthy(reason string) {
 		c.t.Errorf("/health says %s, want %s", body, reason)
 	}
 }
+
+// keepAlive renews a lease once, and returns its TTL.
+func (c leaseClient) keepAlive(ctx context.Context, id int64) (int64, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.LeaseKeepAlive(ctx)
+	if err != nil {
+		return 0, err
+	}
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv has the error
+	r, err := stream.Recv()
+	return r.GetTTL(), err
+}
+
+func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 4})
+	g, c := cluster.Create(etcd.DefaultKeyspace), newLeaseClient(t, cluster, 1)
+	c.grant(1, 60)
+	c.grant(2, 61)
+	c.awaitTTL(1, 58)
+	// writes reports how many entries a keep-alive at a node adds. One that a starved machine has sent to the log is tried again.
+	writes := func(node flotilla.NodeID, lease, ttl int64, want flotilla.Index) {
+		t.Helper()
+		c.until(fmt.Sprintf("a keep-alive of lease %d at node %d with %d entries", lease, node, want), func() (bool, error) {
+			leader := cluster.Node(cluster.Leader(etcd.DefaultKeyspace)).Host
+			before, _ := leader.Replica(g)
+			got, err := newLeaseClient(t, cluster, node).keepAlive(t.Context(), lease)
+			after, _ := leader.Replica(g)
+			return got == ttl && after.Commit == before.Commit+want, err
+		})
+	}
+	for node := flotilla.NodeID(1); node <= 4; node++ { // the leader, followers, and a node without a replica
+		writes(node, 1, 60, 0)
+		writes(node, 2, 61, 1)
+		writes(node, 3, 0, 0)
+	}
+	c.until("the lease to have its time again", func() (bool, error) {
+		_, err := c.keepAlive(t.Context(), 1)
+		return err == nil && c.awaitTTL(1, 60) >= 59, err
+	})
+}
+
+// The others may have a new leader, which counts the lease's time from its election and not from this keep-alive.
+func TestLeaderWithoutAMajorityRenewsNothing(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	newLeaseClient(t, cluster, 1).grant(1, 60)
+	leader := cluster.Leader(etcd.DefaultKeyspace)
+	c := newLeaseClient(t, cluster, leader)
+	c.awaitTTL(1, 60)
+	cluster.Kill(leader%3 + 1)
+	cluster.Kill((leader+1)%3 + 1)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if ttl, err := c.keepAlive(ctx, 1); err == nil {
+		t.Errorf("renewed for %d s", ttl)
+	}
+}

@@ -69,6 +69,7 @@
 // Leases and locks:
 //
 //	leases.go         keeping deadlines, and proposing expiries
+//	renewal.go        keep-alives in the leader's memory
 //	timetolive.go     asking the leader how long a lease has left
 //	claims.go         which request has written the key of a lock
 //

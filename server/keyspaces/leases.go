@@ -31,6 +31,8 @@ type leases struct {
 	began time.Time
 	room  room // admits grants, and all other growth
 
+	renewals renewals
+
 	mu    sync.Mutex
 	queue *expiry.Queue
 	// unread has the groups whose leases must be read from their machine, and from when on.
@@ -40,7 +42,7 @@ type leases struct {
 
 func newLeases(n *Node) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]time.Duration{}}
-	l.room.node = n
+	l.room.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
 	return l
 }
@@ -48,6 +50,7 @@ func newLeases(n *Node) *leases {
 func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
+	l.node.host.Handle(renewService, l.serveRenew)
 	l.node.every(expireEvery, l.readAll)
 	l.room.scarce.Store(true)
 	l.node.host.Handle(roomService, l.room.serve)
@@ -124,8 +127,9 @@ func (l *leases) read(g flotilla.GroupID) (found []mvcc.Lease, ok bool) {
 	return found, err == nil
 }
 
-// noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows.
-func (l *leases) noteLeader(g flotilla.GroupID) flotilla.NodeID {
+// noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
+// this node is in charge of the leases, or else 0.
+func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s, _ := l.node.host.Replica(g) // under the lock, so that an older status never follows a newer one
@@ -136,7 +140,7 @@ func (l *leases) noteLeader(g flotilla.GroupID) flotilla.NodeID {
 		s.Term = 0
 	}
 	l.queue.Lead(g, s.Term, l.now())
-	return s.Leader
+	return s.Leader, s.Term
 }
 
 // followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives the leases of those that were

@@ -16,7 +16,14 @@ import (
 // Both checks come before the log, so that replicas of all versions compute the same state from it. But a check here misses
 // concurrent commands, and a node without a replica cannot weigh values. So once all nodes are upgraded, the command also tells
 // the machine to weigh them (mvccwire.Exact).
+//
+// A keep-alive of a short lease usually needs no entry in the log. Its result then has only a Value.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew {
+		if answer := n.leases.renewInMemory(ctx, g, command); len(answer) > 0 {
+			return flotilla.Result{Value: answer}, nil
+		}
+	}
 	size, kept := mvcc.Growth(command)
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date

@@ -43,7 +43,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
 	}
 	g, lease := q.Group, q.Lease
-	if leader := l.noteLeader(g); leader != l.node.host.NodeID() {
+	if leader, _ := l.noteLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
 	l.mu.Lock()

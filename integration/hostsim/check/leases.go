@@ -11,7 +11,11 @@ import (
 const leaderGrace = time.Minute
 
 // Leases follows the leases of one keyspace: none expires early, and under a steady leader none stays long after its time.
-type Leases struct{ live map[int64]lease }
+type Leases struct {
+	live map[int64]lease
+	// expired has the time of each expiry.
+	expired map[int64]time.Duration
+}
 
 type lease struct{ ttl, renewed time.Duration }
 
@@ -40,6 +44,17 @@ func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	return nil
 }
 
+// Extended checks a keep-alive that a leader has acknowledged from its memory. It was asked for at that time.
+func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
+	if at, expired := l.expired[id]; expired && at < asked+ttl {
+		return fmt.Errorf("lease %d has expired at %v, but a keep-alive of %v gets it %v", id, at, asked, ttl)
+	}
+	if was, lives := l.live[id]; lives {
+		l.Granted(id, was.ttl, max(was.renewed, asked))
+	}
+	return nil
+}
+
 // Revoked notes that a client has ended a lease.
 func (l *Leases) Revoked(id int64) { delete(l.live, id) }
 
@@ -47,6 +62,7 @@ func (l *Leases) Revoked(id int64) { delete(l.live, id) }
 func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	was := l.live[id]
 	delete(l.live, id)
+	set(&l.expired, id, now)
 	if due := max(was.renewed+was.ttl, elected+min(was.ttl, leaderGrace)); now < due {
 		return fmt.Errorf("lease %d of %v expires %v early: renewed at %v, leader elected at %v", id, was.ttl, due-now, was.renewed, elected)
 	}

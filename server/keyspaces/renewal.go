@@ -1,0 +1,200 @@
+package keyspaces
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/expiry"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// renewService answers a renewRequest with a renewReply, at the keyspace's leader.
+	renewService = "keyspace.renew"
+	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
+	maxRenewals     = 256
+	maxRenewalBytes = 2 << 10
+	// renewPatience bounds one call. A leader that is silent must not hold up the keep-alives that come after its successor's election.
+	renewPatience = 500 * time.Millisecond
+)
+
+// renewRequest has commands of mvccwire.OpLeaseRenew.
+type renewRequest struct {
+	Group    flotilla.GroupID
+	Commands [][]byte
+}
+
+// renewReply has the answer to each command. An empty one says that the command must go through the log.
+type renewReply struct{ Answers [][]byte }
+
+// renewals carries keep-alives to their leaders, which renew the leases in memory (expiry.Queue.Extend).
+//
+// A keyspace has one call under way, and the keep-alives that come meanwhile share the next. So a busy keyspace costs few calls and
+// few read rounds, and takes no calls away from its neighbours. Whatever goes wrong, the answer is "use the log", which is always
+// right: it orders the keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
+type renewals struct {
+	mu sync.Mutex
+	// waiting has an entry, perhaps an empty one, while a goroutine runs sendRenewals for that keyspace.
+	waiting map[flotilla.GroupID][]renewal
+}
+
+type renewal struct {
+	command []byte
+	answer  chan []byte // has room for the answer
+}
+
+// renewInMemory returns the answer to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
+func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
+	l.mu.Lock()
+	ttl := l.queue.TTL(g.ID(), leaseOf(command))
+	l.mu.Unlock()
+	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes {
+		return nil
+	}
+	r := renewal{slices.Clone(command), make(chan []byte, 1)} // the caller may leave first
+	l.renewals.mu.Lock()
+	others, sending := l.renewals.waiting[g.ID()]
+	l.renewals.waiting[g.ID()] = append(others, r)
+	l.renewals.mu.Unlock()
+	if !sending {
+		go l.sendRenewals(g)
+	}
+	select {
+	case answer := <-r.answer:
+		return answer
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+func leaseOf(command []byte) int64 {
+	var fields [etcdfield.LeaseKeepAliveRequestID + 1]int64
+	_ = mvccwire.Decode(command[1:], fields[:], nil) // the machine refuses a malformed one
+	return fields[etcdfield.LeaseKeepAliveRequestID]
+}
+
+// take returns the next keep-alives of g. If there are none, the caller's turn as the sender is over.
+func (r *renewals) take(g flotilla.GroupID) []renewal {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	waiting := r.waiting[g]
+	n := min(len(waiting), maxRenewals)
+	if r.waiting[g] = waiting[n:]; n == 0 {
+		delete(r.waiting, g)
+	}
+	return waiting[:n]
+}
+
+// dropWaiting sends all waiting keep-alives of g to the log.
+func (r *renewals) dropWaiting(g flotilla.GroupID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.waiting[g] {
+		w.answer <- nil
+	}
+	r.waiting[g] = nil
+}
+
+func (l *leases) sendRenewals(g *flotilla.Group) {
+	for batch := l.renewals.take(g.ID()); len(batch) > 0; batch = l.renewals.take(g.ID()) {
+		commands := make([][]byte, len(batch))
+		for i, r := range batch {
+			commands[i] = r.command
+		}
+		answers, err := l.askLeader(g, commands)
+		if err != nil || len(answers) != len(batch) {
+			answers = make([][]byte, len(batch))
+			l.renewals.dropWaiting(g.ID()) // or a long queue would wait for one failure after the other
+		}
+		for i, r := range batch {
+			r.answer <- answers[i]
+		}
+	}
+}
+
+func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, err error) {
+	ctx, cancel := context.WithTimeout(l.node.life, renewPatience)
+	defer cancel()
+	host := l.node.host
+	replica, here := host.Replica(g.ID())
+	if replica.Leader == host.NodeID() {
+		return l.extend(ctx, g.ID(), commands)
+	}
+	request, reply := callCodec.Marshal(&renewRequest{g.ID(), commands}), []byte(nil)
+	switch {
+	case !here || replica.Err != nil:
+		reply, err = g.Call(ctx, renewService, request)
+	case replica.Leader != 0:
+		reply, err = host.Call(ctx, replica.Leader, renewService, request)
+	default:
+		err = &flotilla.Error{Code: flotilla.CodeNoLeader, Group: g.ID()}
+	}
+	var answered renewReply
+	if err == nil {
+		err = callCodec.Unmarshal(reply, &answered)
+	}
+	return answered.Answers, err
+}
+
+func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
+	var q renewRequest
+	if err := callCodec.Unmarshal(request, &q); err != nil {
+		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
+	}
+	notRenewal := func(command []byte) bool { return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew }
+	if len(q.Commands) == 0 || len(q.Commands) > maxRenewals || slices.ContainsFunc(q.Commands, notRenewal) {
+		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "these are no keep-alives, or too many"}
+	}
+	answers, err := l.extend(ctx, q.Group, q.Commands)
+	return callCodec.Marshal(&renewReply{answers}), err
+}
+
+// extend carries out keep-alives at the leader. One linearizable read confirms the leadership for all, and brings the machine up to date.
+func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
+	leader, term := l.noteLeader(g)
+	if leader != l.node.host.NodeID() {
+		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
+	}
+	answers = make([][]byte, len(commands))
+	machine := l.node.store.Lookup(g)
+	if term == 0 || machine == nil {
+		return answers, nil
+	}
+	for i, command := range commands {
+		if query := mvccwire.Request(mvccwire.OpMayRenew, command[1:]); i == 0 {
+			answers[i], err = l.node.host.Group(g).Query(ctx, query)
+		} else {
+			answers[i], err = machine.QueryConcurrent(query)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if _, still := l.noteLeader(g); still != term {
+		return make([][]byte, len(commands)), nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, command := range commands {
+		ttl, refusal := readRenewal(answers[i])
+		// Only the proposing node knows whether a retired keyspace was resumed.
+		if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
+			answers[i] = nil
+		}
+	}
+	return answers, nil
+}
+
+// readRenewal returns the TTL in the answer to a keep-alive. It is 0 if the lease is gone, or with an error.
+func readRenewal(reply []byte) (ttl int64, _ error) {
+	var fields [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
+	answer, err := mvccwire.ReadAnswer(reply)
+	if err == nil {
+		err = mvccwire.Decode(answer.Message, fields[:], nil)
+	}
+	return fields[etcdfield.LeaseKeepAliveResponseTTL], err
+}

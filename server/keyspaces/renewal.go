@@ -145,7 +145,9 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, request []by
 	if err := callCodec.Unmarshal(request, &q); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
 	}
-	notRenewal := func(command []byte) bool { return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew }
+	notRenewal := func(command []byte) bool {
+		return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew
+	}
 	if len(q.Commands) == 0 || len(q.Commands) > maxRenewals || slices.ContainsFunc(q.Commands, notRenewal) {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "these are no keep-alives, or too many"}
 	}

@@ -42,3 +42,8 @@ func (n *Node) CompactedInSlice(ctx context.Context, g flotilla.GroupID, revisio
 	h, err := n.readHistory(ctx, historyRequest{group: g, from: revision, maxBytes: historyBytes})
 	return h.Compacted, err
 }
+
+// Extend carries out keep-alives as the leader does for another node.
+func (n *Node) Extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) ([][]byte, error) {
+	return n.leases.extend(ctx, g, commands)
+}

@@ -162,15 +162,19 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
 	answers = make([][]byte, len(commands))
-	machine := l.node.store.Lookup(g)
-	if term == 0 || machine == nil {
+	stored := l.node.store.Lookup(g)
+	if term == 0 || stored == nil {
 		return answers, nil
 	}
+	// A tenant can make the check of its rights as costly as it likes. So that counts in its share, and ends when the caller gives up.
+	ctx, cancel := context.WithTimeout(ctx, renewPatience)
+	defer cancel()
+	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
 	for i, command := range commands {
 		if query := mvccwire.Request(mvccwire.OpMayRenew, command[1:]); i == 0 {
 			answers[i], err = l.node.host.Group(g).Query(ctx, query)
-		} else {
-			answers[i], err = machine.QueryConcurrent(query)
+		} else if err = ctx.Err(); err == nil {
+			answers[i], err = metered.QueryContext(ctx, query)
 		}
 		if err != nil {
 			return nil, err

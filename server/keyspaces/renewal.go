@@ -18,7 +18,8 @@ const (
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
-	// renewPatience bounds one call. A leader that is silent must not hold up the keep-alives that come after its successor's election.
+	// renewPatience bounds one call, and the wait for a place in one. A leader that is silent must not hold up the keep-alives that come
+	// after its successor's election.
 	renewPatience = 500 * time.Millisecond
 )
 
@@ -45,6 +46,7 @@ type renewals struct {
 type renewal struct {
 	command []byte
 	answer  chan []byte // has room for the answer
+	since   time.Time
 }
 
 // renewInMemory returns the answer to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
@@ -55,7 +57,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes {
 		return nil
 	}
-	r := renewal{slices.Clone(command), make(chan []byte, 1)} // the caller may leave first
+	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
 	l.renewals.mu.Lock()
 	others, sending := l.renewals.waiting[g.ID()]
 	l.renewals.waiting[g.ID()] = append(others, r)
@@ -77,11 +79,15 @@ func leaseOf(command []byte) int64 {
 	return fields[etcdfield.LeaseKeepAliveRequestID]
 }
 
-// take returns the next keep-alives of g. If there are none, the caller's turn as the sender is over.
+// take returns the next keep-alives of g. If there are none, the caller's turn as the sender is over. Those that have waited too long
+// go to the log, which takes more of them in a round trip to a distant leader than a call does.
 func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	waiting := r.waiting[g]
+	for ; len(waiting) > 0 && time.Since(waiting[0].since) > renewPatience; waiting = waiting[1:] {
+		waiting[0].answer <- nil
+	}
 	n := min(len(waiting), maxRenewals)
 	if r.waiting[g] = waiting[n:]; n == 0 {
 		delete(r.waiting, g)

@@ -1,0 +1,36 @@
+package backup
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/quictest"
+)
+
+// This test is here because this package has whole nodes on a simulated clock.
+func TestKeepAlivesDoNotQueueForADistantLeader(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.net = quictest.NewNetwork(50 * time.Millisecond)
+		t.Cleanup(c.net.Close)
+		c.startAll()
+		g := c.create("a")
+		c.apply(g, mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 60), 2, 7)))
+		c.lead(g, 1)
+		c.wait(time.Second)
+		began := time.Now()
+		var renewing sync.WaitGroup
+		for range 4096 {
+			renewing.Go(func() {
+				if err := c.write(c.nodes[2], g, mvccwire.Request(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if renewing.Wait(); time.Since(began) > 2*time.Second {
+			t.Errorf("they took %v, which is longer than the shortest lease", time.Since(began))
+		}
+		t.Log(time.Since(began))
+	})
+}

@@ -90,7 +90,7 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
 			continue // the replica is being made, or the keyspace is being imported
 		}
-		if machine == nil || g.Name == "" || !known && g.Until != 0 && g.FormerName == "" {
+		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadItsName(&g) {
 			s.ledger.settle(id, wire.MaxNumber)
 			continue
 		}

@@ -129,3 +129,17 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		}
 	})
 }
+
+// Its base would bear a time at which the name was another's, and stand in for that one until that has a base.
+func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		old := c.create("a")
+		c.apply(old, put("k", "old", 0))
+		live := c.replace(c.nodes[1], "a", old).Group
+		c.configure(catalog.Backup{})
+		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 || spans[0].Group != live {
+			t.Errorf("%+v, %v", spans, err)
+		}
+	})
+}

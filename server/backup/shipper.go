@@ -44,6 +44,8 @@ type Shipper struct {
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
+	// bygone has the keyspaces that were replaced already when this node saw the series begin. following guards it.
+	bygone map[flotilla.GroupID]bool
 	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
@@ -86,6 +88,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.troubles.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
 	s.ledger.reset(0)
 	if s.followSeries() != 0 {
+		s.bygone = nil // the series began earlier
 		s.loadPositions()
 	}
 	s.host.Handle(gossipService, s.serveGossip)
@@ -114,17 +117,32 @@ func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.Clust
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
-	now := s.host.View().Backup()
+	view := s.host.View()
+	now := view.Backup()
 	if now.Series != s.series.Load() {
 		if onlyRekeyed(s.followed, now) {
 			s.ledger.rekey(now.Series)
 		} else {
 			s.ledger.reset(now.Series)
+			s.bygone = map[flotilla.GroupID]bool{}
+			for g := range view.Live() {
+				if g.FormerName != "" {
+					s.bygone[g.ID] = true
+				}
+			}
 		}
 		s.series.Store(now.Series)
 	}
 	s.followed = now
 	return now.Series
+}
+
+// hadItsName reports whether a keyspace that stands aside has had a real name during the series. Any other must get no base, which
+// would pass for the state of the name's holder.
+func (s *Shipper) hadItsName(g *catalog.Group) bool {
+	s.following.Lock()
+	defer s.following.Unlock()
+	return g.FormerName != "" && !s.bygone[g.ID]
 }
 
 // Close ships the last changes if that is quick, and stops. Call it once, before the host closes.

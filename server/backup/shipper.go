@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -232,6 +233,7 @@ func (s *Shipper) findNew(view *catalog.View) {
 	}
 	if s.seen, s.seenAt = view, now; deleted {
 		s.ledger.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
+		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return isDeleted(view, id) })
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
 )
@@ -54,7 +55,8 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	l.mu.Lock()
 	ttl := l.queue.TTL(g.ID(), leaseOf(command))
 	l.mu.Unlock()
-	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes {
+	// A node without a replica learns the term for its answers from the log.
+	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
 	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
@@ -111,7 +113,12 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		for i, r := range batch {
 			commands[i] = r.command
 		}
-		answers, err := l.askLeader(g, commands)
+		var answers [][]byte
+		var err error
+		guard.Run(func() (err error) { // as in the engine, a query that panics fails alone
+			answers, err = l.askLeader(g, commands)
+			return err
+		}, &err)
 		if err != nil || len(answers) != len(batch) {
 			answers = make([][]byte, len(batch))
 			l.renewals.dropWaiting(g.ID()) // or a long queue would wait for one failure after the other

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -54,6 +55,12 @@ func (k nearlyFull) size() int64 {
 func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	k := startNearlyFull(t)
 	nodes := []flotilla.NodeID{k.replica, k.noReplica}
+	for _, node := range nodes { // a put waits only a second for the gate, which a starved machine may not pass in that time
+		client := k.client(node)
+		for began := time.Now(); !upgrade.Passed(k.cluster.Node(node).Host) && time.Since(began) < time.Minute; {
+			_, _ = client.Put(t.Context(), &pb.PutRequest{Key: []byte("missing"), IgnoreValue: true}) // it is refused
+		}
+	}
 	var puts errgroup.Group
 	for _, node := range nodes {
 		client := k.client(node)

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	shapeList = flag.String("shapes", "put/1,put/100,put/1000,txn/1,txn/100,stale/1,stale/1000,range/1/1,range/100/1,range/10/100,range/2/10000,watch/100/1000,fanout/1/1000",
-		"beside: put/CLIENTS, txn/CLIENTS, range/CLIENTS/KEYS, stale/CLIENTS/KEYS (serializable), watch/CLIENTS/WATCHES (a key each), fanout/CLIENTS/WATCHES (a key per client)")
+	shapeList = flag.String("shapes", "put/1,put/100,put/1000,txn/1,txn/100,stale/1,stale/1000,range/1/1,range/100/1,range/10/100,range/2/10000,watch/100/1000,fanout/1/1000,keepalive/64",
+		"beside: put/CLIENTS, txn/CLIENTS, range/CLIENTS/KEYS, stale/CLIENTS/KEYS (serializable), watch/CLIENTS/WATCHES (a key each), fanout/CLIENTS/WATCHES (a key per client), keepalive/CLIENTS")
 	storedKeys  = flag.Int("stored", 10_000, "beside: keys in the store")
 	connections = flag.Int("connections", 3, "beside: instances of etcd's client that the clients share")
 	leaderOnly  = flag.Bool("leader", false, "beside: talk to the leader only, not to all nodes in turn")
@@ -51,7 +51,7 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 			return err
 		}
 	}
-	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | server CPU per operation, µs | client CPU, µs |\n|---|---|---|---|---|---|---|")
+	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | p99.9, ms | nodes' CPU per request, µs | client CPU, µs |\n|---|---|---|---|---|---|---|---|")
 	for shape := range strings.SplitSeq(*shapeList, ",") {
 		var results [2][]result
 		for turn := range 2 * *rounds {
@@ -63,9 +63,9 @@ func beside(ctx context.Context, ours *cluster) (err error) {
 			results[i] = append(results[i], r)
 		}
 		a, b := median(results[0]), median(results[1])
-		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.0f / %.0f | %.0f / %.0f |\n", shape,
-			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[cpuPerOp], b[cpuPerOp],
-			a[clientCPUPerOp], b[clientCPUPerOp])
+		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.1f / %.1f | %.0f / %.0f | %.0f / %.0f |\n", shape,
+			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[p999], b[p999],
+			a[cpuPerOp], b[cpuPerOp], a[clientCPUPerOp], b[clientCPUPerOp])
 	}
 	return nil
 }
@@ -134,8 +134,13 @@ func (c *cluster) measureShape(ctx context.Context, p pool, shape string) (r res
 	if _, err := l.run(ctx, warming); err != nil {
 		return r, err
 	}
-	if r, err = c.measure(ctx, shape, l, lasting(*duration)); err != nil {
+	if r, err = c.measure(ctx, shape, l, c.compacting); err != nil {
 		return r, err
+	}
+	if l.tidy != nil {
+		if err := inParallel(l.clients, 64, func(client int) error { return l.tidy(ctx, client) }); err != nil {
+			return r, err
+		}
 	}
 	last, err := c.root.Put(ctx, "compacted", "")
 	if err != nil {
@@ -163,7 +168,7 @@ func (c *cluster) calm() error {
 	return nil
 }
 
-// load prepares a shape. Its watches end with ctx.
+// load prepares a shape. Its watches and streams end with ctx.
 func (p pool) load(ctx context.Context, shape string) (load, error) {
 	parts := strings.Split(shape+"/1/1", "/")
 	clients, _ := strconv.Atoi(parts[1])
@@ -174,6 +179,8 @@ func (p pool) load(ctx context.Context, shape string) (load, error) {
 		return p.puts(clients, *storedKeys, 0), nil
 	case kind == "txn":
 		return p.updates(clients), nil
+	case kind == "keepalive":
+		return p.keepAlives(ctx, clients)
 	case kind == "range":
 		return p.ranges(clients, size), nil
 	case kind == "stale":

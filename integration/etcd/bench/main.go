@@ -22,8 +22,8 @@ import (
 
 var (
 	dir        = flag.String("dir", os.TempDir(), "where the nodes keep their data")
-	duration   = flag.Duration("duration", 5*time.Second, "length of one measurement")
-	rounds     = flag.Int("rounds", 3, "measurements of which the median is shown")
+	duration   = flag.Duration("duration", 20*time.Second, "length of one measurement")
+	rounds     = flag.Int("rounds", 5, "measurements of which the median is shown")
 	valueBytes = flag.Int("value", 256, "bytes of a value")
 	profiles   = flag.String("profile", "", "`directory` for CPU and heap profiles of flotilla's nodes, for each measurement")
 	serveFlags = flag.String("serve", "", "more `flags` for flotilla serve")

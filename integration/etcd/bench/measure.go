@@ -17,6 +17,8 @@ type load struct {
 	// every is the time between the starts of a client's operations. Zero means full speed.
 	every time.Duration
 	op    func(ctx context.Context, client int) error
+	// tidy, if set, is for each client after its last operation.
+	tidy func(ctx context.Context, client int) error
 }
 
 // run plays the load until running ends, and returns the latencies in milliseconds. Operations under way are completed.
@@ -66,6 +68,7 @@ const (
 	perSecond = iota
 	p50
 	p99
+	p999
 	cpuPerOp // in microseconds
 	clientCPUPerOp
 	cores
@@ -121,11 +124,14 @@ func (c *cluster) measure(ctx context.Context, name string, l load, meanwhile fu
 	}()
 	ms, err := l.run(ctx, running)
 	err = errors.Join(err, <-ended)
+	if err == nil && l.clients > 0 && len(ms) == 0 {
+		err = errors.New("no operation was made")
+	}
 	seconds, ops := time.Since(began).Seconds(), float64(len(ms))
 	after, usageErr := c.usage()
 	cpu := after.cpuSeconds - before.cpuSeconds
 	return result{
-		perSecond: ops / seconds, p50: quantile(ms, 0.5), p99: quantile(ms, 0.99),
+		perSecond: ops / seconds, p50: quantile(ms, 0.5), p99: quantile(ms, 0.99), p999: quantile(ms, 0.999),
 		cpuPerOp: cpu * 1e6 / max(1, ops), cores: cpu / seconds, rss: after.rssMiB, anonymous: after.anonymousMiB,
 		clientCPUPerOp: (after.clientCPUSeconds - before.clientCPUSeconds) * 1e6 / max(1, ops),
 	}, errors.Join(err, usageErr, profiled())

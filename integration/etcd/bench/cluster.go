@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -130,6 +128,8 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 // usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
 type usage struct {
 	cpuSeconds, rssMiB, anonymousMiB float64
+	// writtenMiB is what they gave the disk to write, less what they deleted before it got there.
+	writtenMiB float64
 	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
 	clientCPUSeconds float64
 }
@@ -142,9 +142,11 @@ func (c *cluster) usage() (u usage, err error) {
 		}
 		stat, statErr := proc.Stat()
 		status, statusErr := proc.NewStatus()
-		if err := errors.Join(statErr, statusErr); err != nil {
+		io, ioErr := proc.IO()
+		if err := errors.Join(statErr, statusErr, ioErr); err != nil {
 			return u, err
 		}
+		u.writtenMiB += (float64(io.WriteBytes) - float64(io.CancelledWriteBytes)) / (1 << 20)
 		u.cpuSeconds += stat.CPUTime()
 		u.rssMiB += float64(status.VmRSS) / (1 << 20)
 		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
@@ -166,24 +168,19 @@ func (c *cluster) profile(name string) (wait func() error) {
 	}
 	for _, m := range c.Members {
 		g.Go(func() error {
-			url, file := "http://"+m.HTTP+"/debug/pprof/", filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+m.ID)
+			file := filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+m.ID)
 			return errors.Join(os.MkdirAll(*profiles, 0o755),
-				download(fmt.Sprintf("%sprofile?seconds=%.0f", url, max(1, duration.Seconds())), file+".cpu"),
-				download(url+"heap", file+".heap"))
+				download(m, fmt.Sprintf("profile?seconds=%.0f", max(1, duration.Seconds())), file+".cpu"),
+				download(m, "heap", file+".heap"))
 		})
 	}
 	return g.Wait
 }
 
-func download(url, file string) error {
-	r, err := http.Get(url)
+func download(m *rig.Member, path, file string) error {
+	body, err := m.Get(context.Background(), "/debug/pprof/"+path)
 	if err != nil {
 		return err
-	}
-	defer r.Body.Close()
-	body, err := io.ReadAll(r.Body)
-	if err != nil || r.StatusCode != http.StatusOK {
-		return errors.Join(fmt.Errorf("%s: %s", url, r.Status), err)
 	}
 	return os.WriteFile(file, body, 0o644)
 }

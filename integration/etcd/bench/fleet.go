@@ -16,14 +16,14 @@ import (
 )
 
 var (
-	fleetSize    = flag.Int("keyspaces", 1000, "fleet: keyspaces")
+	fleetSize    = flag.Int("keyspaces", 1000, "fleet, leases: keyspaces")
 	fleetKeys    = flag.Int("keys", 2000, "fleet, noisy, import: keys of each keyspace")
 	fleetRate    = flag.Int("rate", 3, "fleet, noisy, import: writes per second to each keyspace")
 	fleetWatches = flag.Int("watches", 20, "fleet: watches of each keyspace, which divide its keys among them")
 	resting      = flag.Int("resting", 10_000, "rest: keyspaces")
 	restingKeys  = flag.Int("resting-keys", 10, "rest: keys of each keyspace")
-	settle       = flag.Duration("settle", time.Minute, "fleet, rest: time before the measurement")
-	window       = flag.Duration("window", time.Minute, "fleet, rest: length of the measurement, which should include periodic work")
+	settle       = flag.Duration("settle", time.Minute, "fleet, leases, rest: time before the measurement")
+	window       = flag.Duration("window", time.Minute, "fleet, leases, rest: length of the measurement, which should include periodic work")
 	samples      = flag.Int("samples", 50, "rest, create: requests that are timed")
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )

@@ -1,6 +1,6 @@
 // Command bench measures keyspaces on three processes on loopback, with syncs on and etcd's client. It needs Linux.
 //
-//	go run ./bench [flags] [beside|fleet|rest|noisy|guesses|create|import]...
+//	go run ./bench [flags] [beside|fleet|leases|rest|noisy|guesses|create|import]...
 //
 // Without a name it runs all. CPU and memory are those of the three nodes together.
 package main
@@ -30,12 +30,12 @@ var (
 )
 
 var scenarios = map[string]func(context.Context, *cluster) error{
-	"beside": beside, "fleet": fleet, "rest": rest, "noisy": noisy, "guesses": guesses, "create": create, "import": importFile,
+	"beside": beside, "fleet": fleet, "leases": leases, "rest": rest, "noisy": noisy, "guesses": guesses, "create": create, "import": importFile,
 }
 
 func main() {
 	log.SetFlags(0)
-	names := []string{"beside", "fleet", "rest", "noisy", "guesses", "create", "import"}
+	names := []string{"beside", "fleet", "leases", "rest", "noisy", "guesses", "create", "import"}
 	flag.Usage = func() {
 		log.Printf("usage: bench [flags] [%s]...", strings.Join(names, "|"))
 		flag.PrintDefaults()
@@ -46,7 +46,7 @@ func main() {
 			log.Fatalf("%q is none of %v; flags come first", name, names)
 		}
 	}
-	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *resting, *samples, *neighbours, *noisyClients, *noisyMiB, *importMiB, *importValue) < 1 {
+	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB, *importMiB, *importValue) < 1 {
 		log.Fatal("counts and sizes must be positive")
 	}
 	if flag.NArg() > 0 {

@@ -74,6 +74,7 @@ const (
 	cores
 	rss
 	anonymous
+	written // MiB
 	figures
 )
 
@@ -134,5 +135,6 @@ func (c *cluster) measure(ctx context.Context, name string, l load, meanwhile fu
 		perSecond: ops / seconds, p50: quantile(ms, 0.5), p99: quantile(ms, 0.99), p999: quantile(ms, 0.999),
 		cpuPerOp: cpu * 1e6 / max(1, ops), cores: cpu / seconds, rss: after.rssMiB, anonymous: after.anonymousMiB,
 		clientCPUPerOp: (after.clientCPUSeconds - before.clientCPUSeconds) * 1e6 / max(1, ops),
+		written:        after.writtenMiB - before.writtenMiB,
 	}, errors.Join(err, usageErr, profiled())
 }

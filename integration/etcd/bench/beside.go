@@ -32,43 +32,7 @@ type pool []*clientv3.Client
 
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-// beside measures a keyspace and etcd in turns. While one is measured, the other idles.
-func beside(ctx context.Context, ours *cluster) (err error) {
-	theirs, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, theirs.close()) }()
-	clusters, pools := [2]*cluster{ours, theirs}, [2]pool{}
-	for i, c := range clusters {
-		if err := c.connectRoot(ctx); err != nil {
-			return err
-		}
-		if pools[i], err = c.pool(ctx); err != nil {
-			return err
-		}
-		if err := fill(ctx, pools[i][0], *storedKeys, *valueBytes); err != nil {
-			return err
-		}
-	}
-	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | p99.9, ms | nodes' CPU per request, µs | client CPU, µs |\n|---|---|---|---|---|---|---|---|")
-	for shape := range strings.SplitSeq(*shapeList, ",") {
-		var results [2][]result
-		for turn := range 2 * *rounds {
-			i := (turn + turn/2) % 2 // each goes first in every other round
-			r, err := clusters[i].measureShape(ctx, pools[i], shape)
-			if err != nil {
-				return fmt.Errorf("%s at %s: %w", shape, clusters[i].Server.Name, err)
-			}
-			results[i] = append(results[i], r)
-		}
-		a, b := median(results[0]), median(results[1])
-		fmt.Printf("| %s | %.0f / %.0f | %.2f | %.2f / %.2f | %.1f / %.1f | %.1f / %.1f | %.0f / %.0f | %.0f / %.0f |\n", shape,
-			a[perSecond], b[perSecond], a[perSecond]/b[perSecond], a[p50], b[p50], a[p99], b[p99], a[p999], b[p999],
-			a[cpuPerOp], b[cpuPerOp], a[clientCPUPerOp], b[clientCPUPerOp])
-	}
-	return nil
-}
+func beside(ctx context.Context, both pair) error { return both.compareShapes(ctx, *shapeList) }
 
 // connectRoot sets c.root. With -auth it first makes the users and switches Auth on.
 func (c *cluster) connectRoot(ctx context.Context) (err error) {
@@ -101,7 +65,7 @@ func (c *cluster) connectAs(user string) (*clientv3.Client, error) {
 	return client, err
 }
 
-func (c *cluster) pool(ctx context.Context) (p pool, err error) {
+func (c *cluster) newPool(ctx context.Context) (p pool, err error) {
 	for range *connections {
 		client, err := c.connectAs(loadUser)
 		if err != nil {
@@ -122,10 +86,10 @@ func (c *cluster) pool(ctx context.Context) (p pool, err error) {
 }
 
 // measureShape warms up, measures once, and compacts what that has written.
-func (c *cluster) measureShape(ctx context.Context, p pool, shape string) (r result, err error) {
+func (c *cluster) measureShape(ctx context.Context, shape string) (r result, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l, err := p.load(ctx, shape)
+	l, err := c.pool.load(ctx, shape)
 	if err != nil {
 		return r, err
 	}
@@ -142,11 +106,7 @@ func (c *cluster) measureShape(ctx context.Context, p pool, shape string) (r res
 			return r, err
 		}
 	}
-	last, err := c.root.Put(ctx, "compacted", "")
-	if err != nil {
-		return r, err
-	}
-	if _, err = c.root.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
+	if err := c.compactAll(ctx); err != nil {
 		return r, err
 	}
 	cancel()
@@ -218,13 +178,13 @@ func (p pool) updates(clients int) load {
 	}}
 }
 
-func (p pool) ranges(clients, size int, options ...clientv3.OpOption) load {
+func (p pool) ranges(clients, size int, more ...clientv3.OpOption) load {
 	return load{clients: clients, op: func(ctx context.Context, client int) error {
 		first, end := rand.N(*storedKeys-size+1), ""
 		if size > 1 {
 			end = key(first + size)
 		}
-		r, err := p.of(client).Get(ctx, key(first), append([]clientv3.OpOption{clientv3.WithRange(end)}, options...)...)
+		r, err := p.of(client).Get(ctx, key(first), append([]clientv3.OpOption{clientv3.WithRange(end)}, more...)...)
 		if err == nil && len(r.Kvs) != size {
 			return fmt.Errorf("%d keys in place of %d", len(r.Kvs), size)
 		}

@@ -23,6 +23,7 @@ type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
 	root    *clientv3.Client // the one of them that compacts in the scenario beside
+	pool    pool             // those that make its load
 }
 
 func start(ctx context.Context, o rig.Options) (*cluster, error) {
@@ -32,6 +33,27 @@ func start(ctx context.Context, o rig.Options) (*cluster, error) {
 	}
 	c, err := rig.Start(ctx, home, o)
 	return &cluster{Cluster: c}, err
+}
+
+// options describes three nodes of a system, with its defaults.
+func options(system *rig.Program, flags ...string) rig.Options {
+	if system == rig.Flotilla {
+		flags = append(strings.Fields(*serveFlags), flags...)
+	}
+	return rig.Options{Server: system, Nodes: 3, Flags: flags}
+}
+
+// with runs f on a new cluster.
+func with(ctx context.Context, o rig.Options, f func(context.Context, *cluster) error) error {
+	c, err := start(ctx, o)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(ctx, c), c.close())
+}
+
+func onFlotilla(f func(context.Context, *cluster) error) func(context.Context) error {
+	return func(ctx context.Context) error { return with(ctx, options(rig.Flotilla), f) }
 }
 
 // close ends the cluster. If a node has died, the directory stays for its log.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 var compactEvery = flag.Duration("compact", 5*time.Second, "beside: time between compactions during a measurement; 0 for none")
@@ -39,5 +41,14 @@ func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) e
 		*compacted = *previous
 	}
 	*previous = now.Header.Revision
+	return err
+}
+
+// compactAll removes all history.
+func (c *cluster) compactAll(ctx context.Context) error {
+	last, err := c.root.Put(ctx, "compacted", "")
+	if err == nil {
+		_, err = c.root.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical())
+	}
 	return err
 }

@@ -111,7 +111,7 @@ func rest(ctx context.Context, c *cluster) error {
 	if err := c.close(); err != nil {
 		return err
 	}
-	plain, err := startFlotilla(ctx, "--groups", strconv.Itoa(*resting))
+	plain, err := start(ctx, options(rig.Flotilla, "--groups", strconv.Itoa(*resting)))
 	if err != nil {
 		return err
 	}

@@ -1,23 +1,21 @@
 // Command bench measures keyspaces on three processes on loopback, with syncs on and etcd's client. It needs Linux.
 //
-//	go run ./bench [flags] [beside|fleet|leases|rest|noisy|guesses|create|import]...
+//	go run ./bench [flags] [SCENARIO]...
 //
-// Without a name it runs all. CPU and memory are those of the three nodes together.
+// docs/performance.md lists the scenarios. Without a name it runs all. CPU and memory are those of the three nodes together.
 package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
-
-	"flotilla/integration/etcd/rig"
 )
 
 var (
@@ -29,29 +27,27 @@ var (
 	serveFlags = flag.String("serve", "", "more `flags` for flotilla serve")
 )
 
-var scenarios = map[string]func(context.Context, *cluster) error{
-	"beside": beside, "fleet": fleet, "leases": leases, "rest": rest, "noisy": noisy, "guesses": guesses, "create": create, "import": importFile,
+// scenario is one kind of measurement. It starts and ends its own clusters.
+type scenario struct {
+	name string
+	run  func(context.Context) error
+}
+
+var scenarios = []scenario{
+	{"beside", onBoth(beside)},
+	{"fleet", onFlotilla(fleet)},
+	{"leases", onFlotilla(leases)},
+	{"rest", onFlotilla(rest)},
+	{"noisy", onFlotilla(noisy)},
+	{"guesses", onFlotilla(guesses)},
+	{"create", onFlotilla(create)},
+	{"import", onFlotilla(importFile)},
+	{"crash", crash},
 }
 
 func main() {
 	log.SetFlags(0)
-	names := []string{"beside", "fleet", "leases", "rest", "noisy", "guesses", "create", "import"}
-	flag.Usage = func() {
-		log.Printf("usage: bench [flags] [%s]...", strings.Join(names, "|"))
-		flag.PrintDefaults()
-	}
-	flag.Parse()
-	for _, name := range flag.Args() {
-		if scenarios[name] == nil {
-			log.Fatalf("%q is none of %v; flags come first", name, names)
-		}
-	}
-	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB, *importMiB, *importValue) < 1 {
-		log.Fatal("counts and sizes must be positive")
-	}
-	if flag.NArg() > 0 {
-		names = flag.Args()
-	}
+	chosen := parseArguments()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if order := os.Getenv(noiseAt); order != "" {
@@ -60,18 +56,37 @@ func main() {
 		}
 		return
 	}
-	for _, name := range names {
-		fmt.Printf("\n## %s\n\n", name)
-		c, err := startFlotilla(ctx)
-		if err == nil {
-			err = errors.Join(scenarios[name](ctx, c), c.close())
-		}
-		if err != nil {
-			log.Fatalf("%s: %v", name, err)
+	for _, s := range chosen {
+		fmt.Printf("\n## %s\n\n", s.name)
+		if err := s.run(ctx); err != nil {
+			log.Fatalf("%s: %v", s.name, err)
 		}
 	}
 }
 
-func startFlotilla(ctx context.Context, flags ...string) (*cluster, error) {
-	return start(ctx, rig.Options{Server: rig.Flotilla, Nodes: 3, Flags: append(strings.Fields(*serveFlags), flags...)})
+func parseArguments() (chosen []scenario) {
+	var names []string
+	for _, s := range scenarios {
+		names = append(names, s.name)
+	}
+	flag.Usage = func() {
+		log.Printf("usage: bench [flags] [%s]...", strings.Join(names, "|"))
+		flag.PrintDefaults()
+	}
+	flag.Parse()
+	for _, name := range flag.Args() {
+		i := slices.Index(names, name)
+		if i < 0 {
+			log.Fatalf("%q is none of %v; flags come first", name, names)
+		}
+		chosen = append(chosen, scenarios[i])
+	}
+	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
+		*importMiB, *importValue, *kills) < 1 || min(*duration, *tryFor) <= 0 {
+		log.Fatal("counts, sizes and times must be positive")
+	}
+	if len(chosen) == 0 {
+		return scenarios
+	}
+	return chosen
 }

@@ -43,6 +43,7 @@ var scenarios = []scenario{
 	{"create", onFlotilla(create)},
 	{"import", onFlotilla(importFile)},
 	{"crash", crash},
+	{"disk", disk},
 }
 
 func main() {
@@ -82,7 +83,7 @@ func parseArguments() (chosen []scenario) {
 		chosen = append(chosen, scenarios[i])
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *kills) < 1 || min(*duration, *tryFor) <= 0 {
+		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if len(chosen) == 0 {

@@ -1,0 +1,172 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
+	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
+	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
+	stillFor    = flag.Duration("still", 5*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
+)
+
+// disk fills each system with new keys, and counts what a node writes and keeps for that.
+func disk(ctx context.Context) error {
+	fmt.Println("| each node | puts/s | MiB put | MiB written | written per byte put | MiB on disk: at most | in the end | kept per byte put |")
+	fmt.Println("|---|---|---|---|---|---|---|---|")
+	for _, system := range systems {
+		o := options(system)
+		if system == rig.Etcd {
+			o.Flags = append(o.Flags, "--quota-backend-bytes", strconv.FormatInt(roomyQuota(*diskMiB), 10))
+		}
+		if err := with(ctx, o, fillDisk); err != nil {
+			return fmt.Errorf("%s: %w", system.Name, err)
+		}
+	}
+	return nil
+}
+
+// roomyQuota is a quota in bytes that so many MiB of values do not reach. The default of both systems is 2 GiB.
+func roomyQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
+
+func fillDisk(ctx context.Context, c *cluster) error {
+	keys, err := c.prepareFill(ctx, *diskMiB)
+	if err != nil {
+		return err
+	}
+	before, err := c.usage()
+	if err != nil {
+		return err
+	}
+	var rate float64
+	most, err := highest(time.Second, c.keptMiB, func() (err error) {
+		if rate, err = c.putKeys(ctx, 0, keys); err != nil {
+			return err
+		}
+		return c.awaitStill(ctx) // what the puts have caused may be written after them
+	})
+	if err != nil {
+		return err
+	}
+	after, usageErr := c.usage()
+	kept, keptErr := c.keptMiB()
+	if err := errors.Join(usageErr, keptErr, wantKeys(ctx, c.root, keys)); err != nil {
+		return err
+	}
+	put, wrote := float64(keys)*float64(len(key(0))+*fillValue)/(1<<20), (after.writtenMiB-before.writtenMiB)/float64(c.Nodes)
+	if wrote < put {
+		return fmt.Errorf("the kernel counted %.1f MiB of writes for %.1f MiB put: -dir must be on a disk", wrote, put)
+	}
+	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n", c.Server.Name, rate, put, wrote, wrote/put, most, kept, kept/put)
+	return nil
+}
+
+// prepareFill makes the clients and the room for so many MiB of values, and returns how many keys those are.
+func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
+	if c.Server == rig.Flotilla {
+		if _, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(roomyQuota(mib)>>20, "MiB")); err != nil {
+			return 0, err
+		}
+	}
+	return max(1, mib<<20 / *fillValue), c.connectLoad(ctx)
+}
+
+// putKeys puts the keys from first to before end, one in each request, and returns the puts per second.
+func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float64, err error) {
+	value, began := randomValue(*fillValue), time.Now()
+	var taken atomic.Int64
+	err = inParallel(*fillClients, *fillClients, func(client int) error {
+		for {
+			i := first + int(taken.Add(1)) - 1
+			if i >= end {
+				return nil
+			}
+			patient, cancel := context.WithTimeout(ctx, rig.Patience)
+			_, err := c.pool.of(client).Put(patient, key(i), value)
+			if cancel(); err != nil {
+				taken.Store(int64(end)) // stops the others
+				return fmt.Errorf("put key %d: %w", i, err)
+			}
+		}
+	})
+	return float64(end-first) / time.Since(began).Seconds(), err
+}
+
+// wantKeys checks the number of keys.
+func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	defer cancel()
+	r, err := kv.Get(ctx, loadPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err == nil && r.Count != int64(keys) {
+		return fmt.Errorf("%d keys in place of %d", r.Count, keys)
+	}
+	return err
+}
+
+// awaitStill returns once the nodes have written next to nothing for -still.
+func (c *cluster) awaitStill(ctx context.Context) error {
+	const nextToNothingMiB, atMost = 1, 10 * rig.Patience
+	before, err := c.usage()
+	for began := time.Now(); err == nil && rig.Pause(ctx, *stillFor); {
+		now, err := c.usage()
+		if err != nil || max(now.writtenMiB-before.writtenMiB, before.writtenMiB-now.writtenMiB) < nextToNothingMiB {
+			return err
+		}
+		if before = now; time.Since(began) > atMost {
+			return fmt.Errorf("the nodes still write %v after the last request", atMost)
+		}
+	}
+	return errors.Join(err, ctx.Err())
+}
+
+// keptMiB returns the blocks that a node's files take, as the mean of the nodes.
+func (c *cluster) keptMiB() (float64, error) {
+	var bytes int64
+	for _, m := range c.Members {
+		err := filepath.Walk(m.Data, func(_ string, info fs.FileInfo, err error) error {
+			if err == nil {
+				bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
+			} else if !errors.Is(err, fs.ErrNotExist) { // the node removes files meanwhile
+				return err
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return float64(bytes) / (1 << 20) / float64(c.Nodes), nil
+}
+
+// highest runs work, and returns the highest value that gauge showed meanwhile and at the end.
+func highest(every time.Duration, gauge func() (float64, error), work func() error) (most float64, err error) {
+	done := make(chan error, 1)
+	go func() { done <- work() }()
+	for ended := false; !ended; {
+		select {
+		case workErr := <-done:
+			err, ended = errors.Join(workErr, err), true
+		case <-time.After(every):
+		}
+		if err == nil {
+			var now float64
+			now, err = gauge()
+			most = max(most, now)
+		}
+	}
+	return most, err
+}

@@ -21,6 +21,7 @@ var (
 	storedKeys  = flag.Int("stored", 10_000, "beside: keys in the store")
 	connections = flag.Int("connections", 3, "beside: instances of etcd's client that the clients share")
 	leaderOnly  = flag.Bool("leader", false, "beside: talk to the leader only, not to all nodes in turn")
+	withTLS     = flag.Bool("tls", false, "beside, lag: TLS with certificates on both sides for clients, and for etcd's peers")
 	withAuth    = flag.Bool("auth", false, "beside: switch Auth on, and measure as a user who may read and write one prefix")
 )
 
@@ -58,7 +59,7 @@ func (c *cluster) connectAs(user string) (*clientv3.Client, error) {
 	if !*withAuth {
 		user, password = "", ""
 	}
-	client, err := rig.ClientAs(user, password, rig.Default, c.Endpoints()...)
+	client, err := c.Connect(user, password, rig.Default, c.Endpoints()...)
 	if err == nil {
 		c.clients = append(c.clients, client)
 	}

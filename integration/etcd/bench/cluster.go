@@ -68,7 +68,7 @@ func (c *cluster) close() error {
 // connect returns a client for each of the keyspaces. Each has one connection, to the nodes in turn.
 func (c *cluster) connect(keyspaces ...string) (clients []*clientv3.Client, err error) {
 	for _, name := range keyspaces {
-		client, err := rig.Client(name, c.Members[len(c.clients)%c.Nodes].Addr)
+		client, err := c.Connect("", "", name, c.Members[len(c.clients)%c.Nodes].Addr)
 		if err != nil {
 			return nil, err
 		}

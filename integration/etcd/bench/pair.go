@@ -37,6 +37,7 @@ func onBoth(f func(context.Context, pair) error) func(context.Context) error {
 		var o [2]rig.Options
 		for i, system := range systems {
 			o[i] = options(system)
+			o[i].Secure = *withTLS
 		}
 		return withPair(ctx, o, f)
 	}

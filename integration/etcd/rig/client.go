@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 )
 
@@ -42,8 +43,21 @@ func Client(keyspace string, endpoints ...string) (*clientv3.Client, error) {
 
 // ClientAs is Client with a login, unless user is empty.
 func ClientAs(user, password, keyspace string, endpoints ...string) (*clientv3.Client, error) {
+	return newClient(nil, user, password, keyspace, endpoints)
+}
+
+// Connect is ClientAs, with the administrator's certificate if the cluster is Secure.
+func (c *Cluster) Connect(user, password, keyspace string, endpoints ...string) (*clientv3.Client, error) {
+	secure, err := c.clientTLS(keyspace)
+	if err != nil {
+		return nil, err
+	}
+	return newClient(secure, user, password, keyspace, endpoints)
+}
+
+func newClient(secure *tls.Config, user, password, keyspace string, endpoints []string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{
-		Endpoints: endpoints, Username: user, Password: password, DialOptions: dialOptions(keyspace), Logger: zap.NewNop(),
+		Endpoints: endpoints, TLS: secure, Username: user, Password: password, DialOptions: dialOptions(keyspace), Logger: zap.NewNop(),
 	})
 }
 
@@ -83,16 +97,26 @@ func ClientTLS(dir, serverName string) (*tls.Config, error) {
 }
 
 // Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.
-func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
+func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) { return dial(nil, keyspace, endpoint) }
+
+func dial(secure *tls.Config, keyspace, endpoint string) (*grpc.ClientConn, error) {
+	security := insecure.NewCredentials()
+	if secure != nil {
+		security = credentials.NewTLS(secure)
+	}
 	return grpc.NewClient("passthrough:///"+endpoint, append(dialOptions(keyspace),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
 }
 
 // Wait blocks until every node has answered a linearizable read of the keyspace Default. With Auth on, ctx must carry a token.
 func (c *Cluster) Wait(ctx context.Context) error {
+	secure, err := c.clientTLS(Default)
+	if err != nil {
+		return err
+	}
 	for _, m := range c.Members {
-		conn, err := Dial(Default, m.Addr)
+		conn, err := dial(secure, Default, m.Addr)
 		if err != nil {
 			return err
 		}

@@ -28,6 +28,9 @@ type Options struct {
 	Brisk bool
 	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
 	TLS bool
+	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers then speak TLS, as flotilla's
+	// peers always do. It needs neither TLS nor Flags.
+	Secure bool
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
 	// Flags come last on every node's command line.
@@ -77,9 +80,12 @@ func (c *Cluster) start(ctx context.Context) error {
 		}
 		c.Members = append(c.Members, m)
 	}
-	if err := prepare(ctx); err != nil {
-		return err
+	if c.Server == Flotilla || c.Secure {
+		if err := c.issueCertificates(ctx); err != nil {
+			return err
+		}
 	}
+	prepare()
 	for _, m := range c.Members {
 		m.args = append(m.args, c.Flags...)
 		if err := m.Start(); err != nil {
@@ -127,55 +133,50 @@ func (c *Cluster) Endpoints() []string { return c.each(func(m *Member) string { 
 // Peers lists the addresses at which the nodes reach each other. Flotilla's own client uses them too.
 func (c *Cluster) Peers() []string { return c.each(func(m *Member) string { return m.Peer }) }
 
-func (c *Cluster) prepareEtcd(context.Context) error {
-	initial := c.each(func(m *Member) string { return m.ID + "=http://" + m.Peer })
-	scheme := "http://"
-	if c.TLS {
+func (c *Cluster) prepareEtcd() {
+	scheme, peerScheme := "http://", "http://"
+	if c.TLS || c.Secure {
 		scheme = "https://"
 	}
+	if c.Secure {
+		peerScheme = "https://"
+	}
+	initial := c.each(func(m *Member) string { return m.ID + "=" + peerScheme + m.Peer })
 	for _, m := range c.Members {
-		m.HTTP = m.Addr
 		m.args = []string{
 			"--name", m.ID, "--data-dir", m.Data, "--log-level", "error", "--enable-pprof",
 			"--listen-client-urls", scheme + m.Addr, "--advertise-client-urls", scheme + m.Addr,
-			"--listen-peer-urls", "http://" + m.Peer, "--initial-advertise-peer-urls", "http://" + m.Peer,
+			"--listen-peer-urls", peerScheme + m.Peer, "--initial-advertise-peer-urls", peerScheme + m.Peer,
 			"--initial-cluster", strings.Join(initial, ","),
+		}
+		if c.Secure {
+			m.args = append(m.args, c.secureEtcdFlags(m)...)
+		} else {
+			m.HTTP = m.Addr
 		}
 		if c.Brisk {
 			m.args = append(m.args, "--heartbeat-interval", "50", "--election-timeout", "400")
 		}
 	}
-	return nil
 }
 
-func (c *Cluster) prepareFlotilla(ctx context.Context) error {
-	if _, err := Flotilla.Run(ctx, "cert", "init", "--out", c.path("ca")); err != nil {
-		return err
-	}
-	if _, err := c.Certificate(ctx, "admin"); err != nil {
-		return err
-	}
+func (c *Cluster) prepareFlotilla() {
 	initial := c.each(func(m *Member) string { return m.ID + "=" + m.Peer })
 	for i, m := range c.Members {
-		certs := c.path("tls-" + m.ID)
-		if _, err := Flotilla.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", m.ID, "--host", "127.0.0.1,*"+domain, "--out", certs); err != nil {
-			return err
-		}
 		m.args = []string{
-			"serve", "--node-id", m.ID, "--data", m.Data, "--tls-dir", certs, "--groups", "1", "--debug",
+			"serve", "--node-id", m.ID, "--data", m.Data, "--tls-dir", c.certificateOf(m), "--groups", "1", "--debug",
 			"--listen", m.Peer, "--http", m.HTTP, "--etcd-listen", m.Addr, "--initial-cluster", strings.Join(initial, ","),
 		}
 		if c.Zones != "" {
 			m.args = append(m.args, "--zone", c.Zones[i:i+1])
 		}
-		if c.TLS {
+		if c.TLS || c.Secure {
 			m.args = append(m.args, "--etcd-tls")
 		}
 		if c.Brisk {
 			m.args = append(m.args, "--heartbeat", "50ms", "--election-timeout", "400ms")
 		}
 	}
-	return nil
 }
 
 // Certificate runs `flotilla cert client` with flags, and returns the certificate's directory.

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var compactEvery = flag.Duration("compact", 5*time.Second, "beside: time between compactions during a measurement; 0 for none")
+var compactEvery = flag.Duration("compact", 5*time.Second, "beside, lag: time between compactions during a measurement; 0 for none")
 
 // compacting lets -duration pass, and compacts as Kubernetes does: at each turn, up to the revision of the turn before.
 // Its turns are five minutes apart. Ours are closer, so that a measurement pays for removing the history that it writes.

@@ -44,6 +44,7 @@ var scenarios = []scenario{
 	{"import", onFlotilla(importFile)},
 	{"crash", crash},
 	{"disk", disk},
+	{"lag", onBoth(lag)},
 }
 
 func main() {
@@ -83,7 +84,7 @@ func parseArguments() (chosen []scenario) {
 		chosen = append(chosen, scenarios[i])
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
+		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if len(chosen) == 0 {

@@ -19,6 +19,7 @@ require (
 )
 
 require (
+	flotilla/integration/chaos v0.0.0
 	github.com/VividCortex/ewma v1.2.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/bgentry/speakeasy v0.2.0 // indirect
@@ -97,3 +98,6 @@ tool (
 )
 
 replace flotilla => ../..
+
+// For the package network only, with which the benchmark loses packets.
+replace flotilla/integration/chaos => ../chaos

@@ -2,7 +2,8 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/performance.md lists the scenarios. Without a name it runs all. CPU and memory are those of the three nodes together.
+// docs/performance.md lists the scenarios. Without a name it runs all but loss, which needs root.
+// CPU and memory are those of the three nodes together.
 package main
 
 import (
@@ -45,14 +46,24 @@ var scenarios = []scenario{
 	{"crash", crash},
 	{"disk", disk},
 	{"lag", onBoth(lag)},
+	{"loss", loss},
 }
+
+// onlyByName are the scenarios that not every machine can run.
+var onlyByName = []string{"loss"}
 
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
+	order := os.Getenv(noiseAt)
+	if order == "" && slices.Contains(flag.Args(), "loss") {
+		if err := isolate(); err != nil {
+			log.Fatal("loss: ", err)
+		}
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if order := os.Getenv(noiseAt); order != "" {
+	if order != "" {
 		if err := makeNoise(ctx, order); err != nil {
 			log.Fatal(err)
 		}
@@ -88,7 +99,7 @@ func parseArguments() (chosen []scenario) {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if len(chosen) == 0 {
-		return scenarios
+		return slices.DeleteFunc(scenarios, func(s scenario) bool { return slices.Contains(onlyByName, s.name) })
 	}
 	return chosen
 }

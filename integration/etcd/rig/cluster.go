@@ -31,6 +31,8 @@ type Options struct {
 	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers then speak TLS, as flotilla's
 	// peers always do. It needs neither TLS nor Flags.
 	Secure bool
+	// Places has one for each node, or is empty for loopback. Flotilla then needs Secure.
+	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
 	// Flags come last on every node's command line.
@@ -54,6 +56,7 @@ type Member struct {
 	Data string
 
 	server *Program
+	place  Place
 	args   []string
 	proc   *integration.Process // nil while the node is down
 }
@@ -74,9 +77,12 @@ func (c *Cluster) start(ctx context.Context) error {
 	}
 	for i := range c.Nodes {
 		id := strconv.Itoa(i + 1)
-		m := &Member{ID: id, Data: c.path("node-" + id), server: c.Server}
+		m := &Member{ID: id, Data: c.path("node-" + id), server: c.Server, place: loopback{}}
 		if err := errors.Join(c.reserve(&m.Addr, "tcp"), c.reserve(&m.Peer, peerNetwork), c.reserve(&m.HTTP, "tcp")); err != nil {
 			return err
+		}
+		if len(c.Places) > 0 {
+			m.moveTo(c.Places[i])
 		}
 		c.Members = append(c.Members, m)
 	}
@@ -216,10 +222,13 @@ func (m *Member) Pid() int { return m.proc.Pid() }
 // Start runs the node and returns at once.
 func (m *Member) Start() error {
 	bin, err := m.server.Path()
-	if err == nil {
-		m.proc, err = integration.StartProcess(bin, m.Log(), nil, m.args...)
+	if err != nil {
+		return err
 	}
-	return err
+	return m.place.Do(func() (err error) {
+		m.proc, err = integration.StartProcess(bin, m.Log(), nil, m.args...)
+		return err
+	})
 }
 
 // Kill is kill -9. If the node had ended by itself, that is an error.

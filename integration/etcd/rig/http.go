@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -16,7 +17,7 @@ func (m *Member) Get(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: m.dial}}
 	r, err := client.Do(request)
 	if err != nil {
 		return nil, err
@@ -27,6 +28,14 @@ func (m *Member) Get(ctx context.Context, path string) ([]byte, error) {
 		return nil, errors.Join(fmt.Errorf("%s: %s", request.URL, r.Status), err)
 	}
 	return body, nil
+}
+
+func (m *Member) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	err = m.place.Do(func() (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, network, addr)
+		return err
+	})
+	return conn, err
 }
 
 // Metric returns the sum over the nodes of a metric without labels. A node that lacks it is an error.

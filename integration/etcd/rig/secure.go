@@ -15,7 +15,8 @@ func (c *Cluster) issueCertificates(ctx context.Context) error {
 		return err
 	}
 	for _, m := range c.Members {
-		if _, err := Flotilla.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", m.ID, "--host", "127.0.0.1,*"+domain, "--out", c.certificateOf(m)); err != nil {
+		hosts := m.place.Addr().String() + ",*" + domain
+		if _, err := Flotilla.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", m.ID, "--host", hosts, "--out", c.certificateOf(m)); err != nil {
 			return err
 		}
 	}

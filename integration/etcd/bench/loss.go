@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+
+	"flotilla/integration/chaos/network"
+	"flotilla/integration/etcd/rig"
+)
+
+var (
+	lossPercent = flag.Float64("loss", 5, "loss: `percent` of the packets between nodes that are lost, in each direction")
+	lossDelay   = flag.Duration("delay", 0, "loss: delay of the packets between nodes, in each direction")
+	lossShapes  = flag.String("loss-shapes", "put/1,put/64", "loss: loads, as in -shapes")
+)
+
+// isolation is set by isolate.
+var isolation network.Isolation
+
+// isolate starts this program anew in namespaces that end with it, and returns there. Modules cannot be downloaded in them,
+// so the servers are built first.
+func isolate() error {
+	for _, system := range systems {
+		path, err := system.Path()
+		if err != nil {
+			return err
+		}
+		if err := os.Setenv(strings.ToUpper(system.Name)+"_BIN", path); err != nil {
+			return err
+		}
+	}
+	isolation = network.Isolate()
+	return isolation.Err()
+}
+
+// loss is the scenario beside on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
+func loss(ctx context.Context) (err error) {
+	n, err := network.New(isolation, 1)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if why := n.LeftOut(); why != "" {
+		return errors.New(why)
+	}
+	ids := []int{1, 2, 3}
+	var places []rig.Place
+	for _, id := range ids {
+		node, err := n.Add(id)
+		if err != nil {
+			return err
+		}
+		places = append(places, node)
+	}
+	var o [2]rig.Options
+	for i, system := range systems {
+		o[i] = options(system)
+		o[i].Places, o[i].Secure = places, true // off loopback, flotilla wants TLS
+	}
+	return withPair(ctx, o, func(ctx context.Context, both pair) error {
+		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}
+		if _, err := n.Inject(fault, network.Between(ids, ids)); err != nil {
+			return err
+		}
+		if err := both.compareShapes(ctx, *lossShapes); err != nil {
+			return err
+		}
+		did := n.Counts()
+		fmt.Printf("\nof %d packets between nodes, %.2f %% were lost, and %d delayed by %v\n",
+			did.Seen, 100*float64(did.Dropped)/float64(did.Seen), did.Delayed, fault.Delay)
+		if did.Seen == 0 || fault.Loss > 0 && did.Dropped == 0 || fault.Delay > 0 && did.Delayed == 0 {
+			return errors.New("the fault met no packet")
+		}
+		return nil
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
 	"strconv"
 	"sync/atomic"
@@ -21,7 +22,8 @@ var (
 	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
 	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
 	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
-	stillFor    = flag.Duration("still", 5*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
+	// Etcd removes old logs every 30 s.
+	stillFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
 )
 
 // disk fills each system with new keys, and counts what a node writes and keeps for that.
@@ -57,7 +59,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		if rate, err = c.putKeys(ctx, 0, keys); err != nil {
 			return err
 		}
-		return c.awaitStill(ctx) // what the puts have caused may be written after them
+		_, err = c.awaitStill(ctx) // what the puts have caused may be written after them
+		return err
 	})
 	if err != nil {
 		return err
@@ -117,26 +120,28 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	return err
 }
 
-// awaitStill returns once the nodes have written next to nothing for -still.
-func (c *cluster) awaitStill(ctx context.Context) error {
+// awaitStill returns once the nodes have written next to nothing for -still, and says for how long they were busy before.
+func (c *cluster) awaitStill(ctx context.Context) (busy time.Duration, err error) {
 	const nextToNothingMiB, atMost = 1, 10 * rig.Patience
 	before, err := c.usage()
-	for began := time.Now(); err == nil && rig.Pause(ctx, *stillFor); {
-		now, err := c.usage()
-		if err != nil || max(now.writtenMiB-before.writtenMiB, before.writtenMiB-now.writtenMiB) < nextToNothingMiB {
-			return err
+	for began := time.Now(); err == nil && time.Since(began) < busy+*stillFor && rig.Pause(ctx, 100*time.Millisecond); {
+		var now usage
+		if now, err = c.usage(); math.Abs(now.writtenMiB-before.writtenMiB) >= nextToNothingMiB {
+			before, busy = now, time.Since(began)
 		}
-		if before = now; time.Since(began) > atMost {
-			return fmt.Errorf("the nodes still write %v after the last request", atMost)
+		if busy > atMost {
+			return busy, fmt.Errorf("the nodes still write %v after the last request", atMost)
 		}
 	}
-	return errors.Join(err, ctx.Err())
+	return busy, errors.Join(err, ctx.Err())
 }
 
+func (c *cluster) keptMiB() (float64, error) { return keptMiB(c.Members...) }
+
 // keptMiB returns the blocks that a node's files take, as the mean of the nodes.
-func (c *cluster) keptMiB() (float64, error) {
+func keptMiB(nodes ...*rig.Member) (float64, error) {
 	var bytes int64
-	for _, m := range c.Members {
+	for _, m := range nodes {
 		err := filepath.Walk(m.Data, func(_ string, info fs.FileInfo, err error) error {
 			if err == nil {
 				bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
@@ -149,7 +154,7 @@ func (c *cluster) keptMiB() (float64, error) {
 			return 0, err
 		}
 	}
-	return float64(bytes) / (1 << 20) / float64(c.Nodes), nil
+	return float64(bytes) / (1 << 20) / float64(len(nodes)), nil
 }
 
 // highest runs work, and returns the highest value that gauge showed meanwhile and at the end.

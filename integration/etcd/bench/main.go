@@ -2,8 +2,8 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/performance.md lists the scenarios. Without a name it runs all but loss, which needs root.
-// CPU and memory are those of the three nodes together.
+// docs/performance.md lists the scenarios. Without a name it runs all but loss, which needs root, and large,
+// which needs much disk. CPU and memory are those of the three nodes together.
 package main
 
 import (
@@ -47,10 +47,11 @@ var scenarios = []scenario{
 	{"disk", disk},
 	{"lag", onBoth(lag)},
 	{"loss", loss},
+	{"large", large},
 }
 
 // onlyByName are the scenarios that not every machine can run.
-var onlyByName = []string{"loss"}
+var onlyByName = []string{"loss", "large"}
 
 func main() {
 	log.SetFlags(0)
@@ -95,7 +96,7 @@ func parseArguments() (chosen []scenario) {
 		chosen = append(chosen, scenarios[i])
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
+		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if len(chosen) == 0 {

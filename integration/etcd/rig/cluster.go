@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -102,7 +104,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	defer cancel()
 	if c.Server == Flotilla {
 		for _, m := range c.Members {
-			if err := m.proc.WaitReady(ctx); err != nil {
+			if err := m.WaitReady(ctx); err != nil {
 				return err
 			}
 		}
@@ -229,6 +231,24 @@ func (m *Member) Start() error {
 		m.proc, err = integration.StartProcess(bin, m.Log(), nil, m.args...)
 		return err
 	})
+}
+
+// WaitReady blocks until a node of flotilla has printed its ready line.
+func (m *Member) WaitReady(ctx context.Context) error { return m.proc.WaitReady(ctx) }
+
+// Rejoin kills a node of flotilla and starts it with an empty directory, as after the loss of its disk. It returns at once.
+func (c *Cluster) Rejoin(m *Member) error {
+	if err := m.Kill(); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(m.Data); err != nil {
+		return err
+	}
+	if i := slices.Index(m.args, "--initial-cluster"); i >= 0 {
+		others := slices.DeleteFunc(c.Peers(), func(peer string) bool { return peer == m.Peer })
+		m.args[i], m.args[i+1] = "--join", strings.Join(others, ",")
+	}
+	return m.Start()
 }
 
 // Kill is kill -9. If the node had ended by itself, that is an error.

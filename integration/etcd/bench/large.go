@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"syscall"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	"github.com/prometheus/procfs"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	largeMiB  = flag.Int("large-mib", 8192, "large: MiB of values in the keyspace")
+	memoryMiB = flag.Int("memory-mib", 1024, "large: --memory of each node")
+)
+
+// largeKeyspace is the state of the scenario large.
+type largeKeyspace struct {
+	*cluster
+	keys    int
+	peakMiB float64
+}
+
+// large takes one large keyspace through its life: it is filled, a node crashes, a node loses its disk, and half of it is removed.
+func large(ctx context.Context) error {
+	var fs syscall.Statfs_t
+	if err := syscall.Statfs(*dir, &fs); err != nil {
+		return err
+	}
+	if free, wanted := int64(fs.Bavail)*int64(fs.Bsize)>>20, 3*4*int64(*largeMiB); free < wanted {
+		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
+	}
+	return with(ctx, options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")), func(ctx context.Context, c *cluster) (err error) {
+		k := &largeKeyspace{cluster: c}
+		if k.keys, err = c.prepareFill(ctx, *largeMiB); err != nil {
+			return err
+		}
+		for _, step := range []func(context.Context) error{k.fill, k.restart, k.replace, k.compact} {
+			if err := step(ctx); err != nil {
+				return err
+			}
+		}
+		fmt.Printf("a node's anonymous memory was at most %.0f MiB, which is %.2f of its %d MiB\n", k.peakMiB, k.peakMiB/float64(*memoryMiB), *memoryMiB)
+		return nil
+	})
+}
+
+// step runs work, which must not start or end a node, and prints the time and memory that it took.
+func (k *largeKeyspace) step(name string, work func() error) error {
+	began := time.Now()
+	peak, err := highest(100*time.Millisecond, k.mostAnonymousMiB, work)
+	seconds := time.Since(began).Seconds()
+	kept, keptErr := k.keptMiB()
+	if err := errors.Join(err, keptErr); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	k.peakMiB = max(k.peakMiB, peak)
+	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n", name, seconds, peak, kept)
+	return nil
+}
+
+// mostAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
+func (k *largeKeyspace) mostAnonymousMiB() (most float64, err error) {
+	for _, m := range k.Members {
+		proc, err := procfs.NewProc(m.Pid())
+		if err != nil {
+			return 0, err
+		}
+		status, err := proc.NewStatus()
+		if err != nil {
+			return 0, err
+		}
+		most = max(most, float64(status.RssAnon)/(1<<20))
+	}
+	return most, nil
+}
+
+func (k *largeKeyspace) fill(ctx context.Context) error {
+	rates := make([]float64, min(10, k.keys))
+	err := k.step("fill", func() (err error) {
+		for i := 0; i < len(rates) && err == nil; i++ {
+			rates[i], err = k.putKeys(ctx, i*k.keys/len(rates), (i+1)*k.keys/len(rates))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	first, last := rates[0], rates[len(rates)-1]
+	fmt.Printf("puts/s in each tenth: %.0f; the last is %.2f of the first\n", rates, last/first)
+	return nil
+}
+
+// restart comes right after the last put, so the node has a log to replay.
+func (k *largeKeyspace) restart(ctx context.Context) error {
+	leader, err := k.leader(ctx, k.root)
+	if err != nil {
+		return err
+	}
+	m := k.Members[leader]
+	if err := errors.Join(m.Kill(), m.Start()); err != nil {
+		return err
+	}
+	return k.awaitReturn(ctx, "restart after kill -9", m)
+}
+
+func (k *largeKeyspace) replace(ctx context.Context) error {
+	m := k.Members[0]
+	if err := k.Rejoin(m); err != nil {
+		return err
+	}
+	return k.awaitReturn(ctx, "replace a replica", m)
+}
+
+// awaitReturn times until a node is ready, which includes that its replicas vote, and has the last key.
+func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience+time.Duration(*largeMiB)*time.Second/4)
+	defer cancel()
+	client, err := k.Connect("", "", rig.Default, m.Addr)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	err = k.step(name, func() error {
+		if err := m.WaitReady(ctx); err != nil {
+			return err
+		}
+		return rig.Eventually(ctx, func(ctx context.Context) error {
+			r, err := client.Get(ctx, key(k.keys-1))
+			if err == nil && r.Count != 1 {
+				return errors.New("the last key is missing")
+			}
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	if kept, err := keptMiB(m); err != nil || kept < float64(*largeMiB)*0.9 { // a node without a replica could pass the read on
+		return errors.Join(fmt.Errorf("%s: node %s is ready with %.0f MiB on disk", name, m.ID, kept), err)
+	}
+	return wantKeys(ctx, client, k.keys)
+}
+
+// compact deletes the first half of the keys, because new keys leave no history to remove.
+func (k *largeKeyspace) compact(ctx context.Context) error {
+	const atOnce = 1000
+	gone := k.keys / 2
+	err := k.step("delete half and compact", func() error {
+		ctx, cancel := context.WithTimeout(ctx, 10*rig.Patience)
+		defer cancel()
+		for first := 0; first < gone; first += atOnce {
+			if _, err := k.root.Delete(ctx, key(first), clientv3.WithRange(key(min(gone, first+atOnce)))); err != nil {
+				return err
+			}
+		}
+		return k.compactAll(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	var busy time.Duration
+	if err := k.step("wait for the files", func() (err error) { busy, err = k.awaitStill(ctx); return err }); err != nil {
+		return err
+	}
+	fmt.Printf("the nodes wrote for %.1f s after the compaction\n", busy.Seconds())
+	return wantKeys(ctx, k.root, k.keys-gone)
+}

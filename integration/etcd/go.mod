@@ -4,6 +4,7 @@ go 1.26.0
 
 require (
 	flotilla v0.0.0
+	flotilla/integration/chaos v0.0.0
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/google/go-cmp v0.7.0
 	github.com/prometheus/procfs v0.22.0
@@ -19,7 +20,6 @@ require (
 )
 
 require (
-	flotilla/integration/chaos v0.0.0
 	github.com/VividCortex/ewma v1.2.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/bgentry/speakeasy v0.2.0 // indirect

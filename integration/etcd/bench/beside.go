@@ -33,7 +33,9 @@ type pool []*clientv3.Client
 
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-func beside(ctx context.Context, both pair) error { return both.compareShapes(ctx, *shapeList) }
+func beside(ctx context.Context, both pair) error {
+	return both.compareShapes(ctx, subject{Scenario: "beside", Setting: setting()}, *shapeList)
+}
 
 // connectRoot sets c.root. With -auth it first makes the users and switches Auth on.
 func (c *cluster) connectRoot(ctx context.Context) (err error) {

@@ -42,6 +42,13 @@ func crash(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", system.Name, err)
 		}
+		var samples []sample
+		for _, gap := range ms {
+			samples = append(samples, sample{"gap ms": gap})
+		}
+		if err := record(subject{Scenario: "crash", System: system.Name}, samples...); err != nil {
+			return err
+		}
 		fmt.Printf("| %s | %.0f | %.0f | %.0f | %.0f |\n", system.Name, quantile(ms, 0.5), quantile(ms, 0), quantile(ms, 1), ms)
 	}
 	return nil

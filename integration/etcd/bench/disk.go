@@ -75,7 +75,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		return fmt.Errorf("the kernel counted %.1f MiB of writes for %.1f MiB put: -dir must be on a disk", wrote, put)
 	}
 	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n", c.Server.Name, rate, put, wrote, wrote/put, most, kept, kept/put)
-	return nil
+	return record(subject{Scenario: "disk", System: c.Server.Name},
+		sample{rateName: rate, "put MiB": put, "written MiB": wrote, "most MiB on disk": most, "MiB on disk": kept})
 }
 
 // prepareFill makes the clients and the room for so many MiB of values, and returns how many keys those are.

@@ -31,7 +31,7 @@ const (
 // lag measures the time from sending a write to its event at a watch, while keys and other watches come and go.
 // The rates are fixed, so both systems do the same work.
 func lag(ctx context.Context, both pair) error {
-	results, err := both.alternate("lag", func(c *cluster) (result, error) { return c.measureLag(ctx) })
+	results, err := both.alternate(subject{Scenario: "lag", Setting: setting()}, func(c *cluster) (result, error) { return c.measureLag(ctx) })
 	if err != nil {
 		return err
 	}

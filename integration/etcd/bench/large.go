@@ -61,7 +61,11 @@ func (k *largeKeyspace) step(name string, work func() error) error {
 	}
 	k.peakMiB = max(k.peakMiB, peak)
 	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n", name, seconds, peak, kept)
-	return nil
+	return k.record(name, sample{"seconds": seconds, "most anonymous MiB": peak, "MiB on disk": kept})
+}
+
+func (k *largeKeyspace) record(name string, figures sample) error {
+	return record(subject{Scenario: "large", Load: name, Setting: fmt.Sprint(*largeMiB, " MiB"), System: k.Server.Name}, figures)
 }
 
 // mostAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
@@ -93,7 +97,7 @@ func (k *largeKeyspace) fill(ctx context.Context) error {
 	}
 	first, last := rates[0], rates[len(rates)-1]
 	fmt.Printf("puts/s in each tenth: %.0f; the last is %.2f of the first\n", rates, last/first)
-	return nil
+	return k.record("puts a second", sample{"first tenth": first, "last tenth": last})
 }
 
 // restart comes right after the last put, so the node has a log to replay.

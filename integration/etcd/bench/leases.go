@@ -42,7 +42,9 @@ func leases(ctx context.Context, c *cluster) error {
 	fmt.Printf("%.0f renewals/s of %.0f that were due, median %.2f ms, p99 %.2f ms\n", r[perSecond], float64(l.clients)/l.every.Seconds(), r[p50], r[p99])
 	fmt.Printf("%s, %.0f µs of CPU per renewal\n", r.cost(), r[cpuPerOp])
 	fmt.Printf("in %v: %.0f syncs of the logs, %.2f MiB written to any file\n", *window, after-before, r[written])
-	return nil
+	figures := r.sample()
+	figures["syncs"] = after - before
+	return record(subject{Scenario: "leases", System: c.Server.Name}, figures)
 }
 
 // leaseHolders creates the keyspaces and their leases, and returns the renewals.

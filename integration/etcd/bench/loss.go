@@ -66,7 +66,7 @@ func loss(ctx context.Context) (err error) {
 		if _, err := n.Inject(fault, network.Between(ids, ids)); err != nil {
 			return err
 		}
-		if err := both.compareShapes(ctx, *lossShapes); err != nil {
+		if err := both.compareShapes(ctx, subject{Scenario: "loss", Setting: setting(inWords(fault))}, *lossShapes); err != nil {
 			return err
 		}
 		did := n.Counts()
@@ -77,4 +77,12 @@ func loss(ctx context.Context) (err error) {
 		}
 		return nil
 	})
+}
+
+func inWords(fault network.Fault) string {
+	words := fmt.Sprintf("%.3g %% loss", 100*fault.Loss)
+	if fault.Delay > 0 {
+		words += fmt.Sprintf(" and %g ms delay", fault.Delay.Seconds()*1e3)
+	}
+	return words + " between nodes"
 }

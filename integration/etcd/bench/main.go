@@ -2,8 +2,8 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/performance.md lists the scenarios. Without a name it runs all but loss, which needs root, and large,
-// which needs much disk. CPU and memory are those of the three nodes together.
+// docs/performance.md lists the scenarios. Without a name it runs all but loss, large and chart.
+// CPU and memory are those of the three nodes together.
 package main
 
 import (
@@ -48,10 +48,11 @@ var scenarios = []scenario{
 	{"lag", onBoth(lag)},
 	{"loss", loss},
 	{"large", large},
+	{"chart", chart},
 }
 
-// onlyByName are the scenarios that not every machine can run.
-var onlyByName = []string{"loss", "large"}
+// onlyByName are the scenarios that need root, much disk or the figures of other runs.
+var onlyByName = []string{"loss", "large", "chart"}
 
 func main() {
 	log.SetFlags(0)
@@ -98,6 +99,9 @@ func parseArguments() (chosen []scenario) {
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
 		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
+	}
+	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile == "") {
+		log.Fatal("chart needs -json and -svg")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool { return slices.Contains(onlyByName, s.name) })

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -43,6 +44,19 @@ func onBoth(f func(context.Context, pair) error) func(context.Context) error {
 	}
 }
 
+// setting puts the flags that change the clients into words, after those that are given.
+func setting(words ...string) string {
+	for _, option := range []struct {
+		on   bool
+		word string
+	}{{*withTLS, "TLS"}, {*withAuth, "Auth"}, {*leaderOnly, "at the leader"}} {
+		if option.on {
+			words = append(words, option.word)
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
 // connectLoad sets c.root and c.pool.
 func (c *cluster) connectLoad(ctx context.Context) (err error) {
 	if err = c.connectRoot(ctx); err == nil {
@@ -51,25 +65,36 @@ func (c *cluster) connectLoad(ctx context.Context) (err error) {
 	return err
 }
 
-// alternate measures each system -rounds times.
-func (both pair) alternate(name string, measure func(*cluster) (result, error)) (results [2][]result, err error) {
+// alternate measures each system -rounds times, and records that.
+func (both pair) alternate(of subject, measure func(*cluster) (result, error)) (results [2][]result, err error) {
 	for turn := range 2 * *rounds {
 		i := (turn + turn/2) % 2 // each goes first in every other round
 		r, err := measure(both[i])
 		if err != nil {
-			return results, fmt.Errorf("%s at %s: %w", name, both[i].Server.Name, err)
+			return results, fmt.Errorf("%s at %s: %w", cmp.Or(of.Load, of.Scenario), both[i].Server.Name, err)
 		}
 		results[i] = append(results[i], r)
+	}
+	for i, c := range both {
+		var samples []sample
+		for _, r := range results[i] {
+			samples = append(samples, r.sample())
+		}
+		of.System = c.Server.Name
+		if err := record(of, samples...); err != nil {
+			return results, err
+		}
 	}
 	return results, nil
 }
 
 // compareShapes prints a table with a row for each shape of a list.
-func (both pair) compareShapes(ctx context.Context, shapes string) error {
+func (both pair) compareShapes(ctx context.Context, of subject, shapes string) error {
 	fmt.Println("| flotilla / etcd | per second | ratio | median, ms | p99, ms | p99.9, ms | nodes' CPU per request, µs | client CPU, µs |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
 	for shape := range strings.SplitSeq(shapes, ",") {
-		results, err := both.alternate(shape, func(c *cluster) (result, error) { return c.measureShape(ctx, shape) })
+		of.Load = shape
+		results, err := both.alternate(of, func(c *cluster) (result, error) { return c.measureShape(ctx, shape) })
 		if err != nil {
 			return err
 		}

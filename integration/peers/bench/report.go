@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"flotilla/integration/etcd/bench/bars"
 )
 
 // report is the outcome of all rounds, and the content of the JSON file.
@@ -135,13 +137,7 @@ func table(title string, rows []*row, head []string, cells func(*row) []string) 
 	return title + ":\n\n" + text.String() + "\n"
 }
 
-// number returns n with three significant digits, or as a whole number if that is longer.
-func number(n float64) string {
-	if n >= 100 {
-		return fmt.Sprintf("%.0f", n)
-	}
-	return fmt.Sprintf("%.3g", n)
-}
+func number(n float64) string { return bars.Number(n) }
 
 func numberIf(n float64, known bool) string {
 	if !known {

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"runtime"
+	"slices"
+)
+
+var jsonFile = flag.String("json", "", "`file` for the figures of beside, leases, crash, disk, lag, loss and large; its rows of other loads stay")
+
+// sample is the figures of one round, by name.
+type sample map[string]float64
+
+// subject says what was measured. A report has one row for each.
+type subject struct {
+	Scenario string
+	Load     string `json:",omitempty"`
+	Setting  string `json:",omitempty"` // what differs from the defaults, in words for a chart
+	System   string
+}
+
+// row is an element of the list in the JSON file.
+type row struct {
+	subject
+	Machine string
+	Median  sample
+	Samples []sample
+}
+
+// The names of the figures that the chart shows.
+const rateName, p99Name = "per second", "p99 ms"
+
+func (r result) sample() sample {
+	return sample{
+		rateName: r[perSecond], "median ms": r[p50], p99Name: r[p99], "p99.9 ms": r[p999], "nodes' cores": r[cores],
+		"nodes' CPU µs": r[cpuPerOp], "client's CPU µs": r[clientCPUPerOp], "anonymous MiB": r[anonymous], "written MiB": r[written],
+	}
+}
+
+// readRows returns none if the file is not there yet.
+func readRows(file string) (rows []row, err error) {
+	encoded, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(encoded, &rows)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the figures in %s: %w", file, err)
+	}
+	return rows, nil
+}
+
+// record puts a row into the file -json at once, so that a later failure of a long run does not lose it.
+func record(of subject, samples ...sample) error {
+	if *jsonFile == "" {
+		return nil
+	}
+	rows, err := readRows(*jsonFile)
+	if err != nil {
+		return err
+	}
+	machine := fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())
+	added := row{subject: of, Machine: machine, Median: sample{}, Samples: samples}
+	for name := range samples[0] {
+		var values []float64
+		for _, s := range samples {
+			values = append(values, s[name])
+		}
+		added.Median[name] = quantile(values, 0.5)
+	}
+	if i := slices.IndexFunc(rows, func(r row) bool { return r.subject == of }); i >= 0 {
+		rows[i] = added
+	} else {
+		rows = append(rows, added)
+	}
+	encoded, err := json.MarshalIndent(rows, "", " ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(*jsonFile, append(encoded, '\n'), 0o644)
+}

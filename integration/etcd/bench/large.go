@@ -121,7 +121,7 @@ func (k *largeKeyspace) replace(ctx context.Context) error {
 	return k.awaitReturn(ctx, "replace a replica", m)
 }
 
-// awaitReturn times until a node is ready, which includes that its replicas vote, and has the last key.
+// awaitReturn times a node that has just been started, until it serves.
 func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Patience+time.Duration(*largeMiB)*time.Second/4)
 	defer cancel()
@@ -134,21 +134,31 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 		if err := m.WaitReady(ctx); err != nil {
 			return err
 		}
-		return rig.Eventually(ctx, func(ctx context.Context) error {
-			r, err := client.Get(ctx, key(k.keys-1))
-			if err == nil && r.Count != 1 {
-				return errors.New("the last key is missing")
+		for {
+			if err := k.serves(ctx, m, client); err == nil || !rig.Pause(ctx, 50*time.Millisecond) {
+				return err
 			}
-			return err
-		})
+		}
 	})
 	if err != nil {
 		return err
 	}
-	if kept, err := keptMiB(m); err != nil || kept < float64(*largeMiB)*0.9 { // a node without a replica could pass the read on
-		return errors.Join(fmt.Errorf("%s: node %s is ready with %.0f MiB on disk", name, m.ID, kept), err)
-	}
 	return wantKeys(ctx, client, k.keys)
+}
+
+// serves returns nil if a node is ready, which includes that its replicas vote, and has the last key.
+func (k *largeKeyspace) serves(ctx context.Context, m *rig.Member, client *clientv3.Client) error {
+	if _, err := m.Get(ctx, "/readyz"); err != nil {
+		return err
+	}
+	if kept, err := keptMiB(m); err != nil || kept < float64(*largeMiB)*0.9 { // a node without a replica could pass the read on
+		return errors.Join(fmt.Errorf("node %s has only %.0f MiB on disk", m.ID, kept), err)
+	}
+	r, err := client.Get(ctx, key(k.keys-1))
+	if err == nil && r.Count != 1 {
+		return errors.New("the last key is missing")
+	}
+	return err
 }
 
 // compact deletes the first half of the keys, because new keys leave no history to remove.

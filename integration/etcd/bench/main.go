@@ -1,4 +1,4 @@
-// Command bench measures keyspaces on three processes on loopback, with syncs on and etcd's client. It needs Linux.
+// Command bench measures keyspaces on three processes on this machine, with syncs on and etcd's client. It needs Linux.
 //
 //	go run ./bench [flags] [SCENARIO]...
 //

@@ -1,4 +1,4 @@
-// Package rig runs clusters of flotilla and of etcd as processes on loopback, and connects etcd's client to them.
+// Package rig runs clusters of flotilla and of etcd as processes on this machine, and connects etcd's client to them.
 package rig
 
 import (

@@ -182,10 +182,10 @@ func (c *cluster) usage() (u usage, err error) {
 	return u, err
 }
 
-// profile starts the profiles that -profile asks for.
+// profile starts the profiles that -profile asks for, unless name is empty.
 func (c *cluster) profile(name string) (wait func() error) {
 	var g errgroup.Group
-	if *profiles == "" || c.Server != rig.Flotilla {
+	if *profiles == "" || name == "" || c.Server != rig.Flotilla {
 		return g.Wait
 	}
 	for _, m := range c.Members {

@@ -23,9 +23,6 @@ func leases(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	if _, err := c.measure(ctx, "leases-settling", l, lasting(*settle)); err != nil {
-		return err
-	}
 	const syncs = "flotilla_log_fdatasyncs_total"
 	before, err := c.Metric(ctx, syncs)
 	if err != nil {
@@ -47,7 +44,7 @@ func leases(ctx context.Context, c *cluster) error {
 	return record(subject{Scenario: "leases", System: c.Server.Name}, figures)
 }
 
-// leaseHolders creates the keyspaces and their leases, and returns the renewals.
+// leaseHolders creates the keyspaces and their leases, and returns the renewals after -settle of them.
 func (c *cluster) leaseHolders(ctx context.Context) (load, error) {
 	names, err := c.populate(ctx, *fleetSize, 0)
 	if err != nil {
@@ -70,13 +67,18 @@ func (c *cluster) leaseHolders(ctx context.Context) (load, error) {
 		defer granted.Add(1)
 		return all[client].grant(ctx)
 	}}
-	_, err = c.measure(ctx, "leases-granting", l, func(ctx context.Context) error {
-		return rig.Eventually(ctx, func(context.Context) error {
+	// This has no name and so no profile: the leases would expire while they wait for its end.
+	_, err = c.measure(ctx, "", l, func(ctx context.Context) error {
+		err := rig.Eventually(ctx, func(context.Context) error {
 			if n := int(granted.Load()); n < len(all)**leasesEach {
 				return fmt.Errorf("only %d leases were granted", n)
 			}
 			return nil
 		})
+		if err != nil {
+			return err
+		}
+		return lasting(*settle)(ctx)
 	})
 	return l, err
 }

@@ -4,7 +4,7 @@
 // schedule one by one: it ranks the nodes, injects the step's faults, ends them, and waits until the cluster has healed. At the end
 // it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
 //
-// Package schedule plans, cluster runs the nodes, network, disk and clock make the faults, load and judge are the clients and their
+// Package schedule plans, cluster runs the nodes, disk, clock and the rig's network make the faults, load and judge are the clients and their
 // judges, and report draws the page.
 //
 // # Files

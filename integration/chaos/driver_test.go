@@ -11,8 +11,8 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig/network"
 	"flotilla/internal/mutant"
 )
 

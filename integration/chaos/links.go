@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
 )
 
 // disturb injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.

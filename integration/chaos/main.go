@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"syscall"
 
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig/network"
 )
 
 // The exit codes.

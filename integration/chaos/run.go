@@ -15,10 +15,10 @@ import (
 	"flotilla/integration/chaos/disk"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/load"
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
 )
 
 // The driver's own judges. Those of the clients are in package judge.

@@ -17,8 +17,8 @@ import (
 
 	"flotilla/integration/chaos/clock"
 	"flotilla/integration/chaos/disk"
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -16,7 +16,7 @@ import (
 
 	"flotilla/integration/chaos/clock"
 	"flotilla/integration/chaos/disk"
-	"flotilla/integration/chaos/network"
+	"flotilla/integration/etcd/rig/network"
 	"flotilla/internal/crashpoint"
 )
 

@@ -8,8 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"flotilla/integration/chaos/network"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
 )
 
 var (

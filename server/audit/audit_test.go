@@ -79,7 +79,7 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 }
 
 func TestRefusedHandshakesTakeLittleRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		d := newDisk()
 		l := start(d.store, d.store, d.store)
 		refused := &tls.CertificateVerificationError{UnverifiedCertificates: []*x509.Certificate{{SerialNumber: big.NewInt(1)}}, Err: errors.New("ended")}

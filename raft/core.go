@@ -50,6 +50,7 @@ type Core struct {
 	woken           bool   // no leader was heard since the last sleep
 	unfit           bool   // it avoids the leadership (unfit.go)
 	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
+	hurry           uint8  // ticks for which the election after a leader's death is still hurried (succession.go)
 
 	out  []wire.Message // may leave at once
 	told soft           // what the last Ready said
@@ -151,6 +152,7 @@ func (c *Core) Tick() {
 		c.tickLeader()
 		return
 	}
+	c.tickHurry()
 	c.ordered = c.ordered && c.elapsed < c.cfg.ElectionTicks
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
@@ -169,6 +171,9 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 // setRole changes the role within the current term. It resets timers, the tally, reads and the leader's state.
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
+	if leader != wire.NoNode {
+		c.hurry = 0
+	}
 	c.verified = c.commit
 	c.asleep, c.woken, c.ordered = false, false, false
 	c.refuseReads(nil)

@@ -43,6 +43,7 @@
 //	step.go         which message goes to which handler; terms
 //	follower.go     appends, heartbeats, votes given
 //	candidate.go    elections
+//	succession.go   the election that follows a leader's death at once
 //	leader.go       taking office, proposals, heartbeats
 //	commit.go       the commit rule
 //	replicate.go    what is sent to whom, acknowledgements, refusals

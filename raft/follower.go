@@ -193,6 +193,9 @@ func (c *Core) stepPreVote(m wire.Message) error {
 		}
 		c.learnCommit(&m)
 	}
+	if c.contest(&m) {
+		return nil
+	}
 	if m.Term > c.term && c.mayElect(&m) && c.log.upToDate(m.Index, m.LogTerm) {
 		reply.Term = m.Term
 	} else {

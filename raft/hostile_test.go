@@ -143,7 +143,11 @@ func (h *hostile) act() {
 		c.ReadIndex(h.next)
 	case 15:
 		c.Unreachable(wire.NodeID(h.r.UintN(6)))
-		c.LeaderGone(wire.NodeID(h.r.UintN(6)))
+		if n := wire.NodeID(h.r.UintN(6)); c.ticks%2 == 0 {
+			c.LeaderGone(n)
+		} else {
+			c.LeaderDied(n)
+		}
 	case 16:
 		_ = c.TransferTo(wire.NodeID(h.r.UintN(6)))
 	case 17:

@@ -123,4 +123,7 @@ const (
 	PeerDown PeerEvent = 2
 	// PeerGoodbye says that the peer is closing down on purpose: its leaderships are vacant now.
 	PeerGoodbye PeerEvent = 3
+	// PeerDied says that the peer's process seems to have died: its port is closed, or another process has taken its place.
+	// It can be wrong. PeerDown follows.
+	PeerDied PeerEvent = 4
 )

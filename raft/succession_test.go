@@ -1,0 +1,109 @@
+package raft
+
+import (
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// survivors returns nodes 2 and 3, which follow node 1 in term. Node ahead, if any, has one entry more.
+func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*bench {
+	all := map[wire.NodeID]*bench{}
+	for _, n := range []wire.NodeID{2, 3} {
+		all[n] = openBench(t, Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).follow(1, term)
+		if n == ahead {
+			all[n].append(1, 0, 0, 0, wire.Entry{Term: term, Index: 1, Kind: wire.EntryEmpty}).sync().clear()
+		}
+	}
+	return all
+}
+
+// converse delivers messages in rounds, so that they cross, until there are none. No tick passes.
+func converse(all map[wire.NodeID]*bench) {
+	for {
+		mail := append(all[2].sync().out, all[3].sync().out...)
+		if len(mail) == 0 {
+			return
+		}
+		all[2].clear()
+		all[3].clear()
+		for _, m := range mail {
+			if b := all[m.To]; b != nil {
+				b.step(m)
+			}
+		}
+	}
+}
+
+// Whoever is told first and whoever has the longer log, the survivors elect a leader in one term and without a tick.
+func TestSuccessionNeedsNoTick(t *testing.T) {
+	won := map[wire.NodeID]int{}
+	for term := wire.Term(1); term <= 10; term++ {
+		for _, ahead := range []wire.NodeID{0, 2, 3} {
+			for _, first := range []wire.NodeID{0, 2, 3} {
+				all := survivors(t, term, ahead)
+				if first != 0 {
+					all[first].core.LeaderDied(1)
+					converse(all)
+				}
+				all[2].core.LeaderDied(1)
+				all[3].core.LeaderDied(1)
+				converse(all)
+				leader := all[2].core.leader
+				if leader < 2 || all[2].core.term != term+1 {
+					t.Fatalf("term %d, node %d ahead, node %d told first: %+v", term, ahead, first, all[2].core.Status())
+				}
+				if ahead == 0 {
+					won[leader]++
+				}
+			}
+		}
+	}
+	if won[2] == 0 || won[3] == 0 {
+		t.Errorf("one node always wins: %v", won)
+	}
+}
+
+func TestFalseDeathDeposesNobody(t *testing.T) {
+	all := survivors(t, 1, 2)
+	all[3].core.LeaderDied(2) // it does not lead
+	all[2].core.LeaderDied(1)
+	for range 3 * DefaultElectionTicks {
+		all[2].tick(1)
+		all[3].tick(1).follow(1, 1)
+		converse(all)
+		all[3].wantRole(Follower, 1, 1)
+	}
+	all[2].follow(1, 1).wantRole(Follower, 1, 1)
+}
+
+func TestHurriedRequestsAreRepeated(t *testing.T) {
+	b := survivors(t, 1, 0)[2]
+	b.core.LeaderDied(1)
+	b.take().clear().tick(1).one(wire.MsgPreVote, 3)
+	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 2}).sync()
+	b.clear().tick(1).one(wire.MsgVote, 3)
+}
+
+// A replica that ranks first may be unable to win. It must not stand in the way of a node that campaigns by its timeout.
+func TestHurryEnds(t *testing.T) {
+	for term := wire.Term(1); term <= 10; term++ {
+		b := survivors(t, term, 0)[2]
+		b.core.LeaderDied(1)
+		b.tick(DefaultElectionTicks / 2).clear().tick(1).step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: term + 1}).take()
+		if b.one(wire.MsgPreVoteReply, 3).Reject || len(b.out) != 1 {
+			t.Fatalf("term %d: sent %+v", term, b.out)
+		}
+	}
+}
+
+func TestUnfitSurvivorOnlyVotes(t *testing.T) {
+	for term := wire.Term(1); term <= 10; term++ {
+		all := survivors(t, term, 0)
+		all[2].core.SetUnfit(true)
+		all[2].core.LeaderDied(1)
+		all[3].core.LeaderDied(1)
+		converse(all)
+		all[2].wantRole(Follower, term+1, 3)
+	}
+}

@@ -130,8 +130,8 @@ func (w *worker) isStranger(g *group, m *wire.Message) bool {
 	return v.role == raft.Leader && !v.members.Contains(m.From)
 }
 
-// HandlePeer tells the engine that a peer connected, was lost or said goodbye. After a goodbye, the groups that the peer led hold
-// elections without waiting for their timeouts.
+// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. After the last two, the groups that the peer
+// led hold elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	e.beacons.connected(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
@@ -146,6 +146,10 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 	if w.halted {
 		return
 	}
+	if event == wire.PeerDied {
+		w.died = append(w.died, id)
+		return
+	}
 	for _, g := range w.groups {
 		v := g.view.Load()
 		if g.core == nil || !v.members.Contains(id) {
@@ -158,6 +162,19 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 			w.visit(g, func(core *raft.Core) { core.Unreachable(id) })
 		}
 	}
+}
+
+// heedDeaths tells the cores of the peers that have died. It runs after the turn's messages, because the last words of a dead
+// leader would make its followers believe in it again. The view of an active group may not name that leader yet.
+func (w *worker) heedDeaths() {
+	for _, id := range w.died {
+		for _, g := range w.groups {
+			if g.core != nil && (g.active || g.view.Load().leader == id) {
+				w.visit(g, func(core *raft.Core) { core.LeaderDied(id) })
+			}
+		}
+	}
+	w.died = nil
 }
 
 // earlyMail keeps the latest message of a group's first election that came before the replica here was made. Nodes make the

@@ -34,7 +34,7 @@ import (
 //   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (sleepsThrough).
 //   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
 //     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left.
-//     If the node said goodbye, its followers do not wait for that (worker.peerLeft).
+//     If the node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, heedDeaths).
 //   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change,
 //     group.publish has the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.hear, recheck).
 //   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two nodes leads and the other follows

@@ -122,6 +122,7 @@ func (w *worker) step() {
 	for i := range w.mail.messages {
 		w.stepMessage(&w.mail.messages[i])
 	}
+	w.heedDeaths()
 }
 
 // call calls do with the core of g, if it has one.

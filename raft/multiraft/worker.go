@@ -38,13 +38,14 @@ type worker struct {
 	lapsed  []*tenure // leaderships that are over, and whose proposals may still be answered
 
 	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
-	mail        mail         // taken out of the inbox
-	rd          raft.Ready   // of the core that is being collected
-	out         outbox       // for handOut
-	batch       logBatch     // for persist
-	toApply     []applyJob   // for apply
-	answers     []readAnswer // for answerReads
-	peakTicking int          // the most groups that were ticking since freeBuffers last freed this memory
+	mail        mail          // taken out of the inbox
+	died        []wire.NodeID // for heedDeaths
+	rd          raft.Ready    // of the core that is being collected
+	out         outbox        // for handOut
+	batch       logBatch      // for persist
+	toApply     []applyJob    // for apply
+	answers     []readAnswer  // for answerReads
+	peakTicking int           // the most groups that were ticking since freeBuffers last freed this memory
 
 	// How far the disk is behind this worker.
 	outstanding int  // log batches on their way to the disk

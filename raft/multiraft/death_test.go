@@ -1,0 +1,39 @@
+package multiraft
+
+import (
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// The groups of a node that has died are led again before any tick, also if they slept.
+func TestDeathOfTheLeadersNode(t *testing.T) {
+	const groups = 60
+	d := sleeping(t, groups)
+	d.write(1)
+	d.c.net.isolate(1, true)
+	// Its last heartbeat still waits in the inbox when the news comes.
+	d.on(2).HandleMessages(1, []wire.Message{{Type: wire.MsgHeartbeat, Group: 1, From: 1, To: 2, Term: 1}})
+	d.on(2).HandlePeer(1, wire.PeerDied)
+	d.settle()
+	d.on(3).HandlePeer(1, wire.PeerDied)
+	d.settle()
+	d.takenOverWithin(0, groups)
+	d.wantTerm(2)
+	if led := d.on(2).Totals().Led; led < groups/4 || led > 3*groups/4 {
+		t.Errorf("node 2 leads %d of %d", led, groups)
+	}
+	d.restWithin(25, 2, 3)
+}
+
+// A node that keeps taking the leader for dead causes no election, and the groups sleep again afterwards.
+func TestFalseNewsOfADeath(t *testing.T) {
+	d := sleeping(t, 8)
+	for range 30 {
+		d.on(2).HandlePeer(1, wire.PeerDied)
+		d.pass(1)
+	}
+	d.restWithin(8, 1, 2, 3)
+	d.wantTerm(1)
+	d.write(1)
+}

@@ -34,7 +34,7 @@ type Config struct {
 	Cluster string
 
 	// Listen is the UDP address for peers and native clients; default 127.0.0.1:7400, port 0 any that is free. Conn,
-	// when set, is used instead and is closed by the node.
+	// when set, is used instead and is closed by the node. Unless it is a *net.UDPConn, a peer's death takes an election timeout to notice.
 	Listen string
 	Conn   net.PacketConn
 	// Advertise is what others dial. Default: the address in InitialCluster, else the one listened on.
@@ -77,7 +77,7 @@ type Config struct {
 	CADir string
 
 	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader is replaced.
-	// Defaults 100 ms and 1 s.
+	// On Linux, one whose process has died on a machine that still answers is replaced at once. Defaults 100 ms and 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 

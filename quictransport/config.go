@@ -23,7 +23,8 @@ type Config struct {
 	Self        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
-	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it.
+	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it. On Linux, a
+	// *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed at once.
 	Conn net.PacketConn
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source

@@ -53,6 +53,9 @@ type conn struct {
 	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
+	// doubt rings when the peer's port is said to be closed. dead is set if the peer then does not answer (dead.go).
+	doubt chan struct{}
+	dead  atomic.Bool
 
 	wg sync.WaitGroup // the goroutines of the lanes
 }
@@ -61,6 +64,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
 		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
 		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
+		doubt: make(chan struct{}, 1),
 	}
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
@@ -90,6 +94,7 @@ func (c *conn) run() {
 			c.wg.Go(func() { c.writeAppends(i) })
 		}
 		c.wg.Go(c.writeForwards)
+		c.wg.Go(c.settleDoubts)
 	}
 
 	late := time.AfterFunc(prefaceTimeout, func() {

@@ -44,6 +44,9 @@ const (
 	hushTexts = 8
 	// perIdentity bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
 	perIdentity = 2
+	// doubtRounds is how often a peer must answer to refute one report of a closed port. The first answers may be packets that it sent
+	// before it died, and a second report may never come, because machines limit their rate.
+	doubtRounds = 3
 	// firstPacket is the UDP payload that a connection begins with. It is the least that QUIC allows, and fits a path that carries
 	// 1,280 bytes in all, as tunnels do. Larger sizes are found by probing.
 	firstPacket = 1200
@@ -72,6 +75,9 @@ const (
 	dialPatience = time.Second
 	// hushEvery is the least time between reports about a peer that has used up hushTexts.
 	hushEvery = time.Minute
+	// minDoubt is the least time, beyond the round trips, that a peer has to refute a report of a closed port. QUIC may delay an
+	// acknowledgement by 25 ms.
+	minDoubt = 40 * time.Millisecond
 	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
 )

@@ -201,6 +201,7 @@ func (t *Transport) adopt(c *conn) error {
 	}
 	restarted := old != nil && old.hello.Boot != c.hello.Boot
 	if restarted {
+		t.tellDeathLocked(old)
 		t.tellLocked(p.id, wire.PeerDown)
 	}
 	if old == nil || restarted {
@@ -280,6 +281,9 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if p.conn == c {
 		p.conn = nil
 		t.publishLocked()
+		if c.dead.Load() || end.Reason == ReasonReset {
+			t.tellDeathLocked(c)
+		}
 		t.tellLocked(p.id, wire.PeerDown)
 	}
 	if p.conn == nil {
@@ -316,6 +320,13 @@ func (t *Transport) tellGoodbye(c *conn) {
 	t.mu.Unlock()
 	if stops {
 		c.emit(EventGoodbye, nil)
+	}
+}
+
+// tellDeathLocked reports that the process at the other end of c has died, unless it said goodbye; mu is held.
+func (t *Transport) tellDeathLocked(c *conn) {
+	if !c.goodbye.Load() {
+		t.tellLocked(c.peer, wire.PeerDied)
 	}
 }
 

@@ -88,7 +88,7 @@ func New(cfg Config) (*Transport, error) {
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
 	var unvalidated meter
 	t.qt = &quic.Transport{
-		Conn:                cfg.Conn,
+		Conn:                hearingICMP(cfg.Conn, t.portClosed),
 		ConnContext:         t.connContext,
 		VerifySourceAddress: func(net.Addr) bool { return unvalidated.over(t.limits.UnvalidatedPerSecond) },
 	}

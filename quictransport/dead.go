@@ -1,0 +1,62 @@
+package quictransport
+
+import (
+	"net"
+	"net/netip"
+	"time"
+
+	"flotilla/internal/bell"
+	"flotilla/internal/pause"
+)
+
+// When a process dies and its machine lives, the machine answers the next datagram with "port unreachable" (icmp_linux.go). Anybody
+// can forge that, and it may be about an earlier process. So it only makes this node ask: the peer is taken for dead if it then
+// fails to acknowledge a frame in time. A peer that is merely paused or hard to reach causes no such report, and keeps Limits.Silence.
+
+// portClosed takes in a report that nobody listens at addr. It does not block.
+func (t *Transport) portClosed(addr netip.AddrPort) {
+	for _, c := range *t.routes.Load() {
+		udp, ok := c.qc.RemoteAddr().(*net.UDPAddr)
+		if ok && udp.Port == int(addr.Port()) && udp.AddrPort().Addr().Unmap().WithZone("") == addr.Addr() {
+			bell.Ring(c.doubt)
+		}
+	}
+}
+
+// settleDoubts is the goroutine that checks the reports about this connection's peer.
+func (c *conn) settleDoubts() {
+	for c.await(c.doubt) {
+		for range doubtRounds {
+			if !c.answers() {
+				c.dead.Store(true)
+				c.fail(ReasonSilence, "its port is closed")
+				return
+			}
+		}
+	}
+}
+
+// answers sends an empty frame, and reports whether any packet of the peer arrives in the time that an acknowledgement may take.
+// QUIC acknowledges by itself, so every release answers, however busy its handler is.
+func (c *conn) answers() bool {
+	before := c.qc.ConnectionStats()
+	c.ping()
+	patience := max(minDoubt, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
+	began := time.Now()
+	if pause.For(c.ctx, patience) != nil {
+		return true // the connection has ended for another reason
+	}
+	if time.Since(began) > 2*patience { // this process was held up, and the answer may wait in the socket
+		_ = pause.For(c.ctx, patience)
+	}
+	return c.qc.ConnectionStats().PacketsReceived != before.PacketsReceived
+}
+
+// ping writes an empty frame.
+func (c *conn) ping() {
+	l := &c.control
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.box.AddFrame(0, nil)
+	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
+}

@@ -1,0 +1,85 @@
+package quictransport
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"time"
+
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+// One report is enough, though packets of the dead process arrive after it. A request under way ends with the connection.
+func TestClosedPortEndsTheConnection(t *testing.T) {
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 1))
+		_ = pause.For(t.Context(), 500*time.Microsecond) // it is on its way
+		b.Kill()
+		began := time.Now()
+		a.portClosed(netip.MustParseAddrPort(b.addr))
+		if _, err := a.Forward(t.Context(), 2, []byte("x")); wire.CodeOf(err) != wire.CodeUnknownOutcome {
+			t.Errorf("the request ended with %v", err)
+		}
+		a.rec.waitPeer(t, 2, wire.PeerDown)
+		if took, told := time.Since(began), a.rec.count(2, wire.PeerDied); took > 150*time.Millisecond || told != 1 {
+			t.Errorf("its death was told %d times, after %v", told, took)
+		}
+	})
+}
+
+func TestFalseReportsOfAClosedPort(t *testing.T) {
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		for range 300 {
+			a.portClosed(netip.MustParseAddrPort(b.addr))
+			_ = pause.For(t.Context(), 7*time.Millisecond)
+		}
+		if n := a.rec.count(2, wire.PeerDown); n != 0 {
+			t.Errorf("the connection to a peer that answers ended %d times", n)
+		}
+	})
+}
+
+// Silence, as of a paused process or a cut link, is no death. Nor is a report about another port.
+func TestSilenceIsNoDeath(t *testing.T) {
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		w.sim.Cut(a.addr, b.addr)
+		a.portClosed(netip.MustParseAddrPort("127.0.0.2:7401"))
+		a.portClosed(netip.MustParseAddrPort("127.0.0.3:7400"))
+		a.rec.waitPeer(t, 2, wire.PeerDown)
+		if a.rec.count(2, wire.PeerDied) != 0 {
+			t.Error("a silent peer was taken for dead")
+		}
+	})
+}
+
+// A new process gives the old one away: by a stateless reset if it has the higher id, and by dialling if it has the lower.
+func TestNewProcessTellsOfADeath(t *testing.T) {
+	for _, ids := range [][2]wire.NodeID{{1, 2}, {2, 1}} {
+		simulated(t, func(t *testing.T, w *world) {
+			stays, dies := w.node(ids[0], nil), w.node(ids[1], nil)
+			meet(t, stays, dies)
+			_ = pause.For(t.Context(), time.Second) // until no packet is left to acknowledge
+			dies.Kill()
+			next := dies.again(nil)
+			if err := next.SetPeer(stays.id, stays.addr); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer cancel()
+			if stays.id < dies.id {
+				_, _ = stays.Forward(ctx, dies.id, make([]byte, 100)) // too small a packet gets no reset
+			}
+			<-ctx.Done()
+			if n := stays.rec.count(dies.id, wire.PeerDied); n != 1 {
+				t.Errorf("the death of node %d was told %d times", dies.id, n)
+			}
+		})
+	}
+}

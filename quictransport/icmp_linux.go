@@ -1,0 +1,157 @@
+package quictransport
+
+import (
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// sendTries is how often a datagram is offered to a socket that keeps failing with the errors of earlier ones.
+	sendTries = 4
+	// reportsAtOnce bounds one visit to the error queue, so that a flood cannot hold a reader or writer there.
+	reportsAtOnce = 64
+)
+
+// icmpSocket is a UDP socket with IP_RECVERR, which learns from ICMP that a datagram has met a closed port.
+//
+// The option has a price: each ICMP error, about whichever address, makes the next read or write fail. QUIC would close the
+// transport or an innocent connection over that. So the calls that QUIC uses take the reports off the error queue and try again.
+type icmpSocket struct {
+	*net.UDPConn
+	raw     syscall.RawConn
+	batches *ipv4.PacketConn // reads either family
+	closed  func(netip.AddrPort)
+
+	mu      sync.Mutex    // held while the queue is emptied, so that a report is counted when takeReports returns
+	reports atomic.Uint64 // ICMP errors so far
+}
+
+// hearingICMP returns the socket for QUIC to use in place of conn. It calls closed, which must not block, with each address that
+// is said to have no listener. Anything but a plain UDP socket is returned as it is.
+func hearingICMP(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
+	udp, ok := conn.(*net.UDPConn)
+	if !ok {
+		return conn
+	}
+	raw, err := udp.SyscallConn()
+	if err != nil {
+		return conn
+	}
+	var v4, v6 error
+	err = raw.Control(func(fd uintptr) { // a socket of both families needs both options
+		v4 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
+		v6 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
+	})
+	if err != nil || v4 != nil && v6 != nil {
+		return conn
+	}
+	return &icmpSocket{UDPConn: udp, raw: raw, batches: ipv4.NewPacketConn(udp), closed: closed}
+}
+
+// ReadBatch is how QUIC reads.
+func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+	for {
+		n, err := s.batches.ReadBatch(ms, flags)
+		switch {
+		case err == nil:
+			return n, nil
+		case mayBeICMP(err):
+			s.takeReports()
+		case strings.HasSuffix(err.Error(), "not pollable"):
+			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
+			// The error is not exported.
+			s.takeReports()
+			time.Sleep(time.Millisecond)
+		default:
+			return n, err
+		}
+	}
+}
+
+// WriteMsgUDP is how QUIC writes. It returns only the errors that a socket without IP_RECVERR would.
+func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
+	before := s.reports.Load()
+	for range sendTries {
+		n, oobn, err = s.UDPConn.WriteMsgUDP(b, oob, to)
+		switch {
+		case err == nil:
+			return n, oobn, nil
+		case errors.Is(err, unix.ENOBUFS): // the device's queue has dropped it
+			return len(b), len(oob), nil
+		case !mayBeICMP(err):
+			return n, oobn, err
+		}
+		s.takeReports()
+	}
+	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
+		return len(b), len(oob), nil // lost in a flood of reports; QUIC repeats it
+	}
+	return n, oobn, err // its own error, such as a datagram that is too large
+}
+
+// mayBeICMP reports whether err is one of those into which Linux translates ICMP and ICMPv6 errors.
+func mayBeICMP(err error) bool {
+	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
+	case unix.ECONNREFUSED, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EHOSTDOWN, unix.ENONET, unix.ENOPROTOOPT, unix.EPROTO,
+		unix.EMSGSIZE, unix.EOPNOTSUPP, unix.EACCES:
+		return true
+	}
+	return false
+}
+
+// takeReports empties the error queue, which shares the receive buffer with the datagrams.
+func (s *icmpSocket) takeReports() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try says so
+		var quoted [1]byte
+		var oob [512]byte
+		for range reportsAtOnce {
+			_, n, _, to, err := unix.Recvmsg(int(fd), quoted[:], oob[:], unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
+			if err != nil {
+				return
+			}
+			errno, ok := icmpError(oob[:n])
+			if ok {
+				s.reports.Add(1)
+			}
+			if errno == unix.ECONNREFUSED {
+				s.closed(addrPortOf(to))
+			}
+		}
+	})
+}
+
+// icmpError returns the error in the control messages of a report, if it came by ICMP.
+func icmpError(oob []byte) (syscall.Errno, bool) {
+	msgs, _ := unix.ParseSocketControlMessage(oob)
+	for _, m := range msgs {
+		h := m.Header
+		extended := h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR || h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR
+		// struct sock_extended_err begins with four bytes of errno and one of origin.
+		if extended && len(m.Data) > 4 && (m.Data[4] == unix.SO_EE_ORIGIN_ICMP || m.Data[4] == unix.SO_EE_ORIGIN_ICMP6) {
+			return syscall.Errno(binary.NativeEndian.Uint32(m.Data)), true
+		}
+	}
+	return 0, false
+}
+
+func addrPortOf(addr unix.Sockaddr) netip.AddrPort {
+	switch a := addr.(type) {
+	case *unix.SockaddrInet4:
+		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
+	case *unix.SockaddrInet6:
+		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
+	}
+	return netip.AddrPort{}
+}

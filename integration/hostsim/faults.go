@@ -18,6 +18,7 @@ func (s *Sim) beginFaults() {
 	s.repeat(p.CrashEvery, s.crashSome)
 	s.repeat(p.StopEvery, anywhere(s.stop))
 	s.repeat(p.PauseEvery, anywhere(s.pause))
+	s.repeat(p.PauseEvery, anywhere(s.slander))
 	s.repeat(p.CutEvery, s.cut)
 	s.repeat(p.DiskEvery, anywhere(s.hurtDisk))
 	s.repeat(p.TransferEvery, anywhere(s.transfer))

@@ -248,6 +248,7 @@ func (s *Sim) crash(h *host) {
 	}
 	s.tell("node %d crashes; commit under way kept %t", h.id, kept)
 	s.bury(h)
+	s.missDead(h)
 }
 
 // die is a crash, and a start some time after it.

@@ -125,6 +125,36 @@ func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	}
 }
 
+// missDead has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
+func (s *Sim) missDead(h *host) {
+	for _, l := range h.links {
+		if life := l.life; l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
+			s.after(between(s.rng, 0, s.plan.Election/5), func() {
+				if l.life == life {
+					s.takeForDead(l, h)
+				}
+			})
+		}
+	}
+}
+
+// slander has some peers of a host take it for dead, whether it is or not.
+func (s *Sim) slander(h *host) {
+	for _, l := range h.links {
+		if l.up && chance(s.rng, 500) {
+			s.takeForDead(l, h)
+		}
+	}
+}
+
+// takeForDead has the other end of l believe that h has died, and close the connection.
+func (s *Sim) takeForDead(l *link, h *host) {
+	o := l.other(h)
+	s.tell("node %d takes node %d for dead", o.id, h.id)
+	o.on(o.life, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
+	s.disconnect(l, wire.PeerDown)
+}
+
 // sayGoodbye tells the peers of a host that it stops on purpose.
 func (s *Sim) sayGoodbye(h *host) {
 	for _, l := range h.links {

@@ -425,4 +425,14 @@ var coreFaults = []Mutant{
 			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit && !FAULT || f.Quiet() >= c.cfg.ElectionTicks {",
 		}},
 	},
+	{
+		Name: "succession-splits-votes", Breaks: "lets the survivors of a dead leader all stand at once",
+		Killer: "raft TestSuccessionNeedsNoTick",
+		Edits:  []Edit{{"raft/succession.go", "if c.hurry == 0 || c.role != PreCandidate", "if FAULT || c.hurry == 0 || c.role != PreCandidate"}},
+	},
+	{
+		Name: "succession-without-asking", Breaks: "deposes a leader that one follower takes for dead",
+		Killer: "raft TestFalseDeathDeposesNobody",
+		Edits:  []Edit{{"raft/succession.go", "c.campaign(byTimeout)", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }"}},
+	},
 }

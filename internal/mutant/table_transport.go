@@ -69,4 +69,9 @@ var transportFaults = []Mutant{
 			"if !FAULT { return t.refuseRival(old, c) }",
 		}},
 	},
+	{
+		Name: "believe-closed-port", Breaks: "takes a peer that answers for dead because of an ICMP error",
+		Killer: "quictransport TestFalseReportsOfAClosedPort",
+		Edits:  []Edit{{"quictransport/dead.go", "if !c.answers() {", "if FAULT || !c.answers() {"}},
+	},
 }

@@ -19,6 +19,7 @@
 //
 // Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots rot, are damaged in
 // transit and meet full disks. Zones crash and change, dead nodes are replaced, and a made-up load moves replicas (placing.go).
+// Peers learn of most crashes at once, and now and then take a live node for dead (link.go).
 // Only one disk is lost at a time, and only when every group can survive that.
 //
 // A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and code give the same run and the

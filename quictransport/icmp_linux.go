@@ -1,6 +1,7 @@
 package quictransport
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -13,6 +14,8 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
+
+	"flotilla/internal/pause"
 )
 
 const (
@@ -71,7 +74,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
 			// The error is not exported.
 			s.takeReports()
-			time.Sleep(time.Millisecond)
+			_ = pause.For(context.Background(), time.Millisecond)
 		default:
 			return n, err
 		}

@@ -63,9 +63,10 @@ func TestReportsDoNotDisturbTheSocket(t *testing.T) {
 				return err
 			}
 			for len(told) < 2 { // the first report meets a write, the second a read
-				err := errors.Join(send(at(closed), 1), send(at(conn), 1), send(at(closed), 1))
-				_, readErr := s.ReadBatch([]ipv4.Message{{Buffers: [][]byte{make([]byte, 8)}}}, 0)
-				if err = errors.Join(err, readErr); err != nil {
+				if err := errors.Join(send(at(closed), 1), send(at(conn), 1), send(at(closed), 1)); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := s.ReadBatch([]ipv4.Message{{Buffers: [][]byte{make([]byte, 8)}}}, 0); err != nil {
 					t.Fatal(err)
 				}
 			}

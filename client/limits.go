@@ -48,7 +48,7 @@ const (
 	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
 	exportTries = 10
 
-	// firstBackoff to maxBackoff is the pause between tries of one request: an election takes about a second.
+	// firstBackoff to maxBackoff is the pause between tries of one request: an election can take a second or two.
 	firstBackoff = 5 * time.Millisecond
 	maxBackoff   = 250 * time.Millisecond
 	// firstRedial to maxRedial is the pause between connection attempts to one address.

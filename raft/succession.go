@@ -24,10 +24,18 @@ func (c *Core) LeaderDied(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
 	}
+	var delay int
+	if c.asleep || c.woken {
+		delay = c.successionDelay()
+	}
 	c.become(c.term, wire.NoNode)
 	if c.electable() && !c.unfit {
 		c.hurry = uint8(min(c.cfg.ElectionTicks/2, maxHurryTicks))
 		c.campaign(byTimeout)
+	}
+	if delay > 0 {
+		// Sleepers that are not told campaign in turn (PeerLost). A random timeout here would split their votes.
+		c.electionTimeout = c.cfg.ElectionTicks + delay
 	}
 }
 
@@ -69,7 +77,9 @@ func (c *Core) contest(m *wire.Message) (first bool) {
 		c.askAgain(m.From)
 		return true
 	}
+	elapsed, timeout := c.elapsed, c.electionTimeout
 	c.setRole(Follower, wire.NoNode)
+	c.elapsed, c.electionTimeout = elapsed, timeout
 	return false
 }
 

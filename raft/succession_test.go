@@ -107,3 +107,14 @@ func TestUnfitSurvivorOnlyVotes(t *testing.T) {
 		all[2].wantRole(Follower, term+1, 3)
 	}
 }
+
+// Those who were told may be too few to elect. Giving way must then not move a replica's turn to campaign.
+func TestGivingWayKeepsTheTimer(t *testing.T) {
+	b := survivors(t, 1, 0)[2]
+	b.core.LeaderDied(1)
+	timeout := b.tick(2).core.electionTimeout
+	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2, Index: 1, LogTerm: 1})
+	if c := b.core; c.role != Follower || c.elapsed != 2 || c.electionTimeout != timeout {
+		t.Errorf("%v at tick %d of %d, want a follower at 2 of %d", c.role, c.elapsed, c.electionTimeout, timeout)
+	}
+}

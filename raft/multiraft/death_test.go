@@ -37,3 +37,15 @@ func TestFalseNewsOfADeath(t *testing.T) {
 	d.wantTerm(1)
 	d.write(1)
 }
+
+// A survivor of an older release, or behind a firewall, is not told. The groups then elect by the sleepers' common schedule.
+func TestDeathKnownToOneSurvivor(t *testing.T) {
+	const groups = 300
+	d := sleeping(t, groups)
+	d.c.net.isolate(1, true)
+	d.pass(1)
+	d.on(2).HandlePeer(1, wire.PeerDied)
+	d.settle()
+	d.takenOverWithin(17, groups)
+	d.wantTerm(2)
+}

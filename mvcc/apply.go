@@ -57,7 +57,6 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	defer d.end()
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
-	d.data.Recent = d.data.Recent.Fork()
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes/leastSpillPart
 	if large {
@@ -68,6 +67,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 		m.commitLarge(d)
 	}
 	if d.data.Err != nil {
+		m.forgetDraft()
 		return nil, m.judge(d.data.Stored.File, d.data.Err)
 	}
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
@@ -75,6 +75,13 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	}
 	m.store.tellApplied(m.group, before, d.Revision, d.notices) // wakes the watches; see Observer
 	return results, nil
+}
+
+// forgetDraft frees the memory of a dropped draft's changes, which no view shows and so nobody counts. The caller holds m.writing.
+func (m *Machine) forgetDraft() {
+	v := *m.view.Load()
+	v.data.Recent.Trim()
+	_ = m.publish(&v) // a machine that has failed holds no changes
 }
 
 func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
@@ -109,7 +116,6 @@ func (d *draft) apply(c flotilla.Command) error {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
 	}
-	clear(d.undo)
 	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
 	d.settleAlarm(before.room(), err)
 	return err

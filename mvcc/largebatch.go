@@ -97,7 +97,6 @@ func (d *draft) spillLayer() {
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
 	o.base, o.staged, o.short = 0, 0, false
-	clear(d.undo)
 	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
 }
 

@@ -2,121 +2,127 @@ package tree
 
 import (
 	"bytes"
-
-	"github.com/tidwall/btree"
+	"unsafe"
 )
 
-// Layer holds changes in memory. The zero Layer is empty. Once others read a Layer, only a Fork of it may be changed.
+// Layer holds changes in memory. The zero Layer is empty.
+//
+// Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
+// more than the batch. So a Layer is only a moment in a skiplist, which all its copies share, and which keeps every change. Set adds
+// to the list and moves this copy's moment on. The other copies stay as they are, and may be read meanwhile without a lock.
+//
+// One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
-	items *btree.BTreeG[item]
-	Bytes int64 // about the memory that all its changes took
-}
-
-// item is an Entry in one allocation.
-type item struct {
-	data    []byte
-	split   int32
-	deleted bool
-}
-
-// itemOverhead is the memory of an item besides its data.
-const itemOverhead = 64
-
-func probe(key []byte) item { return item{data: key, split: int32(len(key))} }
-
-func (i item) key() []byte { return i.data[:i.split:i.split] }
-
-func (i item) value() []byte {
-	if i.deleted {
-		return nil
-	}
-	return i.data[i.split:]
-}
-
-func less(a, b item) bool { return bytes.Compare(a.data[:a.split], b.data[:b.split]) < 0 }
-
-// Fork returns a copy in constant time. Calls on one Layer must not overlap.
-func (l Layer) Fork() Layer {
-	if l.items != nil {
-		l.items = l.items.Copy()
-	}
-	return l
+	list   *skiplist
+	moment address
+	items  int32 // at least the number of its keys
+	Bytes  int64 // the memory that it took up to its moment, with what is overwritten, undone or not used yet
 }
 
 // Undo is what takes one change back.
-type Undo struct {
-	item     item
-	replaced bool
-}
+type Undo struct{ item address }
 
 // Set stores a copy of key and value. A nil value hides the key in the layers below.
 func (l *Layer) Set(key, value []byte) Undo {
-	if l.items == nil {
-		// Nodes are small, because the first change after a Fork copies a path of them.
-		l.items = btree.NewBTreeGOptions(less, btree.Options{Degree: 8, NoLocks: true})
+	if l.Trim(); l.list == nil {
+		l.list = &skiplist{arena: arena{bytes: int64(unsafe.Sizeof(skiplist{}))}}
 	}
-	i := item{append(append(make([]byte, 0, len(key)+len(value)), key...), value...), int32(len(key)), value == nil}
-	l.Bytes += int64(len(i.data)) + itemOverhead
-	if old, replaced := l.items.Load(i); replaced {
-		return Undo{old, true}
-	}
-	return Undo{i, false}
+	item := l.list.set(key, value)
+	l.moment, l.items, l.Bytes = l.list.next, int32(l.list.items), l.list.bytes
+	return Undo{item}
 }
 
-// Undo takes back the latest change that stands.
-func (l *Layer) Undo(u Undo) {
-	if u.replaced {
-		l.items.Set(u.item)
-	} else {
-		l.items.Delete(u.item)
+// Undo takes back the latest change that stands. No copy that has this change may be used afterwards.
+func (l *Layer) Undo(u Undo) { l.list.undo(u.item) }
+
+// Trim parts l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those changes
+// no longer take memory once the other copies are gone.
+func (l *Layer) Trim() {
+	if l.list != nil && l.moment != l.list.next {
+		*l = l.rebuilt()
 	}
+}
+
+func (l Layer) rebuilt() (own Layer) {
+	for c := l.seek(nil, nil); c.item != 0; c.next() {
+		own.Set(c.Key, c.Value)
+	}
+	return own
 }
 
 // Changes returns the layer's content for Merge.
 func (l Layer) Changes() []Entry {
-	if l.items == nil {
-		return nil
+	changes := make([]Entry, 0, l.items)
+	for c := l.seek(nil, nil); c.item != 0; c.next() {
+		changes = append(changes, c.Entry)
 	}
-	changes := make([]Entry, 0, l.items.Len())
-	l.items.Scan(func(i item) bool {
-		changes = append(changes, Entry{i.key(), i.value()})
-		return true
-	})
 	return changes
 }
 
-func (l Layer) get(key []byte) (item, bool) {
-	if l.items == nil {
-		return item{}, false
+func (l Layer) get(key []byte) (value []byte, found bool) {
+	if l.list == nil {
+		return nil, false
 	}
-	return l.items.Get(probe(key))
+	return l.list.valueAt(l.list.find(key), l.moment)
 }
 
-// cursor is a place in a layer, or nil after its end.
-type cursor = *btree.IterG[item]
+// cursor is a place in a layer.
+type cursor struct {
+	Entry
+	item  address // 0 after the end
+	layer Layer
+	to    []byte
+}
 
-func (l Layer) seek(key []byte) cursor {
-	if l.items != nil {
-		if c := l.items.Iter(); c.Seek(probe(key)) {
-			return &c
+// seek returns a cursor over the keys with from <= key < to. A nil to is above all keys.
+func (l Layer) seek(from, to []byte) cursor {
+	c := cursor{layer: l, to: to}
+	if l.list != nil {
+		c.settle(l.list.seek(from, new([maxLevels]address)))
+	}
+	return c
+}
+
+func (c *cursor) next() { c.settle(c.layer.list.after(c.item, 0)) }
+
+// settle moves c to the first item from this one on that its layer has.
+func (c *cursor) settle(item address) {
+	for list := c.layer.list; item != 0; item = list.after(item, 0) {
+		key := list.key(item)
+		if c.to != nil && bytes.Compare(key, c.to) >= 0 {
+			break
+		}
+		if value, found := list.valueAt(item, c.layer.moment); found {
+			c.item, c.Entry = item, Entry{key, value}
+			return
 		}
 	}
-	return nil
+	c.item = 0
 }
 
 // overlay walks over two layers as one. The first hides the second.
 type overlay [2]cursor
 
-func (o *overlay) next() (least item, found bool) {
-	for _, c := range o {
-		if c != nil && (!found || less(c.Item(), least)) {
-			least, found = c.Item(), true
-		}
+func (o *overlay) next() (least Entry, found bool) {
+	upper, lower := &o[0], &o[1]
+	var order int
+	switch {
+	case upper.item == 0 && lower.item == 0:
+		return least, false
+	case lower.item == 0:
+		order = -1
+	case upper.item == 0:
+		order = 1
+	default:
+		order = bytes.Compare(upper.Key, lower.Key)
 	}
-	for i, c := range o {
-		if c != nil && !less(least, c.Item()) && !c.Next() {
-			o[i] = nil
-		}
+	if order >= 0 {
+		least = lower.Entry
+		lower.next()
 	}
-	return least, found
+	if order <= 0 {
+		least = upper.Entry
+		upper.next()
+	}
+	return least, true
 }

@@ -201,8 +201,11 @@ func (b *Batch) Add(key, value []byte) {
 	b.Entries = append(b.Entries, Entry{b.data[start:][:len(key)], b.data[start+len(key):]})
 }
 
+// entryOverhead is the memory of an Entry, in a list that grows.
+const entryOverhead = 64
+
 // Bytes returns about the memory that the entries take.
-func (b *Batch) Bytes() int64 { return int64(len(b.data) + itemOverhead*len(b.Entries)) }
+func (b *Batch) Bytes() int64 { return int64(len(b.data) + entryOverhead*len(b.Entries)) }
 
 // Reset empties the batch.
 func (b *Batch) Reset() { b.Entries, b.data = b.Entries[:0], b.data[:0] }

@@ -38,11 +38,11 @@ func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 func (r *Reader) Borrow(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
 
 func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
-	if i, found := r.Recent.get(key); found {
-		return i.value()
+	if value, found := r.Recent.get(key); found {
+		return value
 	}
-	if i, found := r.Sealed.get(key); found {
-		return i.value()
+	if value, found := r.Sealed.get(key); found {
+		return value
 	}
 	if !leaf.covers(key) {
 		n := r.parent
@@ -74,18 +74,18 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	if r.Once {
 		buffer = new(window)
 	}
-	layers := overlay{r.Recent.seek(from), r.Sealed.seek(from)}
+	layers := overlay{r.Recent.seek(from, to), r.Sealed.seek(from, to)}
 	emit := func(key, value []byte) bool {
 		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
 	}
 	change, changed := layers.next()
 	more := r.walk(r.node(r.Stored.root, nil), from, buffer, func(key, value []byte) bool {
 		for changed {
-			c := bytes.Compare(change.key(), key)
+			c := bytes.Compare(change.Key, key)
 			if c > 0 {
 				break
 			}
-			if !emit(change.key(), change.value()) {
+			if !emit(change.Key, change.Value) {
 				return false
 			}
 			if change, changed = layers.next(); c == 0 {
@@ -94,7 +94,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 		}
 		return emit(key, value)
 	})
-	for more && changed && emit(change.key(), change.value()) {
+	for more && changed && emit(change.Key, change.Value) {
 		change, changed = layers.next()
 	}
 }

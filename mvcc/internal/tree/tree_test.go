@@ -60,7 +60,6 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 	m, want := Map{Stored: empty}, map[string]string{}
 	for round := range 80 {
 		old, oldWant := m, maps.Clone(want)
-		m.Recent = m.Recent.Fork()
 		at, n, step, deletes := rng.IntN(keys), rng.IntN(200), 1+rng.IntN(2)*rng.IntN(90), rng.IntN(3) == 0
 		if round/4 == 10 {
 			n, step, deletes = keys, 1, true

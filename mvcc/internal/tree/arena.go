@@ -78,7 +78,7 @@ func (a *arena) addChunk(least int) {
 }
 
 // wantsBlob reports whether a value is better kept apart, because the chunks would have large ends that nothing fits in.
-func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/chunkShare, minChunk/2) }
+func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/8, minChunk/2) }
 
 // addBlob stores a copy of value, and returns its number.
 func (a *arena) addBlob(value []byte) int {

@@ -56,10 +56,13 @@ func (p *Pool) remember(c *cache, r ref, n node) {
 	}
 }
 
-func (p *Pool) forget(c *cache, r ref) {
+// forget reports whether the node was cached.
+func (p *Pool) forget(c *cache, r ref) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	cached := c.nodes[r] != nil
 	p.forgetLocked(c, r)
+	return cached
 }
 
 func (p *Pool) forgetAll(c *cache) {

@@ -8,9 +8,14 @@ import (
 	"flotilla/internal/writeback"
 )
 
-const writeBytes = 256 << 10
+const (
+	writeBytes = 256 << 10
+	// maxPending is the size from which the entries of a level are cut. Half a node is then left over, so that an insertion into a
+	// full node leaves no tiny one.
+	maxPending = nodeBytes * 3 / 2
+)
 
-var writeBuffers = sync.Pool{New: func() any { return new([writeBytes + 4*nodeBytes]byte) }}
+var builders = sync.Pool{New: func() any { return &builder{out: make([]byte, 0, writeBytes+4*nodeBytes)} }}
 
 // Merge appends the nodes that changes alter, and returns the new version. The keys of changes must rise. Nothing is durable
 // before Commit.
@@ -18,13 +23,13 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	if len(changes) == 0 {
 		return v, nil
 	}
-	buffer := writeBuffers.Get().(*[writeBytes + 4*nodeBytes]byte)
-	defer writeBuffers.Put(buffer)
-	b := builder{file: v.File, at: v.File.next(), live: v.Live, out: buffer[:0]}
+	b := builders.Get().(*builder)
+	defer b.release()
+	b.file, b.at, b.live = v.File, v.File.next(), v.Live
 	if v.root == (ref{}) {
 		b.addAll(changes)
 	} else {
-		b.merge(v.root, changes)
+		b.merge(v.root, new(window), changes)
 	}
 	root := b.finish()
 	if b.write(); b.err != nil {
@@ -39,74 +44,101 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 // builder writes a tree from left to right.
 type builder struct {
 	file   *File
-	levels []pending
+	levels []*level
+	height int    // the number of levels that have had an entry
 	out    []byte // nodes that are not written yet
 	at     int64  // where out goes
 	live   int64
 	err    error
 }
 
-// pending has the entries of one level that are in no node yet.
-type pending struct {
-	entries []Entry
-	bytes   int
+// level is a builder's work on one level of the tree.
+type level struct {
+	pending run    // the entries that are in no node yet
+	old     window // for the nodes that are replaced, which mostly follow each other in the file
+	cached  bool   // whether the last of those was in the cache
+}
+
+func (b *builder) level(n int) *level {
+	for len(b.levels) <= n {
+		b.levels = append(b.levels, new(level))
+	}
+	return b.levels[n]
+}
+
+// release leaves the buffers to the next Merge, unless large entries have made them grow.
+func (b *builder) release() {
+	size := cap(b.out)
+	for _, l := range b.levels {
+		size += cap(l.pending.data) + cap(l.old.data)
+		*l = level{pending: run{l.pending.data[:0], l.pending.ends[:0]}, old: window{data: l.old.data[:0]}}
+	}
+	if size <= 4*writeBytes {
+		*b = builder{levels: b.levels, out: b.out[:0]}
+		builders.Put(b)
+	}
 }
 
 // merge adds the subtree at r with changes made to it. It reuses the children that have none.
-func (b *builder) merge(r ref, changes []Entry) {
+func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	if b.err != nil {
 		return
 	}
 	var n node
-	if n, b.err = b.file.read(r, new(window)); b.err != nil {
+	if n, b.err = b.file.read(r, buffer); b.err != nil {
 		return
 	}
 	b.live -= int64(r.size)
-	b.file.pool.forget(&b.file.cache, r)
+	l := b.level(n.level())
+	l.cached = b.file.pool.forget(&b.file.cache, r)
 	if n.level() == 0 {
 		b.mergeLeaf(n, changes)
 		return
 	}
-	for i := range n.count() {
+	for i := 0; i < n.count(); {
+		changed := n.count()
+		if len(changes) > 0 {
+			changed, _ = n.searchFrom(i, changes[0].Key)
+		}
+		if changed > i {
+			for level := range n.level() {
+				b.emit(level, b.levels[level].pending.count())
+			}
+			b.keep(n, i, changed)
+			i = changed
+			continue
+		}
 		own := len(changes)
 		if i+1 < n.count() {
 			own = Below(changes, n.key(i+1))
 		}
-		if own > 0 {
-			b.merge(n.child(i), changes[:own])
-			changes = changes[own:]
-			continue
-		}
-		for level := 0; level < min(n.level(), len(b.levels)); level++ {
-			b.emit(level, len(b.levels[level].entries))
-		}
-		key, value := n.entry(i)
-		b.add(n.level(), Entry{key, value})
+		b.merge(n.child(i), &b.levels[n.level()-1].old, changes[:own])
+		changes, i = changes[own:], i+1
 	}
 }
 
-// Below returns how many of the sorted entries are below key.
+// Below returns how many of the sorted entries are below key. It is quickest if they are few.
 func Below(entries []Entry, key []byte) int {
-	n, _ := slices.BinarySearchFunc(entries, key, func(e Entry, key []byte) int { return bytes.Compare(e.Key, key) })
-	return n
+	end := 1
+	for end < len(entries) && bytes.Compare(entries[end].Key, key) < 0 {
+		end *= 2
+	}
+	compare := func(e Entry, key []byte) int { return bytes.Compare(e.Key, key) }
+	n, _ := slices.BinarySearchFunc(entries[end/2:min(end, len(entries))], key, compare)
+	return end/2 + n
 }
 
 func (b *builder) mergeLeaf(n node, changes []Entry) {
-	for i := range n.count() {
-		key, value := n.entry(i)
-		for len(changes) > 0 {
-			c := bytes.Compare(changes[0].Key, key)
-			if c > 0 {
-				break
-			} else if c == 0 {
-				value = nil
-			}
-			b.add(0, changes[0])
-			changes = changes[1:]
+	i := 0
+	for _, e := range changes {
+		at, replaces := n.searchFrom(i, e.Key)
+		b.keep(n, i, at)
+		b.add(0, e)
+		if i = at; replaces {
+			i++
 		}
-		b.add(0, Entry{key, value})
 	}
-	b.addAll(changes)
+	b.keep(n, i, n.count())
 }
 
 func (b *builder) addAll(changes []Entry) {
@@ -115,21 +147,37 @@ func (b *builder) addAll(changes []Entry) {
 	}
 }
 
-// add cuts a node only when half of another is left over, so that an insertion into a full node leaves no tiny one. A branch gets
-// at least two entries however long their keys are, so that each level has fewer nodes than the one below.
+// keep adds the entries of an old node from i up to end.
+func (b *builder) keep(n node, i, end int) {
+	if i < end {
+		b.levels[n.level()].pending.addFrom(n, i, end)
+		b.cut(n.level())
+	}
+}
+
 func (b *builder) add(level int, e Entry) {
-	if e.Value == nil {
-		return
+	switch pending := &b.level(level).pending; {
+	case e.Value == nil:
+	case level == 0 && len(e.Key)+len(e.Value) > maxPending: // it gets a leaf to itself, so it is copied only once
+		b.emit(0, pending.count())
+		start := len(b.out)
+		b.out = appendLeaf(b.out, e)
+		b.adopt(start)
+	default:
+		pending.add(e)
+		b.cut(level)
 	}
-	for len(b.levels) <= level {
-		b.levels = append(b.levels, pending{})
-	}
-	p, least := &b.levels[level], min(level+1, 2)
-	p.entries, p.bytes = append(p.entries, e), p.bytes+e.size()
-	for ; p.bytes > nodeBytes*3/2 && len(p.entries) >= 2*least; p = &b.levels[level] {
-		n := 0
-		for size := 0; n < least || n < len(p.entries)-least && size+p.entries[n].size() <= nodeBytes; n++ {
-			size += p.entries[n].size()
+}
+
+// cut is called after an addition, and makes nodes while too much is pending. A branch gets at least two entries however long their
+// keys are, so that each level has fewer nodes than the one below.
+func (b *builder) cut(level int) {
+	b.height = max(b.height, level+1)
+	p, least := &b.levels[level].pending, min(level+1, 2)
+	for p.count() >= 2*least && p.size(p.count()) > maxPending {
+		n := least
+		for n < p.count()-least && p.size(n+1) <= nodeBytes {
+			n++
 		}
 		b.emit(level, n)
 	}
@@ -137,31 +185,34 @@ func (b *builder) add(level int, e Entry) {
 
 // emit makes a node of the first n pending entries of a level.
 func (b *builder) emit(level, n int) {
-	if n == 0 {
-		return
+	if n > 0 {
+		start := len(b.out)
+		b.out = b.levels[level].pending.moveToNode(b.out, level, n)
+		b.adopt(start)
 	}
-	p, start := &b.levels[level], len(b.out)
-	b.out = appendNode(b.out, level, p.entries[:n])
-	r := ref{b.at + int64(start), uint32(len(b.out) - start), checksum(b.out[start:])}
+}
+
+// adopt adds the node at b.out[start:] to the level above it.
+func (b *builder) adopt(start int) {
+	n := node(b.out[start:])
+	r := ref{b.at + int64(start), uint32(len(n)), checksum(n)}
 	b.live += int64(r.size)
-	b.cacheIfHot(r, b.out[start:])
-	parent := Entry{p.entries[0].Key, r.append(make([]byte, 0, refBytes))}
-	for _, e := range p.entries[:n] {
-		p.bytes -= e.size()
-	}
-	p.entries = append(p.entries[:0], p.entries[n:]...)
+	b.cacheIfHot(r, n)
+	var value [refBytes]byte
+	above := n.level() + 1
+	b.level(above).pending.add(Entry{n.key(0), r.append(value[:0])})
 	if len(b.out) >= writeBytes {
 		b.write()
 	}
-	b.add(level+1, parent)
+	b.cut(above)
 }
 
-// cacheIfHot spares the next writes a read of what this merge has just written. It leaves a large file out, because restoring
-// or rewriting that would fill the cache.
+// cacheIfHot spares the next writes a read of what this merge has just written. Of a large file it caches only what replaces cached
+// nodes, because restoring or rewriting that would fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
-	if hot && len(n) <= maxCacheNode && b.live <= p.MaxCached/4 && b.file.CacheHasRoom() {
+	if hot && len(n) <= maxCacheNode && (b.live <= p.MaxCached/4 || b.levels[n.level()].cached) && b.file.CacheHasRoom() {
 		p.remember(&b.file.cache, r, slices.Clone(n))
 	}
 }
@@ -175,12 +226,12 @@ func (b *builder) write() {
 
 // finish emits all that is pending and returns the root.
 func (b *builder) finish() ref {
-	for level := 0; level < len(b.levels); level++ {
-		entries := b.levels[level].entries
-		if level > 0 && level == len(b.levels)-1 && len(entries) == 1 {
-			return readRef(entries[0].Value)
+	for level := 0; level < b.height; level++ {
+		p := &b.levels[level].pending
+		if level > 0 && level == b.height-1 && p.count() == 1 {
+			return readRef(p.data[len(p.data)-refBytes:])
 		}
-		b.emit(level, len(entries))
+		b.emit(level, p.count())
 	}
 	return ref{}
 }

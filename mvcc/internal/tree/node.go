@@ -23,9 +23,6 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // Entry is a key with its value. Among changes, a nil Value deletes the key.
 type Entry struct{ Key, Value []byte }
 
-// size is about what e takes in a node.
-func (e Entry) size() int { return len(e.Key) + len(e.Value) + 5 }
-
 // ref locates a node. The zero ref is the empty tree.
 type ref struct {
 	offset    int64
@@ -48,20 +45,63 @@ type node []byte
 
 const nodeHead = 3
 
-func appendNode(b []byte, level int, entries []Entry) []byte {
+// appendLeaf appends a leaf of one entry.
+func appendLeaf(b []byte, e Entry) []byte {
+	const first = nodeHead + 2*4
 	start := len(b)
-	b = order.AppendUint16(append(b, byte(level)), uint16(len(entries)))
-	b = append(b, make([]byte, 4*(len(entries)+1))...)
-	for i, e := range entries {
-		order.PutUint32(b[start+nodeHead+4*i:], uint32(len(b)-start))
-		b = append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
+	b = appendEntry(order.AppendUint32(order.AppendUint32(append(b, 0, 0, 1), first), 0), e)
+	order.PutUint32(b[start+first-4:], uint32(len(b)-start))
+	return b
+}
+
+func appendEntry(b []byte, e Entry) []byte {
+	return append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
+}
+
+// run is a list of entries, encoded as in a node. So those of an old node get into a new one without being decoded.
+type run struct {
+	data []byte
+	ends []int // of each entry in data
+}
+
+func (r *run) count() int { return len(r.ends) }
+
+// size is about what the first n entries take in a node.
+func (r *run) size(n int) int { return r.ends[n-1] + 4*n }
+
+func (r *run) add(e Entry) {
+	r.data = appendEntry(r.data, e)
+	r.ends = append(r.ends, len(r.data))
+}
+
+// addFrom adds the entries of n from i up to end.
+func (r *run) addFrom(n node, i, end int) {
+	shift := len(r.data) - n.offset(i)
+	r.data = append(r.data, n[n.offset(i):n.offset(end)]...)
+	for ; i < end; i++ {
+		r.ends = append(r.ends, n.offset(i+1)+shift)
 	}
-	order.PutUint32(b[start+nodeHead+4*len(entries):], uint32(len(b)-start))
+}
+
+// moveToNode takes the first n entries out of r, and appends a node of them to b.
+func (r *run) moveToNode(b []byte, level, n int) []byte {
+	first, length := nodeHead+4*(n+1), r.ends[n-1]
+	b = order.AppendUint32(order.AppendUint16(append(b, byte(level)), uint16(n)), uint32(first))
+	for _, end := range r.ends[:n] {
+		b = order.AppendUint32(b, uint32(first+end))
+	}
+	b = append(b, r.data[:length]...)
+	for i, end := range r.ends[n:] {
+		r.ends[i] = end - length
+	}
+	r.data, r.ends = append(r.data[:0], r.data[length:]...), r.ends[:len(r.ends)-n]
 	return b
 }
 
 func (n node) level() int { return int(n[0]) }
 func (n node) count() int { return int(order.Uint16(n[1:])) }
+
+func (n node) offset(i int) int { return int(order.Uint32(n[nodeHead+4*i:])) }
 
 func (n node) entry(i int) (key, value []byte) {
 	bounds := order.Uint64(n[nodeHead+4*i:])
@@ -81,7 +121,11 @@ func (n node) child(i int) ref {
 }
 
 // search returns the position of the first key that is not below key. In a branch, it returns the child that covers key.
-func (n node) search(key []byte) (i int, found bool) {
+func (n node) search(key []byte) (i int, found bool) { return n.searchFrom(0, key) }
+
+// searchFrom is search among the entries from first on.
+func (n node) searchFrom(first int, key []byte) (i int, found bool) {
+	i = first
 	for end := n.count(); i < end; {
 		mid := (i + end) / 2
 		switch c := bytes.Compare(n.key(mid), key); {
@@ -94,7 +138,7 @@ func (n node) search(key []byte) (i int, found bool) {
 		}
 	}
 	if n.level() > 0 {
-		i = max(i-1, 0)
+		i = max(i-1, first)
 	}
 	return i, false
 }

@@ -1,0 +1,186 @@
+package tree
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+)
+
+// model is what a Layer must show. A nil value is a deletion.
+type model map[string][]byte
+
+func sameEntry(a, b Entry) bool {
+	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
+}
+
+func (m model) between(from, to string) (entries []Entry) {
+	for key, value := range m {
+		if from <= key && key < to {
+			entries = append(entries, Entry{[]byte(key), value})
+		}
+	}
+	slices.SortFunc(entries, func(a, b Entry) int { return bytes.Compare(a.Key, b.Key) })
+	return entries
+}
+
+const modelKeys = 4 * minIndexed
+
+// someKey returns one of a few hot keys or of many others. Rarely it is empty, or longer than a chunk.
+func someKey(rng *rand.Rand) string {
+	switch n := rng.IntN(2000); {
+	case n == 0:
+		return ""
+	case n == 1:
+		return fmt.Sprintf("%04d%*s", rng.IntN(modelKeys), maxChunk-40+rng.IntN(80), "")
+	case n < 500:
+		return fmt.Sprintf("%04d", n%3*1000)
+	}
+	return fmt.Sprintf("%04d", rng.IntN(modelKeys))
+}
+
+func someValue(rng *rand.Rand) []byte {
+	switch n := rng.IntN(300); {
+	case n < 30:
+		return nil
+	case n < 60:
+		return []byte{}
+	case n < 70:
+		return fmt.Appendf(nil, "%*d", rng.IntN(6000), rng.Uint32())
+	}
+	return fmt.Append(nil, rng.Uint64()>>rng.IntN(64))
+}
+
+// differs compares some lookups and a scan.
+func (m model) differs(l Layer, rng *rand.Rand) error {
+	for range 40 {
+		key := someKey(rng)
+		want, there := m[key]
+		if got, found := l.get([]byte(key)); found != there || !sameEntry(Entry{nil, got}, Entry{nil, want}) {
+			return fmt.Errorf("key %.9q has %.20q (%t), want %.20q (%t)", key, got, found, want, there)
+		}
+	}
+	first := rng.IntN(modelKeys)
+	from, to := fmt.Sprintf("%04d", first), fmt.Sprintf("%04d", first+100)
+	var got []Entry
+	for c := l.seek([]byte(from), []byte(to)); c.item != 0; c.next() {
+		got = append(got, c.Entry)
+	}
+	if want := m.between(from, to); !slices.EqualFunc(got, want, sameEntry) {
+		return fmt.Errorf("the %d entries from %s on are not the %d wanted", len(got), from, len(want))
+	}
+	return nil
+}
+
+// change makes the changes of one command to l. It takes some commands back, and makes the others to m as well.
+func (m model) change(l *Layer, rng *rand.Rand) {
+	var undo []Undo
+	refused := rng.IntN(4) == 0
+	for range rng.IntN(40) {
+		key, value := someKey(rng), someValue(rng)
+		scratch := bytes.Clone(value)
+		undo = append(undo, l.Set([]byte(key), scratch))
+		if clear(scratch); !refused {
+			m[key] = value
+		}
+	}
+	for _, u := range slices.Backward(undo) {
+		if refused {
+			l.Undo(u)
+		}
+	}
+}
+
+// Each published copy is read by a goroutine of its own while the writer goes on, and once more at the end.
+func TestCopiesOfALayerNeverChange(t *testing.T) {
+	for seed := range uint64(2) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var layer Layer
+		var readers sync.WaitGroup
+		want, written := model{}, make(chan struct{})
+		for batch := range uint64(40) {
+			draft, next := layer, maps.Clone(want)
+			for range 1 + rng.IntN(16) {
+				next.change(&draft, rng)
+			}
+			if rng.IntN(6) == 0 {
+				continue // the draft is dropped
+			}
+			layer, want = draft, next
+			readers.Go(func() {
+				rng, given := rand.New(rand.NewPCG(seed, batch)), draft.Changes()
+				during := next.differs(draft, rng)
+				<-written
+				if after := next.differs(draft, rng); during != nil || after != nil {
+					t.Errorf("seed %d, batch %d: beside the writer: %v; after it: %v", seed, batch, during, after)
+				}
+				if batch%4 == 0 && !slices.EqualFunc(given, next.between("", "~"), sameEntry) {
+					t.Errorf("seed %d, batch %d: the changes are wrong, or have not stayed as they were", seed, batch)
+				}
+			})
+		}
+		close(written)
+		if readers.Wait(); len(layer.list.slots()) <= 2*minIndexed {
+			t.Errorf("seed %d: the index has not grown", seed)
+		}
+	}
+}
+
+func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
+	const changes = 1 << 12
+	var l Layer
+	var copies []Layer
+	for i := range changes {
+		l.Set([]byte("hot"), fmt.Append(nil, i))
+		copies = append(copies, l)
+	}
+	item := l.list.find([]byte("hot"))
+	newest := address(*l.list.word(item + itemNewest))
+	// With the newer half of the chain cut, only a reader that jumps finds its value.
+	for change, n := newest, 0; change != item; n++ {
+		previous := l.list.word(change + updatePrevious)
+		if change = address(*previous); n > 0 && n < changes/2 {
+			*previous = 0
+		}
+	}
+	for i := range changes/2 - 1 {
+		if got, _ := copies[i].get([]byte("hot")); string(got) != fmt.Sprint(i) {
+			t.Fatalf("copy %d has %q", i, got)
+		}
+	}
+}
+
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+func TestLayerKnowsItsMemory(t *testing.T) {
+	for _, c := range []struct{ layers, changes, size, most int }{
+		{1000, 3, 20, 512}, {30, 300, 300, 300 * 400}, {1, 10_000, 20, 10_000 * 70}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
+	} {
+		layers, value, counted := make([]Layer, c.layers), make([]byte, c.size), int64(0)
+		before := liveHeap()
+		for i := range layers {
+			for n := range c.changes {
+				layers[i].Set(fmt.Appendf(nil, "%08d", n), value)
+			}
+			dropped := layers[i]
+			dropped.Set(nil, value)
+			layers[i].Trim()
+			counted += layers[i].Bytes
+		}
+		taken := liveHeap() - before
+		if layers[0].Bytes > int64(c.most) || taken > counted*21/20 || taken < counted*19/20 {
+			t.Errorf("%+v: a layer counts %d bytes, and takes %d", c, layers[0].Bytes, taken/int64(c.layers))
+		}
+		runtime.KeepAlive(value)
+	}
+}
